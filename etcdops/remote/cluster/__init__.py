@@ -1,2 +1,6 @@
-"""The tools of all tasks that change a cluster: the health gate, the rolling restart,
-and the changes on the hosts."""
+"""Cluster-wide operations that several tasks share.
+
+The main ones are the health gate (wait until every member is healthy), the rolling
+restart, and pushing files to the hosts. The package also reads and writes keys,
+compares the members' data, and issues, tests and revokes their certificates.
+"""

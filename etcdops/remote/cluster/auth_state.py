@@ -1,4 +1,4 @@
-"""Whether etcd's authentication is on."""
+"""Detect whether etcd's authentication is enabled."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-# etcd refuses an unknown user only if authentication is on; 3.4 has no `auth status`.
+# etcd 3.4 has no `auth status`, so log in as a nonexistent user instead. etcd rejects
+# that only if authentication is enabled.
 IS_ON_SCRIPT = r"""
 said=$(ETCDCTL_USER=etcdops-nobody ETCDCTL_PASSWORD=none \
     $CLIENT --command-timeout=10s get etcdops 2>&1) ||
@@ -32,8 +33,14 @@ report certificate "$certificate"
 
 @dataclass(frozen=True)
 class AuthState:
-    """Of one member: whether authentication is on, and which user etcdctl's certificate
-    there stands for."""
+    """The authentication state of one member.
+
+    Attributes:
+        on: Whether authentication is enabled.
+        accepts_certificates: Whether the member runs with client-cert-auth.
+        common_name: The CN of etcdctl's certificate on the host, which etcd uses as the
+            user name. Empty if there is no certificate.
+    """
 
     on: bool
     accepts_certificates: bool
@@ -41,13 +48,19 @@ class AuthState:
 
 
 def is_on(run: Run) -> bool:
-    """Whether authentication is on; ``HostsFailed`` if a member does not tell, because
-    it may be on then."""
+    """Return whether authentication is enabled on any member.
+
+    Raise ``HostsFailed`` if a member cannot be queried, since authentication might be
+    enabled there.
+    """
     return any(state.on for state in read_states(run).values())
 
 
 def is_known_to_be_on(run: Run) -> bool:
-    """``is_on`` for a restore, which goes on if a member does not tell."""
+    """Return whether authentication is enabled, or False if any query fails.
+
+    This is for restores, which must continue even if members are down.
+    """
     with suppress(OpsError):
         return is_on(run)
     return False

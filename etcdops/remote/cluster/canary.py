@@ -1,9 +1,9 @@
-"""--canary: a client that writes to the cluster while a run changes it, and reports
-what clients noticed.
+"""The canary (``--canary``), a test client that measures how a change affects clients.
 
-canary.sh runs etcdctl in a loop on one of the hosts, with the endpoints of all
-members. So it needs nothing but SSH: no forwarded port, and no network path from this
-machine to etcd.
+While a run changes the cluster, canary.sh writes one key in a loop and renews its
+lease, as an application would renew a lock. The script runs etcdctl on one of the hosts
+with the endpoints of all members, so the control machine needs only SSH: no forwarded
+port and no network path to etcd.
 """
 
 from __future__ import annotations
@@ -23,48 +23,50 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import line_splitter
 
 PREFIX = "/etcdops/canary/"
-# Seconds between two writes. With the time that etcdctl needs to start, there are about
-# ten writes a second.
+# Seconds between writes. Together with etcdctl's startup time, this gives about ten
+# writes per second.
 PAUSE = 0.05
 FIRST_WRITE_TIMEOUT = 12.0  # seconds within which the first write must succeed
-LAST_WRITE_TIMEOUT = (
-    30.0  # seconds that the last write and the deletion of the key may take
-)
-LOCK_GAP = 10.0  # seconds after which Patroni gives up its lock: its retry_timeout
+# Seconds allowed for the last write and for deleting the key.
+LAST_WRITE_TIMEOUT = 30.0
+# Seconds after which Patroni gives up its lock (its retry_timeout).
+LOCK_GAP = 10.0
 DAY = 86400.0  # seconds
-# Seconds after which a lock is lost that nobody renews. This is Patroni's default, and
-# the script has it, too.
+# Seconds after which a lock expires unless it is renewed. This is Patroni's default,
+# and must match canary.sh.
 LOCK_TTL = 30.0
-# The script reads the time from /proc/uptime, because that starts no process. There a
-# second has so many ticks.
+# The resolution of /proc/uptime, which canary.sh uses as its clock because reading it
+# does not start a process.
 TICKS_PER_SECOND = 100
 
 
 class Canary:
-    """Writes from one host until it is stopped; if that host is lost, from the next
-    one."""
+    """A background writer that runs on one host and fails over to the next."""
 
     def __init__(self, run: Run, schemes: tuple[str, str] | None = None) -> None:
-        """``schemes``: http or https, before and after ``switch_scheme``."""
+        """Create a canary without starting it.
+
+        ``schemes`` holds the URL schemes to use before and after ``switch_scheme``.
+        """
         self._run = run
         self._schemes = schemes
         self._switched = threading.Event()
         self._stop = threading.Event()
         self._first_write = threading.Event()
-        # One list for each host that it has written from. They only grow, so they can
-        # be read while it writes.
+        # One list per run of canary.sh. The lists are append-only, so other threads can
+        # read them while the canary is writing.
         self._writes: list[list[Write]] = []
         self._lost = 0
-        self._acknowledged = 0  # writes since its present key was created
-        self._worst_renewal_failure = LeaseRenewalFailure()  # the worst
-        self._unwatched = 0.0  # seconds in which no host wrote
-        # when the last write was acknowledged, by the clock of the control machine
+        self._acknowledged = 0  # writes since the current key was created
+        self._worst_renewal_failure = LeaseRenewalFailure()
+        self._unwatched = 0.0  # seconds spent failing over between hosts
+        # Measured with the control machine's monotonic clock.
         self._last_acknowledged_at = 0.0
         self._last_error = ""
         self._thread = threading.Thread(target=self._write, name="canary", daemon=True)
 
     def start(self) -> None:
-        """``Refused`` unless a write succeeds."""
+        """Start writing, and raise ``Refused`` if no write succeeds in time."""
         self._thread.start()
         if not self._first_write.wait(FIRST_WRITE_TIMEOUT):
             self.stop()
@@ -79,9 +81,12 @@ class Canary:
             )
 
     def check(self) -> None:
-        """``Unhealthy`` if writes have waited for longer than ``--max-gap``, or Patroni
-        would lose its lock."""
-        is_writing = bool(self._writes[-1])  # from the present host
+        """Raise ``Unhealthy`` if clients have been disrupted too much.
+
+        That is the case if writes or lease renewals stalled for longer than
+        ``--max-gap``, or if Patroni would have lost its lock.
+        """
+        is_writing = bool(self._writes[-1])  # from the current host
         report = self.report(
             time.monotonic() - self._last_acknowledged_at if is_writing else 0.0
         )
@@ -106,18 +111,19 @@ class Canary:
         )
 
     def stop(self) -> None:
-        """Wait for the last write, and for the deletion of the key."""
+        """Stop writing, and wait for the script to delete its key."""
         self._stop.set()
         self._thread.join(LAST_WRITE_TIMEOUT)
 
     def switch_scheme(self) -> None:
-        """Use the second scheme from now on, as an operator's clients do once all
-        members accept both."""
+        """Switch to the second scheme, as clients do once all members accept both."""
         self._switched.set()
 
     def report(self, silence: float = 0.0) -> CanaryReport:
-        """What it has noticed so far; ``silence``: seconds since the last acknowledged
-        write."""
+        """Return the measurements so far.
+
+        ``silence`` is the number of seconds since the last acknowledged write.
+        """
         return replace(
             CanaryReport.of(self._writes, silence),
             lost=self._lost,
@@ -130,7 +136,7 @@ class Canary:
         initial_endpoints, final_endpoints = map(
             self._endpoints, self._schemes or (default_scheme, default_scheme)
         )
-        # written from hosts that were lost; the script deletes them as well
+        # Keys left behind by hosts that failed. The next script deletes them too.
         keys: list[str] = []
         while not self._stop.is_set():
             for name in self._run.names:
@@ -163,18 +169,20 @@ class Canary:
         )
 
     def _stdin(self) -> Iterator[bytes]:
-        """The first line tells the script to switch to the second scheme; the end of
-        its input stops it."""
+        """Yield the script's input, which controls it.
+
+        The first line switches the script to the second scheme, and EOF stops it.
+        """
         while not self._stop.wait(0.2):
             yield b"over\n" if self._switched.is_set() else b""
 
     def start_next_host(self) -> None:
-        """The next output comes from another host."""
+        """Start a new series of writes, for the output of the next host."""
         self._writes.append([])
         self._acknowledged = 0
 
     def read(self, line: str) -> None:
-        """Take the next line of the script's output."""
+        """Process one line of the script's output."""
         match line.split("\t"):
             case ["ok" | "failed" as outcome, at, took, tries, why]:
                 acknowledged = outcome == "ok"
@@ -194,8 +202,8 @@ class Canary:
             case ["expired"]:
                 self._acknowledged = 0
             case ["version", number]:
-                # How often the cluster has written the key. That includes writes
-                # that it has not acknowledged, so at least the difference is lost.
+                # The key's version counts every committed write, even an unacknowledged
+                # one, so the difference is a lower bound on the lost writes.
                 self._lost += max(0, self._acknowledged - int(number or 0))
 
     def _add(self, write: Write) -> None:
@@ -215,11 +223,11 @@ class Canary:
 def running_canary(
     run: Run, schemes: tuple[str, str] | None = None
 ) -> Iterator[Canary | None]:
-    """Run a canary during the block, if the operator wants one, and print its report at
-    the end.
+    """Run a canary during the block if one was requested, then print its report.
 
-    ``run.check_canary`` then stops the run when writes wait too long. ``schemes`` as
-    for ``Canary``; without them it uses the scheme of config.yaml.
+    Within the block, ``run.check_canary`` raises if writes stall for too long. After
+    it, raise ``Unhealthy`` if acknowledged writes were lost. ``schemes`` is passed to
+    ``Canary`` and defaults to the scheme in config.yaml.
     """
     if not run.max_gap:
         yield None
@@ -244,10 +252,12 @@ def running_canary(
 
 @dataclass(frozen=True)
 class Write:
-    """One finished write. ``at``: seconds since the boot of its host; ``took``:
-    seconds, over all ``tries``.
+    """A completed write, successful or not.
 
-    ``why``: the last error, '' if the first try succeeded.
+    Attributes:
+        at: When the write finished, in seconds since its host booted.
+        took: The duration of all attempts together, in seconds.
+        why: The last error, or '' if the first attempt succeeded.
     """
 
     acknowledged: bool
@@ -259,8 +269,10 @@ class Write:
 
 @dataclass(frozen=True, order=True)
 class LeaseRenewalFailure:
-    """The canary could not renew the lease of its key for ``seconds``, as applications
-    do with their locks."""
+    """A period in which the canary could not renew its lease.
+
+    An application that holds a lock in etcd would have had the same problem.
+    """
 
     seconds: float = 0.0
     why: str = ""
@@ -273,13 +285,17 @@ class LeaseRenewalFailure:
 
 @dataclass(frozen=True)
 class CanaryReport:
-    """Numbers of writes, and times in seconds.
+    """The canary's measurements, with all durations in seconds.
 
-    ``lost``: acknowledged writes that the cluster does not have, at least. ``gap``: the
-    longest time without an acknowledged write. ``p99``: 99 of 100 writes took no
-    longer, with the start of etcdctl. ``unwatched``: how long nothing was written
-    because the writing host was lost; this says nothing about the cluster. ``lock``:
-    the longest time in which the lease could not be renewed.
+    Attributes:
+        writes: The number of acknowledged writes.
+        lost: A lower bound on the acknowledged writes that the cluster has lost.
+        gap: The longest period without an acknowledged write.
+        p99: The 99th percentile of the write latency, including etcdctl's startup.
+        unwatched: The time without writes because the canary's own host failed. It does
+            not indicate a problem with the cluster.
+        why: The error of the first failed write.
+        lock: The longest period in which the lease could not be renewed.
     """
 
     writes: int
@@ -294,11 +310,11 @@ class CanaryReport:
 
     @classmethod
     def of(cls, by_host: Sequence[Sequence[Write]], silence: float = 0.0) -> Self:
-        """Sum up the writes from each host; ``silence``: seconds since the last
-        acknowledged one.
+        """Summarize the writes, which are grouped by host.
 
-        A gap is measured between writes from the same host only: the clocks of two
-        hosts cannot be compared.
+        Gaps are measured only between writes from the same host, because the clocks of
+        different hosts are not comparable. ``silence`` is the number of seconds since
+        the last acknowledged write, and also counts as a gap.
         """
         writes = [write for host_writes in by_host for write in host_writes]
         acknowledged = [write for write in writes if write.acknowledged]
@@ -344,8 +360,10 @@ class CanaryReport:
 
 
 def longest_gap(writes: Sequence[Write]) -> float:
-    """The longest time from one acknowledged write to the next, or to the end of a
-    write that failed."""
+    """Return the longest period without an acknowledged write, in seconds.
+
+    A period lasts until the next acknowledged write, or until the last failed one.
+    """
     gap = 0.0
     last = None
     for write in writes:

@@ -1,4 +1,4 @@
-"""Bring the certificates in pki.dir up to date, as a step of a task that needs them."""
+"""Issue and renew the certificates in pki.dir as one step of a larger task."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from etcdops.remote.runs.steps import Step
 
 
 def require_tls(run: Run) -> None:
-    """``UsageError`` if the cluster uses plain http."""
+    """Raise ``UsageError`` if the cluster uses plain HTTP."""
     if not run.config.cluster.tls:
         raise UsageError(
             f"{run.config.path}: cluster.tls is false, and a plain-http cluster has no"
@@ -30,8 +30,11 @@ def require_tls(run: Run) -> None:
 
 
 def for_new_cluster(run: Run, facts: Iterable[HostFacts]) -> list[Step]:
-    """Before a cluster is made anew on the hosts ``facts``: no other host gets into it,
-    and each of them has certificates."""
+    """Return the steps that prepare certificates for a recreated cluster.
+
+    ``facts`` describes the hosts of the new cluster. The steps revoke the certificates
+    of lost hosts, so that those cannot join, and then issue any missing ones.
+    """
     lost = revoke_member.lost_hosts(run, facts)
     return [revoke_member.revocation_step(run, lost), step(run, without=lost)]
 
@@ -43,7 +46,7 @@ def step(
     is_new: bool = False,
     without: Sequence[str] = (),
 ) -> Step:
-    """``issue`` as a step of a plan. ``without``: as for ``plan``."""
+    """Return a plan step that calls ``issue``. See ``plan`` for ``without``."""
     lines = []
     if run.config.cluster.tls:
         lines = plan(run, is_new=is_new, without=without)
@@ -53,10 +56,11 @@ def step(
 
 
 def plan(run: Run, *, is_new: bool = False, without: Sequence[str] = ()) -> list[str]:
-    """What ``issue`` would do to the files in pki.dir, one line each. That a key
-    becomes private is none: every checkout of git would have a plan.
+    """Return one line for each file in pki.dir that ``issue`` would change.
 
-    ``without``: members whose present certificates are moved away before.
+    Tightening a key's permissions is omitted, because otherwise no fresh Git checkout
+    would have an empty plan. ``without`` lists the members whose current certificates
+    an earlier step sets aside.
     """
     items = update_all(run, is_new=is_new, dry_run=True)
     moved = tuple(f"{MEMBERS}/{name}/" for name in without)
@@ -77,12 +81,14 @@ def plan(run: Run, *, is_new: bool = False, without: Sequence[str] = ()) -> list
 def issue(
     run: Run, facts: Mapping[str, HostFacts] = {}, *, is_new: bool = False
 ) -> bool:
-    """Make the CAs and certificates that are missing or about to expire; none for plain
-    http.
+    """Create the CAs and certificates that are missing or about to expire.
 
-    ``facts``: of the hosts that get them, which may have some from another copy of
-    pki.dir. ``is_new``: there is no cluster with certificates yet. Returns whether
-    anything in pki.dir has changed.
+    Return whether anything in pki.dir changed. Do nothing if the cluster has no TLS.
+
+    Args:
+        facts: The hosts that will receive the certificates. They may already have some
+            that were issued by a different copy of pki.dir.
+        is_new: Whether this is the first time that the cluster gets certificates.
     """
     if not run.config.cluster.tls:
         return False
@@ -102,7 +108,7 @@ def update_all(
     is_new: bool = False,
     dry_run: bool = False,
 ) -> list[FileAction]:
-    """``Keystore.update`` for the CAs and all certificates of the cluster."""
+    """Call ``Keystore.update`` for all of the cluster's CAs and certificates."""
     keystore = run.keystore
     leaves = keystore.requests(run.config.members)
     cas = keystore.ca_stems(is_new=is_new)
@@ -113,7 +119,7 @@ def update_all(
 
 
 def show_progress(run: Run, items: Sequence[FileAction]) -> None:
-    """A line for each file; only their number if they are many, and all are new."""
+    """Print one line per file, or only a count if there are many and all are new."""
     are_new = all(item.action == "make" for item in items)
     if are_new and len(items) > MANY_CHANGES and not run.ui.details:
         run.ui.line(count(len(items), "certificate"))

@@ -1,6 +1,6 @@
-"""Runs etcdctl with the endpoints of the whole cluster, on the first host that can.
+"""Run etcdctl on one working host, with the endpoints of all members.
 
-hosts/run_etcdctl.py asks the member of one host instead.
+To query only a host's own member, use ``hosts.run_etcdctl``.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from etcdops.remote.cluster import health_gate
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult, Host
 
-# client.sh knows where an adopted host has its etcdctl. Since 3.6
-# etcdctl can be told to send more than 2 MiB, if etcd accepts more: 512 KiB are for the
-# rest of the message. Older ones warn that they do not know the variable, so only a
-# transaction gets it: KeyClient does not show the warning.
+# client.sh locates etcdctl on adopted hosts. Since 3.6, etcdctl can be configured to
+# send more than 2 MiB, so match etcd's limit and add 512 KiB for the rest of the
+# message. Older versions warn about the unknown variable, so set it only for
+# transactions, where KeyClient hides the warning.
 SCRIPT = host_scripts.ETCDCTL.then("""
 if ! command -v etcdctl >/dev/null; then
     echo 'Error: nothing is deployed here; inv deploy' >&2
@@ -33,8 +33,8 @@ esac
 """)
 ONCE = SCRIPT.then('exec etcdctl $SECURE "$@"')
 LONG_RUNNING = SCRIPT.then('while_connected etcdctl $SECURE "$@"')
-# Succeeds if the host's member can commit. One that is cut off from the others would
-# never finish a write, and etcdctl would wait for one that does not run.
+# A probe that succeeds if the host's member can commit. A partitioned member would
+# never finish a write, and etcdctl would keep waiting for a stopped one.
 CAN_COMMIT = """
 [ "$pid" != 0 ] && client --command-timeout=2s endpoint health >/dev/null 2>&1
 """
@@ -42,11 +42,11 @@ STAGGER_DELAY = 0.5  # seconds
 
 
 def choose_host(run: Run, probe: str = ":") -> str:
-    """A host on which the script ``probe`` succeeds. If there is none, the first that
-    can be reached, unless that is because no member can commit.
+    """Return the name of a host on which the script ``probe`` succeeds.
 
-    Each host is asked a moment after the one before it, if none has succeeded by then:
-    the first one may be off.
+    The probes start ``STAGGER_DELAY`` apart, so that a host that is down causes only a
+    short delay. If none succeeds, return the first reachable host, or raise
+    ``OpsError`` if the cluster has no quorum.
     """
     names = sorted(run.names, key=lambda name: not run.fleet[name].is_connected)
     succeeded = threading.Event()
@@ -76,10 +76,11 @@ def choose_host(run: Run, probe: str = ":") -> str:
 
 
 def _require_response(run: Run, name: str, unreachable: list[str]) -> None:
-    """``OpsError`` if no member answers a read from the host ``name``.
+    """Raise ``OpsError`` if a read from the host ``name`` times out.
 
-    The members on hosts that are ``unreachable`` for SSH may still be a quorum. If they are
-    not, `etcdctl txn` would wait for ever; `etcdctl get` ends after five seconds.
+    The members on the ``unreachable`` hosts may still form a quorum, since only SSH is
+    known to have failed. If they do not, ``etcdctl txn`` would hang, whereas ``etcdctl
+    get`` gives up after five seconds.
     """
     result = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
     if result.rc and "context deadline exceeded" in result.stderr:
@@ -98,10 +99,10 @@ def run_etcdctl(
     script: HostScript = ONCE,
     **options: Any,
 ) -> CommandResult:
-    """Run etcdctl on host ``name``, with the endpoints of the whole cluster.
+    """Run etcdctl on the host ``name``, with the endpoints of all members.
 
-    If it fails there, no other host is tried, because it may have changed something
-    already.
+    A failed command is not retried on another host, because it may already have changed
+    something.
     """
     flags = {word.partition("=")[0] for word in args}
     if "--endpoints" not in flags:

@@ -1,7 +1,7 @@
-"""What each member holds at one revision, and whether all members hold the same.
+"""Check that all members hold the same data, by comparing hashes at one revision.
 
-etcd does not notice wrong data itself: a member with a flipped byte stays healthy, and
-serves that byte.
+A running etcd does not notice corruption by default: a member with a flipped byte stays
+healthy and serves that byte.
 """
 
 from __future__ import annotations
@@ -42,11 +42,10 @@ report hash "$(echo "$answer" | base64 -w0)"
 
 @dataclass(frozen=True)
 class MemberData:
-    """A member's newest revision; and, at the revision that was asked for, its number
-    of keys and its hash.
+    """A member's latest revision, and its key count and hash at the queried revision.
 
-    The hash covers all changes since ``compact_revision``. A value is ``None`` if the
-    member did not give it, for example because the revision has been compacted.
+    The hash covers all changes since ``compact_revision``. A field is None if the
+    member did not report it, for example because the revision was compacted.
     """
 
     revision: int | None = None
@@ -59,10 +58,10 @@ DataByMember = HostResults[MemberData]
 
 
 def query_member_data(host: Host, revision: int, size: int) -> MemberData:
-    """Ask the member on ``host`` what it holds at ``revision``. ``size``: of its
-    database.
+    """Query the member on ``host`` for its key count and hash at ``revision``.
 
-    Works without a quorum.
+    This works without a quorum. ``size`` is the database size in bytes, which extends
+    the timeout.
     """
     extra = timeout_for_size(size)
     args = str(revision), str(extra)
@@ -70,12 +69,12 @@ def query_member_data(host: Host, revision: int, size: int) -> MemberData:
 
 
 def parse(text: str) -> MemberData:
-    """Read the output of ``SCRIPT``."""
+    """Parse the output of ``SCRIPT``."""
     return from_fields(Report(text))
 
 
 def from_fields(values: Mapping[str, str]) -> MemberData:
-    """Read the fields ``revision``, ``keys`` and ``hash`` of a script's output."""
+    """Parse the ``revision``, ``keys`` and ``hash`` fields of a script's output."""
     hashed = parse_hashkv(values.get("hash", ""))
     return MemberData(
         revision=int(values["revision"]) if values.get("revision") else None,
@@ -87,11 +86,13 @@ def from_fields(values: Mapping[str, str]) -> MemberData:
 
 @dataclass(frozen=True)
 class Comparison:
-    """``good`` members hold the same data and are a majority of all members; ``bad``
-    ones hold something else.
+    """The members, grouped by whether their hashes at ``revision`` agree.
 
-    If no majority holds the same data, no member is ``good``, and all that gave a hash
-    are ``bad``. ``silent`` members gave no hash.
+    Attributes:
+        good: The members that share the majority's hash, or all that reported a hash if
+            there is no disagreement. Otherwise empty.
+        bad: The other members that reported a hash.
+        silent: The members that reported no hash.
     """
 
     revision: int
@@ -101,7 +102,7 @@ class Comparison:
 
     @property
     def reason(self) -> str:
-        """What is wrong, '' when every member holds the same."""
+        """A description of the problem, or '' if all members hold the same data."""
         if self.good and self.bad:
             verb = "holds" if len(self.bad) == 1 else "hold"
             return (
@@ -143,7 +144,10 @@ def compare(by_member: DataByMember, revision: int) -> Comparison:
 
 @dataclass(frozen=True)
 class DataAtRevision:
-    """``compacted``: to which revisions the members that were asked are compacted."""
+    """The result of querying every member once.
+
+    ``compacted`` is the set of compaction revisions that the members reported.
+    """
 
     revision: int
     by_member: DataByMember
@@ -151,12 +155,10 @@ class DataAtRevision:
 
 
 def collect(run: Run, known: Views | None = None) -> tuple[int, DataByMember]:
-    """Ask every member what it holds at the newest revision that all of them have;
-    returns that revision as well.
+    """Return the latest revision that all members have, and their data at it.
 
-    Hashes can be compared only if all members are compacted to the same revision. If
-    one has been compacted further in the meantime, all are asked again. ``known``: what
-    they have answered a moment ago.
+    Hashes are comparable only if all members are compacted to the same revision, so
+    poll until they are. ``known`` holds recent member statuses, which save a query.
     """
     if known:
         data = _query_all(run, known)
@@ -178,7 +180,7 @@ def collect(run: Run, known: Views | None = None) -> tuple[int, DataByMember]:
 
 
 def _query_all(run: Run, views: Views) -> DataAtRevision:
-    """What the members hold at the newest revision that is in all ``views``."""
+    """Query the members at the latest revision that all of ``views`` have reached."""
     statuses = statuses_of(views)
     if not statuses:
         if not views:
@@ -201,10 +203,10 @@ def _query_all(run: Run, views: Views) -> DataAtRevision:
 
 
 def require_same_data(run: Run, views: Views) -> None:
-    """``Unhealthy`` if members hold different data.
+    """Raise ``Unhealthy`` if the members hold different data.
 
-    Nothing is compared while the members run different releases: before 3.4.33 and
-    3.5.14, etcd's hash covers deleted keys as well.
+    The check is skipped while the members run different releases, because before 3.4.33
+    and 3.5.14 etcd's hash also covers deleted keys.
     """
     if len({status.version for status in statuses_of(views).values()}) > 1:
         return

@@ -1,7 +1,7 @@
-"""Work on a cluster while hosts of it are away, such as one that is being repaired.
+"""Support for ``--without``, which skips hosts that are temporarily unavailable.
 
-``--without`` names them. They stay members, so they count for the quorum, and get their
-part from a deploy when they are back.
+An excluded host remains a member, so it still counts toward the cluster size that
+determines the quorum. A later ``deploy`` brings it up to date.
 """
 
 from __future__ import annotations
@@ -19,9 +19,11 @@ from etcdops.remote.runs.run import Run
 def require_others(
     run: Run, answers: HostResults[Any], *, restarts: bool = False
 ) -> None:
-    """``HostsFailed`` if a host did not answer, with what is possible without it.
+    """Raise ``HostsFailed`` if any host that is not excluded has failed.
 
-    Call this before the first change. ``restarts``: the task restarts every member.
+    If hosts are unreachable, the hint explains whether the task can continue without
+    them. It also states that no host was changed, so call this before the first change.
+    Pass ``restarts`` if the task restarts every member.
     """
     unreachable = [
         name for name, error in answers.errors.items() if isinstance(error, Unreachable)
@@ -49,8 +51,11 @@ def require_others(
 
 
 def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
-    """``Refused`` if a run ``--without`` some hosts would begin a cluster, or stop it
-    by a ``restart``."""
+    """Raise ``Refused`` if the run cannot safely continue without the excluded hosts.
+
+    That is the case if it would create a new cluster, or if restarting one of the
+    members in ``restart`` would break the quorum.
+    """
     if not run.excluded:
         return
     excluded_names = ", ".join(run.excluded)
@@ -72,7 +77,7 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
 
 
 def report_excluded(run: Run) -> None:
-    """Say at the end what is left to do."""
+    """Remind the operator to deploy to the excluded hosts later."""
     if run.excluded:
         run.ui.line(
             f"left out: {', '.join(run.excluded)}; when it is back: `inv deploy`"

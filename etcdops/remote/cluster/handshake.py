@@ -1,9 +1,8 @@
-"""Connects to a port of etcd with TLS, to see its certificate and whether it accepts
-ours.
+"""Connect to an etcd port to see which certificate it presents and which it accepts.
 
-The files on the host do not tell: etcd reads its CAs only when it starts, and its
-certificate may come from another path. The connection goes through SSH and starts on
-the member's host, so that only port 22 must be open.
+The files on the host cannot show this, because etcd reads its CAs only at startup and
+may load its certificate from a different path. Connections are tunneled through SSH and
+originate on the member's host, so only the SSH port needs to be open.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ from etcdops.errors import HostError, NoForwarding
 from etcdops.remote.ssh import Host, Stream
 
 TIMEOUT = 5.0  # seconds for one connection
-# The client port of every release answers HTTP/2, but HTTP/1 may have a port of its
-# own. The peer port answers HTTP/1, but HTTP/2 only since 3.6. Neither asks for a
-# password here.
+# In every release the client port speaks HTTP/2, whereas HTTP/1 may be served on a
+# separate port. The peer port speaks HTTP/1, and HTTP/2 only since 3.6. Neither of
+# these requests needs a password.
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 HTTP1_REQUEST = b"GET /version HTTP/1.0\r\n\r\n"
 
-# X509_V_FLAG_NO_CHECK_TIME of OpenSSL, which Python has no name for. The clock of this
-# machine may be wrong, and what a port must show is known from pki.dir.
+# OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python does not expose. The local clock may
+# be wrong, and the expected certificate is known from pki.dir anyway.
 IGNORE_DATES = 0x200000
 
 CONNECTION_CLOSED = "it closed the connection"
@@ -37,10 +36,13 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class HandshakeResult:
-    """The certificate (PEM) of a port, or the ``trouble`` if it has none.
+    """The outcome of a test connection. Fields that do not apply are empty.
 
-    ``unseen``: why the port could not be tested. ``refusal``: how etcd has rejected our
-    certificate, or ''.
+    Attributes:
+        certificate: The certificate that the port presented, in PEM format.
+        trouble: Why the connection or the handshake failed.
+        unseen: Why the port could not be tested at all.
+        refusal: How etcd rejected our certificate.
     """
 
     certificate: str = ""
@@ -52,12 +54,13 @@ class HandshakeResult:
 def check_access(
     host: Host, at: HostPort, pair: Path, trust: str = "", *, as_peer: bool = False
 ) -> HandshakeResult:
-    """The certificate of a port, and whether etcd accepts ours. ``pair``: as for
-    ``client_context``.
+    """Fetch a port's certificate, and test whether etcd accepts ours.
 
-    With ``trust``, CAs in PEM, its certificate must be signed by one of them and name
-    the host of ``at``. ``as_peer``: the port is for the other members, which do not
-    speak HTTP/2.
+    Args:
+        pair: Our certificate and key (see ``client_context``).
+        trust: CA certificates in PEM format. If given, the port's certificate must be
+            signed by one of them and be valid for the host in ``at``.
+        as_peer: Whether this is a peer port, which may not support HTTP/2.
     """
     context = client_context(pair, trust or None)
     context.check_hostname = bool(trust)
@@ -71,11 +74,10 @@ def check_access(
 def request(
     host: Host, at: HostPort, pair: Path | None, trust: str | None, payload: bytes
 ) -> bytes:
-    """The answer to ``payload``, an HTTP/1 request; b'' if there is none.
+    """Send an HTTP/1 request and return the start of the response, or b'' on failure.
 
-    In plain http without a ``pair``. ``trust``: as for ``client_context``.
-
-    ``NoForwarding`` if the host's sshd does not allow the connection.
+    Use plain HTTP if ``pair`` is None; see ``client_context`` for ``pair`` and
+    ``trust``. Raise ``NoForwarding`` if the host's sshd does not allow the connection.
     """
     context = client_context(pair, trust) if pair else None
     try:
@@ -83,7 +85,7 @@ def request(
             if context:
                 return _Tls(stream, context, None).exchange(payload)
             stream.sendall(payload)
-            # one read is enough: the peer port may take 5 s to close
+            # Do not read until EOF, because the peer port may take 5 s to close.
             return stream.recv(65536)
     except NoForwarding:
         raise
@@ -108,17 +110,23 @@ def describe_error(error: Exception) -> str:
 
 
 def client_context(pair: Path, trust: str | None = None) -> ssl.SSLContext:
-    """``pair``: the path of our certificate and key, without their endings. ``trust``:
-    CAs in PEM, one of which must have signed the port's certificate. None: any
-    certificate will do."""
+    """Return a TLS client context that does not check the host name.
+
+    Args:
+        pair: The common prefix of our certificate (``PAIR.pem``) and key
+            (``PAIR-key.pem``).
+        trust: CA certificates in PEM format, one of which must have signed the port's
+            certificate. None accepts any certificate.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # any certificate is to be seen
+    # By default, accept even an invalid certificate so that it can be inspected.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    with contextlib.suppress(OSError):  # without ours, the server's can still be seen
+    # The server's certificate can be inspected even if we have none to present.
+    with contextlib.suppress(OSError):
         context.load_cert_chain(f"{pair}.pem", f"{pair}-key.pem")
     if trust is not None:
-        # The user's own CA may be an intermediate one, which etcd accepts as a root.
+        # A user-supplied CA may be an intermediate, which etcd accepts as a root.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | IGNORE_DATES
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations(cadata=trust)
@@ -128,8 +136,10 @@ def client_context(pair: Path, trust: str | None = None) -> ssl.SSLContext:
 def try_connection(
     host: Host, at: HostPort, context: ssl.SSLContext, hello: bytes = b""
 ) -> HandshakeResult:
-    """``hello``: what to send after the handshake, to see whether etcd answers; b'' to
-    send nothing."""
+    """Perform a TLS handshake with the port ``at`` and return the outcome.
+
+    If ``hello`` is not empty, send it afterward and check that etcd responds.
+    """
     certificate_pem = ""
     try:
         with open_stream(host, at) as stream:
@@ -137,9 +147,9 @@ def try_connection(
             certificate_pem = ssl.DER_cert_to_PEM_cert(
                 tls.object.getpeercert(binary_form=True) or b""
             )
-            # In TLS 1.3 the server checks our certificate only after our handshake. If
-            # the address of a peer is wrong, etcd closes the connection without an
-            # alert. So a request must be answered.
+            # In TLS 1.3 the server verifies our certificate only after our side of the
+            # handshake is done, and etcd closes the connection without an alert if a
+            # peer's address is wrong. Only a response shows that we were accepted.
             if hello and not tls.exchange(hello):
                 return HandshakeResult(certificate_pem, refusal=CONNECTION_CLOSED)
             return HandshakeResult(certificate_pem)
@@ -162,7 +172,10 @@ def try_connection(
 
 
 class _Tls:
-    """TLS on a connection that is not a socket, with the handshake done."""
+    """A TLS session over a stream that is not a socket.
+
+    The constructor performs the handshake.
+    """
 
     def __init__(
         self, stream: Stream, context: ssl.SSLContext, name: str | None
@@ -176,13 +189,15 @@ class _Tls:
         self._pump(self.object.do_handshake)
 
     def exchange(self, payload: bytes) -> bytes:
-        """Send ``payload``, and return the beginning of the answer."""
+        """Send ``payload`` and return the start of the response."""
         self._pump(lambda: self.object.write(payload))
         return self._pump(lambda: self.object.read(65536))
 
     def _pump(self, work: Callable[[], T]) -> T:
-        """Do ``work``, and exchange bytes until it is done; ``EOFError`` if the server
-        closes the connection."""
+        """Retry ``work`` until it completes, moving bytes to and from the stream.
+
+        Raise ``EOFError`` if the server closes the connection.
+        """
         while True:
             try:
                 result = work()

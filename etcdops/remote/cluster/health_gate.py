@@ -1,7 +1,7 @@
-"""The health gate: before and after a run touches a live member, it waits here until
-the whole cluster is healthy.
+"""The health gate: wait for a healthy cluster before and after changing a member.
 
-etcd/cluster_health.py decides whether it is, from what every member answers.
+This keeps a rolling operation from taking down a second member while the first is still
+recovering. The health criteria are in ``formats.etcd.cluster_health``.
 """
 
 from __future__ import annotations
@@ -20,46 +20,49 @@ from etcdops.remote.cluster.query_members import query_member, query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-POLL_INTERVAL = 0.2  # seconds between two looks at the members, if they answer quickly
-# After a slow look, the pause is as long as the look, up to so many seconds. So busy
-# hosts are asked less often.
+POLL_INTERVAL = 0.2  # default polling interval, in seconds
+# To go easy on busy hosts, the interval grows to match the duration of the last poll,
+# up to this many seconds.
 MAX_POLL_INTERVAL = 1.0
 ALARM_HINTS = {
     etcdctl_output.NOSPACE: "to free space and clear the alarm: `inv space`",
     etcdctl_output.CORRUPT: "to find the member whose data differs: `inv check-data`",
 }
-MESSAGE_DELAY = 2.0  # seconds of waiting before the operator is told why
-MESSAGE_INTERVAL = 5.0  # seconds between two such messages
-# Seconds for which the cluster must stay healthy, because a member may fail right after
-# it has come up.
+MESSAGE_DELAY = 2.0  # seconds before the first "waiting" message
+MESSAGE_INTERVAL = 5.0  # minimum seconds between "waiting" messages
+# How many seconds the cluster must stay healthy, since a member can crash right after
+# startup.
 SETTLE = 1.0
-# The same for a member that has ended by itself before. systemd starts it again after
-# five seconds, so one look before that shows whether it has ended.
+# The settle time for a member that has crashed before. Keep it below RestartSec=5 in
+# etcd.service, or systemd could restart the member before a poll notices the crash.
 SETTLE_AFTER_FAILURE = 4.0
 
 T = TypeVar("T")
 
 
 def alarm_hint(kinds: Collection[str]) -> str:
-    """What ends alarms of these kinds."""
+    """Return a hint on how to resolve alarms of the given kinds."""
     return "; ".join(hint for kind, hint in ALARM_HINTS.items() if kind in kinds)
 
 
 def query_ignoring_nospace(host: Host) -> View:
-    """``query_member``, for a change that is allowed while the quota is full."""
+    """Query a member for an operation that is allowed despite a NOSPACE alarm."""
     return query_member(host).without_nospace()
 
 
 def query_ignoring_alarms(host: Host) -> View:
-    """``query_member``, for a change of the membership: it is allowed under any alarm,
-    because it is the cure for some."""
+    """Query a member for an operation that is allowed despite any alarm.
+
+    Membership changes need this because replacing a member is how some alarms are
+    resolved.
+    """
     return query_member(host).without_alarms()
 
 
 def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
-    """Raise this ``error`` if no member can commit.
+    """Raise ``error`` if the cluster is known to have no quorum or is not deployed.
 
-    It says why, which etcdctl does not.
+    Unlike etcdctl's own error, the message explains what is wrong with each member.
     """
     views = query_members(run)
     is_undeployed = bool(views) and all(view.is_new for view in views.values())
@@ -76,13 +79,17 @@ def wait_until(
     accept_on_timeout: Callable[[T], bool] = lambda result: False,
     interval: Callable[[], float] = lambda: POLL_INTERVAL,
 ) -> T:
-    """Call ``poll`` until nothing is ``blockers`` from its result, and return that
-    result.
+    """Poll until there is no reason left to wait, and return the last result.
 
-    ``blockers`` returns the reasons to wait; they are shown to the operator. After
-    ``seconds`` (else ``run.timeout``) a result that is ``accept_on_timeout`` is returned; any
-    other ends the run with ``Unhealthy``. ``interval``: seconds until the next look; after
-    a slow one it is longer, see ``MAX_POLL_INTERVAL``.
+    Raise ``Unhealthy`` with the remaining reasons on timeout.
+
+    Args:
+        poll: Fetches the current state.
+        blockers: Returns the reasons to keep waiting, which are shown to the operator.
+        seconds: The timeout. Defaults to ``run.timeout``.
+        accept_on_timeout: On timeout, decides whether to accept the last result anyway.
+        interval: Returns the delay before the next poll, in seconds. A slow poll can
+            extend it (see ``MAX_POLL_INTERVAL``).
     """
     limit = run.timeout if seconds is None else seconds
     started_at = time.monotonic()
@@ -116,18 +123,18 @@ def wait_healthy(
     settle: float = 0.0,
     is_ready: bool = False,
 ) -> Views:
-    """Wait until the cluster has been healthy for ``settle`` seconds; returns what
-    every member answered then.
+    """Wait until the cluster has been healthy for ``settle`` seconds.
 
-    ``Unhealthy`` with all remaining reasons when the time is up. A full quota ends the
-    wait at once if it is the only reason: waiting does not free space. ``is_ready``:
-    the member that was restarted has just said so, so ``settle`` begins now, and the
-    first look comes at its end.
+    Return each member's status from the last poll. Raise ``Unhealthy`` on timeout, or
+    immediately if a NOSPACE alarm is the only problem, since waiting will not clear it.
+
+    Pass ``is_ready`` if the restarted member has just notified systemd that it is
+    ready. The settle time then starts now instead of at the first healthy poll.
     """
     healthy_since: float | None = None
     if is_ready:
         healthy_since = time.monotonic()
-        time.sleep(settle)  # one look is enough then: see `pause`
+        time.sleep(settle)  # a single poll afterward is enough; see interval()
 
     def blockers(views: Views) -> Sequence[Reason]:
         nonlocal healthy_since
@@ -146,8 +153,8 @@ def wait_healthy(
     def interval() -> float:
         if healthy_since is None:
             return POLL_INTERVAL
-        # One look at the end of that time is enough: etcd.service starts a failed
-        # member again after five seconds.
+        # Sleep through the rest of the settle time. A member that crashes meanwhile
+        # will still be down, because systemd waits five seconds to restart it.
         return max(healthy_since + settle - time.monotonic(), 0.0)
 
     return wait_until(

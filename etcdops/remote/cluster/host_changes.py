@@ -1,5 +1,8 @@
-"""Change hosts: find what should be on each, fetch the release, have etcd test its new
-configuration, send changes."""
+"""Compute the changes that each host needs, and apply them.
+
+This covers building the desired state of each host, downloading the etcd release,
+having etcd validate a new configuration, and pushing the files.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +35,17 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.remote.ssh import Host
 
-# of each host, by its name
+# The pending changes, by host name.
 Changes = Mapping[str, Sequence[Change]]
 
 
 def desired_states(
     run: Run, facts: Facts, token: str | None = None
 ) -> dict[str, desired.DesiredHost]:
-    """What should be on each host in ``facts``, with the certificates that are in
-    pki.dir now.
+    """Return the desired state of each host in ``facts``.
 
-    ``token``: the initial-cluster-token, if it is not the one that ``facts`` tell.
+    The certificates are those currently in pki.dir. ``token`` overrides the
+    initial-cluster-token, which is otherwise chosen by ``find_token``.
     """
     tls = run.config.cluster.tls
     now = run.now()
@@ -67,7 +70,7 @@ def desired_states(
 def changes_for(
     wanted: Mapping[str, desired.DesiredHost], *groups: desired.ResourceGroup
 ) -> Changes:
-    """What these ``groups`` of a deploy change on each host."""
+    """Return the changes that each host needs in the given resource groups."""
     return {
         name: diff(desired.resources(target, *groups), target.facts)
         for name, target in wanted.items()
@@ -75,18 +78,21 @@ def changes_for(
 
 
 def release_changes(changes: Sequence[Change]) -> list[Change]:
-    """Those of ``changes`` that install a release."""
+    """Return the changes that install an etcd release."""
     return [change for change in changes if isinstance(change.resource, Release)]
 
 
 def find_token(config: Config, facts: Facts) -> str:
-    """The token that the members started with, or the one that an interrupted deploy
-    has written; else a new one."""
+    """Return the initial-cluster-token to use for these hosts.
+
+    Prefer the token that the members were started with, then one left by an interrupted
+    deploy. If there is neither, generate a new one.
+    """
     started = [fact.token for fact in facts.values() if fact.has_data]
     prepared = [
         fact.token
         for fact in facts.values()
-        # once a cluster has formed, it says "existing"
+        # Once a cluster has formed, the state is "existing".
         if fact.conf.get("ETCD_INITIAL_CLUSTER_STATE") == "new"
         and fact.token.startswith(f"{config.cluster.name}-")
     ]
@@ -94,11 +100,11 @@ def find_token(config: Config, facts: Facts) -> str:
 
 
 def new_token(config: Config, facts: Facts) -> str:
-    """A token that no cluster has had: etcd derives the cluster's id from it, so no
-    member of an old one can join.
+    """Generate a unique initial-cluster-token.
 
-    Its time tells which of two clusters is the newer one. So it is later than that of
-    any token on these hosts, even if a clock was wrong.
+    etcd derives the cluster ID from the token, so members of an old cluster cannot join
+    the new one. The token's timestamp identifies the newer of two clusters, so it is
+    made later than that of any token on these hosts, even if a clock was wrong.
     """
     seen = filter(None, (token_time(fact.token) for fact in facts.values()))
     later = [datetime.fromisoformat(time) + timedelta(seconds=1) for time in seen]
@@ -107,16 +113,16 @@ def new_token(config: Config, facts: Facts) -> str:
 
 
 def with_tls(run: Run) -> Run:
-    """The same run for a cluster with TLS, whatever config.yaml says."""
+    """Return a derived run with TLS enabled, regardless of config.yaml."""
     cluster = run.config.cluster.model_copy(update={"tls": True})
     return run.with_config(run.config.model_copy(update={"cluster": cluster}))
 
 
 def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archive]:
-    """Download and verify the release for each host that needs it, before any host is
-    changed.
+    """Download and verify the release archive for each host that needs one.
 
-    A dry run only raises the errors that can be found without a download.
+    Call this before changing any host. A dry run downloads nothing, and raises only the
+    errors that can be detected without a download.
     """
     version = run.config.cluster.version
     needed = {
@@ -146,10 +152,12 @@ def push(
     *,
     conf_is_tested: bool = False,
 ) -> None:
-    """Make ``changes`` on all hosts at once.
+    """Apply ``changes`` to all hosts in parallel.
 
-    ``facts``: of the hosts that may need the release. ``conf_is_tested``: etcd runs
-    with these settings already.
+    Args:
+        facts: Must include every host on which a release is to be installed.
+        conf_is_tested: Skip validating the configuration, because etcd is already
+            running with these settings.
     """
     names = [name for name, changes_on_host in changes.items() if changes_on_host]
     if not names:
@@ -176,9 +184,9 @@ def on_hosts(
     lines: Mapping[str, Sequence[str]],
     work: Callable[[Host], object],
 ) -> Step:
-    """The step that runs ``work`` where there is something to change.
+    """Return a step that runs ``work`` on each host that has changes.
 
-    ``lines``: the changes on each host, in words.
+    ``lines`` describes the changes, by host name.
     """
 
     def do() -> None:
@@ -191,10 +199,10 @@ def on_hosts(
 
 
 def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> None:
-    """Have the new release test the new etcd.conf on each host; ``Refused`` with what
-    it does not accept.
+    """Have the configured etcd release validate the new etcd.conf on each host.
 
-    ``etcd``: its program, on the hosts where that is not in /opt/etcd.
+    Raise ``Refused`` with etcd's errors if it rejects any. ``etcd`` gives the path of
+    the binary for hosts where it is not in /opt/etcd.
     """
     confs = {
         name: change.resource.content or b""
@@ -233,9 +241,10 @@ def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> Non
 def warn_of_drift(
     run: Run, facts: Facts, files: Sequence[UnmanagedFile] | None = None
 ) -> None:
-    """Show what only the hosts have, before a run writes their configuration.
+    """Warn about manual changes on the hosts before a run overwrites them.
 
-    ``files``: those that the run replaces, if it knows them.
+    ``files`` lists the unmanaged files that the run will replace. By default they are
+    derived from the desired state.
     """
     edits = [
         edit for fact in facts.values() for edit in config_drift.find(run.config, fact)
@@ -248,9 +257,10 @@ def warn_of_drift(
 
 
 def find_unmanaged_files(run: Run, facts: Facts) -> list[UnmanagedFile]:
+    # A restart works without pki.dir, and tasks that need it report the error.
     try:
         wanted = desired_states(run, facts)
-    except UsageError:  # a restart needs no pki.dir, and other tasks report this
+    except UsageError:
         return []
     return [
         file
@@ -260,7 +270,10 @@ def find_unmanaged_files(run: Run, facts: Facts) -> list[UnmanagedFile]:
 
 
 def confirm_lockout(run: Run, files: Sequence[UnmanagedFile]) -> None:
-    """Ask before a file is replaced that clients need. It has been shown why."""
+    """Ask for confirmation before replacing unmanaged files that clients depend on.
+
+    The caller must already have shown the details (see ``warn_of_drift``).
+    """
     if needed := sorted({file.path for file in files if file.locks_out}):
         run.confirm(
             f"This replaces {' and '.join(needed)}, and locks out those who need what"
@@ -278,11 +291,11 @@ def record_joined(
     *,
     keep_settings: bool = False,
 ) -> None:
-    """Write identity.json for each of ``names``, members that have joined since
-    ``facts``.
+    """Write identity.json on the hosts ``names``, whose members have just joined.
 
-    From then on the unit does not start etcd if the data directory is empty.
-    ``keep_settings`` is for ``desired.after_joining``.
+    Once that file exists, the unit refuses to start etcd with an empty data directory.
+    ``facts`` were read before the members joined and ``views`` afterward.
+    ``keep_settings`` is passed to ``desired.after_joining``.
     """
     current_facts = {}
     for name, view in views.items():

@@ -1,4 +1,4 @@
-"""Install a systemd timer on every host, such as the one of the scheduled backups."""
+"""Install a systemd timer on every host, for example for scheduled backups."""
 
 from __future__ import annotations
 
@@ -16,22 +16,30 @@ from etcdops.remote.ssh import Host
 
 @dataclass(frozen=True)
 class HostTimer:
-    """A timer on one host: the files that it needs, and whether it ``runs`` now."""
+    """The desired and current state of a timer on one host.
+
+    Attributes:
+        files: The files that the timer needs.
+        runs: Whether the timer is currently active.
+        unwanted: Files from an earlier configuration, to be removed.
+        writes_to: Directories that must be writable, even if they already exist.
+    """
 
     facts: HostFacts
     files: Sequence[Resource]
     runs: bool
-    unwanted: Sequence[str] = ()  # files of an earlier configuration
-    writes_to: Sequence[str] = ()  # folders, also if they are there already
+    unwanted: Sequence[str] = ()
+    writes_to: Sequence[str] = ()
 
 
 def install(
     run: Run, title: str, unit: str, timers: Mapping[str, HostTimer], then: str = ":"
 ) -> Step:
-    """The step that installs the timer of ``unit``, such as etcdops-backup, on the
-    hosts where it is missing, differs or does not run.
+    """Return a step that installs and restarts a timer wherever that is needed.
 
-    ``then``: a command for each of these hosts after that.
+    A host is skipped if its timer is up to date and active. ``unit`` is the name
+    without a suffix, such as etcdops-backup. ``then`` is a shell command to run after
+    the restart.
     """
     changes = {name: diff(timer.files, timer.facts) for name, timer in timers.items()}
     preflight.refuse(

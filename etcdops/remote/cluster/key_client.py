@@ -1,4 +1,4 @@
-"""Reads and writes keys, which may have any bytes, through etcdctl on a host."""
+"""Read and write arbitrary binary keys and values through etcdctl on a host."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 
-# seconds; without a quorum, `etcdctl txn` would try to write for ever
+# In seconds. Without a quorum, `etcdctl txn` would retry a write forever.
 WRITE_TIMEOUT = 30.0
-BATCH = 100  # requests in one transaction; etcd allows 128
-FIRST_PAGE = 100  # keys with their values in the first answer of etcd
-MAX_PAGE = 10_000  # and in a later one
-PAGE_SIZE = 8 << 20  # bytes that the values in one answer should have
+BATCH = 100  # requests per transaction; etcd allows 128
+FIRST_PAGE = 100  # number of keys in the first page of a range read
+MAX_PAGE = 10_000  # maximum number of keys in later pages
+PAGE_SIZE = 8 << 20  # target size of the values in one page, in bytes
 TOO_LARGE_HINT = (
     "for larger values, raise max-request-bytes under cluster.settings; above 2 MiB"
     " this needs etcd 3.6"
 )
-# What etcd or etcdctl says, and what to do about it.
+# Hints for known error messages from etcd and etcdctl.
 HINTS = {
     messages.QUOTA_IS_FULL: "to free space: `inv space`",
     messages.IS_COMPACTED: (
@@ -46,7 +46,7 @@ HINTS = {
 
 
 class KeyClient:
-    """Reads and writes keys through the first host whose member can commit."""
+    """A key-value client that runs on the first host whose member can commit."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -56,7 +56,7 @@ class KeyClient:
         return choose_host(self._run, CAN_COMMIT)
 
     def cluster_id(self) -> str:
-        """The hexadecimal id of the cluster, '' if etcd does not tell it."""
+        """Return the cluster ID in hexadecimal, or '' if etcd does not report it."""
         result = run_etcdctl(
             self._run, self._host, ["get", "etcdops", "--keys-only", "--write-out=json"]
         )
@@ -65,26 +65,26 @@ class KeyClient:
         return ""
 
     def revision(self) -> int:
-        """The newest revision of the cluster."""
+        """Return the cluster's current revision."""
         return int(self.send("get --keys-only", b"etcdops")["header"]["revision"])
 
     def send(self, command: str, *operands: bytes) -> dict[str, Any]:
-        """etcd's answer to one get, put or del."""
+        """Send a single get, put or del request and return etcd's response."""
         (reply,) = self.send_all([request(command, *operands)])
         return reply
 
     def send_all(
         self, requests: Sequence[str], conditions: Sequence[str] = ()
     ) -> list[dict[str, Any]]:
-        """etcd's answers to ``requests``, which happen all or not at all; no answers if
-        a condition does not hold.
+        """Send ``requests`` as one transaction and return etcd's responses.
 
-        They are sent as a transaction, which etcdctl reads from standard input: so keys
-        and values may have any bytes, and `ps` does not show them.
+        Return an empty list if any of the ``conditions`` is false. etcdctl reads the
+        transaction from standard input, so keys and values can contain any bytes and do
+        not show up in ``ps``.
         """
         lines = [*conditions, "", *requests, "", "", ""]
         text = "\n".join(lines).encode()
-        timeout = None  # the answer to a read may take long to arrive
+        timeout = None  # use the default, since a large read can be slow
         if not all(request.startswith("get ") for request in requests):
             timeout = min(WRITE_TIMEOUT, self._run.config.ssh.command_timeout)
         try:
@@ -100,6 +100,7 @@ class KeyClient:
             if isinstance(failed, CommandKilled) and '{"' in failed.stderr:
                 failed.message = failed.why  # omit etcdctl's JSON log
             raise
+        # Output that cannot be parsed is reported as an error below.
         with suppress(ValueError, LookupError, TypeError, AttributeError):
             output = json.loads(result.stdout)
             replies = [
@@ -117,11 +118,10 @@ class KeyClient:
         raise self._run.credentials.denial(message) or OpsError(message, hint=hint)
 
     def read(self, first: bytes, end: bytes, revision: int = 0) -> Iterator[KeyValue]:
-        """The keys from ``first`` to before ``end``, in order, as they were at
-        ``revision``; 0: as they are now.
+        """Yield the keys in the range [``first``, ``end``) in order.
 
-        They come in pages, which are larger if the values are small, so that little
-        memory is needed.
+        ``revision`` 0 means the current revision. To limit memory use, the keys are
+        fetched in pages whose length adapts to the size of the values.
         """
         limit = FIRST_PAGE
         while True:
@@ -135,11 +135,11 @@ class KeyClient:
             limit = max(1, min(MAX_PAGE, limit * PAGE_SIZE // size))
 
     def read_each(self, keys: Sequence[bytes]) -> Iterator[KeyValue]:
-        """Those of the ``keys`` that exist now."""
+        """Return the current entries for ``keys``, skipping keys that do not exist."""
         return map(parse_key_value, self._get_each("get", keys))
 
     def created(self, keys: Sequence[bytes]) -> dict[bytes, int]:
-        """The revision that has created each of the ``keys`` that exist now."""
+        """Return the create revision of each of the ``keys`` that currently exists."""
         return {
             base64.b64decode(entry["key"]): int(entry["create_revision"])
             for entry in self._get_each("get --keys-only", keys)
@@ -155,7 +155,7 @@ class KeyClient:
 
 
 def parse_key_value(entry: Mapping[str, Any]) -> KeyValue:
-    """As etcdctl prints it, which leaves out zero values."""
+    """Parse an entry of etcdctl's JSON output, which omits zero values."""
     return KeyValue(
         base64.b64decode(entry["key"]),
         base64.b64decode(entry.get("value", "")),

@@ -1,4 +1,4 @@
-"""Choose the next leader, and have the present one hand over to it."""
+"""Transfer the Raft leadership to another member."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ MAX_REQUESTS = 3
 
 
 def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
-    """Make ``target`` the leader, or else the most up-to-date voter, and wait until
-    every member that answers follows it."""
+    """Make ``target`` the leader, and wait until all responding members follow it.
+
+    The default target is the most up-to-date voter.
+    """
     leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
     id_ = quorum_and_leader.voters(views)[target].member_id
@@ -35,10 +37,10 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
 def _request_transfer(
     run: Run, names: Collection[str], leader: str, target: str, target_id: str
 ) -> None:
-    """Ask the leader to hand over, or whoever leads by then, a few times.
+    """Request a leadership transfer, retrying with whichever member leads by then.
 
-    The leader sends the target one message, and gives up after an election timeout, but
-    etcdctl goes on waiting.
+    A transfer can fail silently: the leader sends the target a single message and gives
+    up after an election timeout, while etcdctl keeps waiting.
     """
     failed = f"did not hand over to {target}: "
     for attempts_left in reversed(range(MAX_REQUESTS)):
@@ -56,16 +58,16 @@ def _request_transfer(
         leader = quorum_and_leader.find_leader(current)
         if leader == target:
             return
-        # without one here, a host that cannot be reached may lead
+        # If no leader was found, it may be on an unreachable host.
         if not (attempts_left and leader):
             responses.raise_errors()
         run.ui.line(f"{next(iter(responses.errors.values()))}; trying again")
 
 
 def _leader_blockers(views: Views) -> Sequence[Reason]:
-    """Why nobody can be asked to hand over yet.
+    """Return the reasons why there is no leader to send a transfer request to yet.
 
-    The others may still name a leader that has just ended.
+    The other members may still report a leader that has just exited.
     """
     if reasons := list(cluster_health.leader_problems(views)):
         return reasons
@@ -75,8 +77,10 @@ def _leader_blockers(views: Views) -> Sequence[Reason]:
 
 
 def successor(views: Mapping[str, View], leader: str) -> str:
-    """The best next leader: of the voters that can commit, the one that has applied
-    most entries."""
+    """Return the best candidate to replace ``leader``.
+
+    Among the voters that can commit, that is the one with the highest applied index.
+    """
     applied = {
         name: status.applied
         for name, status in quorum_and_leader.voters(views).items()

@@ -1,4 +1,4 @@
-"""Asks members what they say of themselves, each on its own host in one round trip."""
+"""Query the status of members, each on its own host and in a single round trip."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def query_members(
     queries: str = QUERIES,
     also: Probes = (),
 ) -> Views:
-    """Ask these members, or all, at the same time."""
+    """Query the members ``names`` (default: all) in parallel."""
     return run.fleet.try_all(lambda host: query_member(host, queries, also), names)
 
 
 def query_member(host: Host, queries: str = QUERIES, also: Probes = ()) -> View:
-    """What the member on ``host`` answers to ``queries``, and the host to ``also``.
+    """Run ``queries`` against the member on ``host``, and the probes in ``also``.
 
-    ``Denied`` if etcd does not accept our user.
+    Raise ``Denied`` if etcd rejects our credentials.
     """
     program = with_queries(host_scripts.STATUS, queries, also)
     report = Report(retry_if_lost(lambda: host.run_with_credentials(program)).stdout)

@@ -1,10 +1,12 @@
-"""Shuts out a host whose member has left: nobody gets into the cluster with its
-certificates any more.
+"""Revoke the certificates of a removed member, so that its host loses access.
 
-Their serial numbers go on the revocation list, which every member reads at each
-handshake, on both ports. As long as the certificates are in pki.dir/members/NAME, this
-is still to be done. Then the folder is moved away, so that a new member of that name
-gets new keys.
+The serial numbers are added to the certificate revocation list (CRL), which members
+read at every handshake on both ports. The directory pki.dir/members/NAME is then set
+aside, so that a new member with the same name gets new keys. As long as that directory
+has certificates, their revocation is still pending.
+
+Operators may have several copies of pki.dir, so a host can have certificates that this
+copy did not issue.
 """
 
 from __future__ import annotations
@@ -32,8 +34,11 @@ ROTATE_CA_HINT = (
 
 
 def has_keys(run: Run, name: str, own: HostFacts | None = None) -> bool:
-    """Whether there are certificates for a member of this name: in pki.dir, or on its
-    host, whose facts are ``own``, from another copy of pki.dir."""
+    """Return whether any certificates exist for the member ``name``.
+
+    They may be in pki.dir, or on the member's host (described by ``own``) if a
+    different copy of pki.dir issued them.
+    """
     if not run.config.cluster.tls:
         return False
     local_serials = revocation.serials_in(run.keystore.directory / MEMBERS / name)
@@ -41,8 +46,10 @@ def has_keys(run: Run, name: str, own: HostFacts | None = None) -> bool:
 
 
 def refuse_stale_crl(run: Run, others: Facts) -> None:
-    """``Refused`` if the list in pki.dir is older than that of a host: sending it would
-    let somebody in again."""
+    """Raise ``Refused`` if the CRL in pki.dir is older than the CRL on any host.
+
+    Pushing it would make revoked certificates valid again.
+    """
     keystore = run.keystore
     if run.config.cluster.tls and keystore.directory.exists():
         local_crl = keystore.read(REVOKED)
@@ -54,9 +61,13 @@ def refuse_stale_crl(run: Run, others: Facts) -> None:
 def steps(
     run: Run, name: str, others: Facts, own: HostFacts | None = None
 ) -> list[Step]:
-    """Revoke the certificates of ``name``, which is no member any more, and send the
-    list to the hosts ``others``. ``own``: the facts of its host, if it may have some
-    that another copy of pki.dir has issued."""
+    """Return the steps that revoke a former member's certificates and push the CRL.
+
+    Args:
+        others: The hosts that receive the CRL.
+        own: The former member's host, if it may have certificates issued by a different
+            copy of pki.dir.
+    """
     if not run.config.cluster.tls:
         return []
     revoke_step = revocation_step(run, [name], own)
@@ -73,7 +84,10 @@ def steps(
 def revocation_step(
     run: Run, names: Sequence[str], own: HostFacts | None = None
 ) -> Step:
-    """Revoke the certificates of these members. ``own``: as for ``steps``."""
+    """Return a step that revokes these members' certificates in pki.dir.
+
+    See ``steps`` for ``own``.
+    """
     pki = run.config.pki.dir
 
     def revoke_all() -> None:
@@ -92,13 +106,14 @@ def revocation_step(
 
 
 def _crl_changes(run: Run, others: Facts, *, is_known: bool = True) -> Changes:
-    """The hosts that have another revocation list than pki.dir, and the change.
+    """Return the changes for the hosts whose CRL differs from the one in pki.dir.
 
-    ``is_known``: False if somebody is yet to be put on the list.
+    ``is_known`` is False if an earlier step will add to the CRL, so that its final
+    content is not known yet.
     """
     crl = run.keystore.read(REVOKED)
     if is_known and crl is None:
-        return {}  # nobody was ever on it
+        return {}  # nothing has ever been revoked
     new = File(paths.REVOKED, crl if is_known else None)
     changes = {
         host: diff([new], fact)
@@ -113,14 +128,13 @@ def _crl_changes(run: Run, others: Facts, *, is_known: bool = True) -> Changes:
 
 
 def serials_from_other_copy(run: Run, fact: HostFacts) -> frozenset[int]:
-    """The certificates on a host that another copy of pki.dir has issued: this one does
-    not know them."""
+    """Return the serial numbers on a host that this copy of pki.dir does not know."""
     pki = run.keystore.directory
     return on_host(fact) - revocation.in_use(pki) - revocation.read(pki)
 
 
 def on_host(fact: HostFacts) -> frozenset[int]:
-    """The serial numbers of the certificates on a host."""
+    """Return the serial numbers of the certificates on a host."""
     return frozenset(
         serial
         for pem in fact.certificates.values()
@@ -129,8 +143,10 @@ def on_host(fact: HostFacts) -> frozenset[int]:
 
 
 def record_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
-    """Record the certificates that another copy of pki.dir has issued for members, so
-    that they are revoked with the member."""
+    """Record member certificates that were issued by a different copy of pki.dir.
+
+    This ensures that they too are revoked when the member is removed.
+    """
     if not run.config.cluster.tls:
         return
     pki = run.keystore.directory
@@ -143,10 +159,11 @@ def record_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
 def warn_of_other_copy(
     run: Run, name: str, own: HostFacts | None, others: Facts
 ) -> None:
-    """Say that another copy of pki.dir may have renewed the certificates of ``name``,
-    and cannot be revoked here.
+    """Warn if ``name`` may have certificates that cannot be revoked from here.
 
-    ``own``: the facts of its host, which may still have them.
+    If a different copy of pki.dir renewed the certificates on ``others``, it may also
+    have renewed those of ``name``. There is no warning if they can still be read from
+    the member's host, which ``own`` describes.
     """
     if not run.config.cluster.tls or (own and own.certificates):
         return
@@ -162,8 +179,7 @@ def warn_of_other_copy(
 
 
 def revoke(run: Run, name: str) -> None:
-    """Put the certificates of ``name`` on the list in pki.dir, and move its folder
-    away."""
+    """Add the certificates of ``name`` to the local CRL, and set them aside."""
     pki = run.keystore.directory
     now = run.now()
     directory = pki / MEMBERS / name
@@ -186,7 +202,7 @@ def revoke(run: Run, name: str) -> None:
 
 
 def set_aside(pki: Path, directory: Path, now: datetime) -> None:
-    """Move the certificates of somebody who is shut out to pki.dir/revoked."""
+    """Move a directory of revoked certificates to pki.dir/revoked."""
     with atomic_file.locked(pki):
         moved = pki / "revoked" / f"{directory.name}-{now:%Y%m%dT%H%M%SZ}"
         atomic_file.create_private_dir(moved.parent)
@@ -198,9 +214,11 @@ def _is_set_aside(pki: Path, name: str) -> bool:
 
 
 def lost_hosts(run: Run, facts: Iterable[HostFacts]) -> list[str]:
-    """The members in pki.dir that are on none of the hosts ``facts``.
+    """Return the members that have certificates in pki.dir but whose host is gone.
 
-    A host without certificates is a new one, and must not get those of a lost one.
+    A member's host is gone if it is not in ``facts``. A host without certificates is a
+    replacement and must not inherit its predecessor's, so its member is included too,
+    provided that new certificates can be issued.
     """
     members = {fact.name: fact for fact in facts}
     lost = []
@@ -214,14 +232,14 @@ def lost_hosts(run: Run, facts: Iterable[HostFacts]) -> list[str]:
 
 
 def can_issue(run: Run) -> bool:
-    """Whether certificates can be issued here: the key of a CA may be elsewhere."""
+    """Return whether the private keys of all CAs are available on this machine."""
     return all(ca and ca.key_pem for _, ca in run.keystore.cas())
 
 
 def custom_crl_setting(run: Run) -> str:
-    """The setting with which the operator names a revocation list, '' if there is none.
+    """Return the name of the setting that points to the operator's own CRL, or ''.
 
-    etcd reads that list then, and not ours.
+    If there is one, etcd reads that CRL instead of ours.
     """
     for setting in REVOCATION_SETTINGS.values():
         if setting in run.config.cluster.settings:
@@ -230,11 +248,13 @@ def custom_crl_setting(run: Run) -> str:
 
 
 def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
-    """Say which members read the list only after a restart, because they were started
-    before both of their ports had one, and whether their release ignores it.
+    """Warn if members will keep accepting the revoked certificates of ``name``.
 
-    If nothing of ``name`` could be revoked, ``revoke`` or its caller has said so, and a
-    restart would not help.
+    That happens if their etcd release ignores the CRL, if they use the operator's own
+    CRL, or if they were started without a CRL for both ports and need a restart.
+
+    Do nothing if no certificates could be revoked. ``revoke`` or its caller has already
+    reported that, and a restart would not help.
     """
     if not run.config.cluster.tls or not _is_set_aside(run.keystore.directory, name):
         return

@@ -1,8 +1,7 @@
-"""Restart the members of a live cluster one at a time, each only while the whole
-cluster is healthy.
+"""Restart the members of a live cluster one at a time, behind the health gate.
 
-If a member does not start with its new release or configuration, it gets the old one
-back, and the run ends there.
+The run stops at the first member that fails. If the caller supplies a ``Rollback``,
+that member is first returned to its old release or configuration.
 """
 
 from __future__ import annotations
@@ -25,13 +24,17 @@ from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 
 @dataclass(frozen=True)
 class Rollback:
-    """How to bring a member that does not start with something ``new`` back to the
-    ``old`` (texts for messages).
+    """How to undo a change to a member that fails to start with it.
 
-    ``is_serving_new``: whether the member commits, with what is new. It then stays as it
-    is: another member is in trouble. ``verify`` raises if the member is back, but not
-    as it should be. ``rollback_blocker``: why the member must not go back, '' if it may.
-    ``cancel_hint``: how to cancel the whole change.
+    Attributes:
+        new: A name for the new state, for messages, such as "etcd 3.6.0".
+        old: A name for the previous state.
+        is_serving_new: Returns whether the member can commit in the new state. If so,
+            the problem lies with another member, and this one is not rolled back.
+        undo: Restores the previous state.
+        verify: Raises if the member has restarted but is not in the expected state.
+        rollback_blocker: Returns why the member must not be rolled back, or ''.
+        cancel_hint: How to cancel the entire change.
     """
 
     new: str
@@ -46,11 +49,11 @@ class Rollback:
 def one_by_one(
     run: Run, names: Sequence[str], done: str = "restarted"
 ) -> Iterator[tuple[str, Sequence[str]]]:
-    """Yield each member, the leader last, with those that come after it; ``done`` as
-    for ``Interrupts.one_by_one``.
+    """Yield each member together with the members that remain, the leader last.
 
-    First all members must hold the same data: a restart may make any of them the
-    leader, and a leader with wrong data spreads it.
+    First check that the cluster is healthy and that all members hold the same data,
+    because a restart can make any of them the leader, and a leader spreads its corrupt
+    data. See ``Interrupts.one_by_one`` for ``done``.
     """
     if not names:
         return
@@ -68,10 +71,10 @@ def rolling_step(
     steps_for: Callable[[str, Sequence[str]], Sequence[Step]],
     done: str,
 ) -> Step:
-    """The steps of one member after the other, as ``one_by_one`` yields them.
+    """Return a step that runs each member's steps in turn, using ``one_by_one``.
 
-    ``steps_for`` gets a member, and those that come after it. If another member leads by
-    the time of this step, that one comes last.
+    ``steps_for`` receives a member and the members that remain. The order is chosen
+    when the step runs, so it differs from the plan if the leader has changed.
     """
 
     def do() -> None:
@@ -87,8 +90,11 @@ def restart_all(
     changes: Changes,
     rollbacks: Mapping[str, Rollback] = {},
 ) -> None:
-    """Restart these members one by one, each for its reason, and send it its changes
-    right before. ``rollbacks``: what undoes them if that fails, by member."""
+    """Restart the members in ``reasons`` one at a time.
+
+    Each member receives its ``changes`` just before its restart. All three mappings are
+    keyed by member name.
+    """
     for name, remaining in one_by_one(run, [*reasons]):
         why = f" ({reasons[name]})" if reasons[name] else ""
         run.ui.step(f"Restart {name}{why}")
@@ -104,11 +110,11 @@ def restart_member(
     prepare: Callable[[], None],
     rollback: Rollback | None = None,
 ) -> None:
-    """Restart one member while the cluster is healthy, and roll back if that fails.
+    """Restart one member once the cluster is healthy, and roll back on failure.
 
-    ``prepare`` is called just before the restart, and puts in place what the member
-    reads when it starts. ``remaining``: the members that come after it; an error says that
-    they were not touched.
+    Args:
+        remaining: The members still to be restarted, which an error lists as unchanged.
+        prepare: Called just before the restart to install the member's new files.
     """
     wait_until_safe(run, name)
     failure_phrase = "could not be given"
@@ -122,8 +128,8 @@ def restart_member(
         if isinstance(error, LockLost):
             failed: OpsError = error
             failed.message += f"; {name} was being restarted, and may be down"
-        # A member that serves stays as it is: another one is in trouble, and two must
-        # not be down.
+        # Do not roll back a member that is serving. The problem then lies with another
+        # member, and a second one must not go down.
         elif rollback is None or (
             isinstance(error, Unhealthy) and rollback.is_serving_new()
         ):
@@ -137,8 +143,7 @@ def restart_member(
 
 
 def restart_error(run: Run, name: str, error: OpsError) -> OpsError:
-    """The error to report: ``name`` did not start, or it did, and the cluster is not
-    healthy."""
+    """Return the error for a restart that failed or left the cluster unhealthy."""
     if isinstance(error, Unhealthy):
         message = f"not healthy after the restart of {name}: {error.message}"
         return Unhealthy(message, hint=health_gate.resume_hint(run))
@@ -149,9 +154,9 @@ def restart_error(run: Run, name: str, error: OpsError) -> OpsError:
 def roll_back(
     run: Run, name: str, message: str, hint: str, rollback: Rollback
 ) -> OpsError:
-    """Bring ``name`` back to what it was, if it may go back.
+    """Roll back the member ``name`` if that is allowed.
 
-    Returns the error, which begins with ``message``.
+    Return the error to raise, which is ``message`` followed by the outcome.
     """
     if why := rollback.rollback_blocker():
         return HostError(
@@ -178,25 +183,26 @@ def roll_back(
 
 
 def wait_until_safe(run: Run, name: str) -> None:
-    """Wait until the cluster is healthy. If ``name`` leads, make another member the
-    leader.
+    """Wait until the cluster is healthy, and move the leadership away from ``name``.
 
-    ``Refused`` if the others have no quorum without ``name``. A full quota does not
-    prevent a restart, because the restart may bring a larger one.
+    Raise ``Refused`` if stopping ``name`` would break the quorum. A NOSPACE alarm does
+    not block the restart, because the restart may be what raises the quota.
     """
     views = health_gate.wait_healthy(run, poll=health_gate.query_ignoring_nospace)
     _require_quorum_without(run, views, name)
     run.check_canary()
-    # an election stops writes for a second, a handover does not
+    # An election blocks writes for a second, whereas a transfer does not.
     if views[name].is_leader and len(views) > 1:
         leader.hand_over(run, views)
-    # An upgrade that was killed may have left its temporary setting there.
+    # An upgrade that was killed may have left its temporary setting behind.
     run.fleet.on(name, lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"))
 
 
 def require_third_member(run: Run, views: Views, names: Sequence[str]) -> None:
-    """A dry run refuses to restart ``names`` in a cluster of two, as the run will when
-    it comes to the first of them."""
+    """In a dry run, refuse a rolling restart of a two-member cluster.
+
+    A real run refuses when it reaches the first of ``names``.
+    """
     if run.dry_run and names and len(run.config.names) == 2:
         _require_quorum_without(run, views, names[0])
 
@@ -205,7 +211,7 @@ def _require_quorum_without(run: Run, views: Views, name: str) -> None:
     unsafe = quorum_and_leader.quorum_loss_reason(run.config.names, views, name)
     if not unsafe:
         return
-    # with all members healthy, this is a cluster of two
+    # All members are healthy at this point, so the cluster must have only two.
     task = run.command.split()
     next_step = "the same command again"
     if "restart" in task:

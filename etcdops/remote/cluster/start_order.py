@@ -1,5 +1,7 @@
-"""Start members side by side, but some of them first: in the wrong order, a start takes
-many seconds longer."""
+"""Start several members in an order that keeps them from delaying each other.
+
+Starting them all at once takes many seconds longer (see ``start_first``).
+"""
 
 from __future__ import annotations
 
@@ -14,24 +16,28 @@ from etcdops.remote.hosts import apply
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import timeout_for_size
 
-# Seconds that a member gets to answer its peers. It takes nearly as long if one of them
-# is away.
+# Seconds to wait for a member to start responding to its peers. It needs almost this
+# long if one of them is unreachable.
 PEER_RESPONSE_TIMEOUT = 8
-MESSAGE_DELAY = 5  # seconds of waiting before the operator is told so
+MESSAGE_DELAY = 5  # seconds before the "waiting" message
 
 
 def start_members(
     run: Run, verbs: Mapping[str, str], with_data: Collection[str], size: int = 0
 ) -> None:
-    """Start members, and wait until all are ready; ``verbs``: start or restart, for
-    systemctl, by member. ``size``: of their database, if it is known.
+    """Start members and wait until all of them are ready.
 
-    Some must answer their peers before the others are started: a cluster with data then
-    serves in half a second instead of 7 to 15 s, and a new one of nine members in one
-    second instead of nine.
+    Some members are started ahead of the others. With that, a cluster with data serves
+    in half a second instead of 7 to 15 s, and a new nine-member cluster in one second
+    instead of nine.
+
+    Args:
+        verbs: The systemctl command for each member, "start" or "restart".
+        with_data: The members that already have data.
+        size: The database size in bytes, if known. It extends the timeout.
     """
-    # An upgrade that was killed may have left its temporary setting there, which makes
-    # etcd slow.
+    # An upgrade that was killed may have left behind its temporary setting, which slows
+    # etcd down.
     run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)
     for name in start_first(run.config, verbs, with_data):
         run.fleet.on(
@@ -52,7 +58,7 @@ def start_members(
             )
     except HostsFailed as error:
         damaged = [failure for failure in error.reasons if is_damage(failure.message)]
-        # no other member can replace them
+        # Without a quorum of intact members, the damaged ones cannot be replaced.
         if len(run.names) - len(damaged) < quorum(len(run.names)):
             for failure in damaged:
                 failure.hint = "its data is damaged; to see the fix: `inv status`"
@@ -60,9 +66,10 @@ def start_members(
 
 
 def restart_unresponsive(run: Run, names: Collection[str]) -> None:
-    """Restart members that run and do not answer clients.
+    """Restart members that are running but do not respond to clients.
 
-    One after the other, because they may still vote, and be needed for the quorum.
+    They are restarted one at a time, because they may still be voting and be needed for
+    the quorum.
     """
     for name in names:
         run.ui.step(f"Restart {name}, where etcd does not answer")
@@ -72,17 +79,17 @@ def restart_unresponsive(run: Run, names: Collection[str]) -> None:
 def start_first(
     config: Config, start: Mapping[str, str], with_data: Collection[str]
 ) -> list[str]:
-    """The members of ``start`` to start before the others, each once the one before it
-    answers its peers.
+    """Return the members of ``start`` that must start ahead of the rest, in order.
 
-    A starting etcd asks its peers. A peer that has opened its port and does not answer
-    yet delays it:
+    Each one is started once the previous one responds to its peers. etcd queries its
+    peers at startup, and is delayed by every peer whose port is open but not yet
+    responding:
 
-    - With data, by 7 s for each peer, because it compares their hashes with its own
-      (InitialCorruptCheck). So all members with data start one by one.
-    - Without data, by 1 s for each peer, in the order of their URLs, until one knows
-      the cluster (getClusterFromRemotePeers). So the member with the first URL starts
-      before the others.
+    - A member with data loses 7 s per peer while it compares hashes
+      (InitialCorruptCheck). Members with data therefore start one at a time.
+    - A member without data loses 1 s per peer, trying them in URL order until one knows
+      the cluster (getClusterFromRemotePeers). The member with the first URL therefore
+      starts before the others.
     """
     stopped = [name for name, command in start.items() if command == "start"]
     if len(stopped) < 2:

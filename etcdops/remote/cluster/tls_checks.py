@@ -1,8 +1,7 @@
-"""Test the two ports of a member by new connections: which certificate they show, and
-whom they let in.
+"""Test which certificates a member's client and peer ports present and accept.
 
-The files on a host prove little, because a running etcd may still use older ones. The
-connections are made by the member's own host, through SSH.
+A running etcd may still use older files than those on its host, so the tests open real
+connections. They are tunneled through SSH and originate on the member's host.
 """
 
 from __future__ import annotations
@@ -25,13 +24,16 @@ from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-# seconds to wait for a new certificate: etcd reads the file again at each handshake
+# Seconds to wait for a new certificate. etcd rereads the file at every handshake.
 TIMEOUT = 10.0
 
 
 @dataclass(frozen=True)
 class MemberPort:
-    """``pair``: the certificate and key in pki.dir that this port must accept."""
+    """A member's client or peer port.
+
+    ``pair`` is the certificate and key in pki.dir that the port must accept.
+    """
 
     member: str
     at: HostPort
@@ -42,7 +44,7 @@ class MemberPort:
 
 
 def _ports(run: Run, host: Host) -> tuple[MemberPort, MemberPort]:
-    """The client port and the peer port."""
+    """Return the member's client port and peer port."""
     member = host.member
     directory = run.keystore.directory
     member_dir = directory / MEMBERS / member.name
@@ -58,8 +60,10 @@ def wait_until_correct(
     *names: str,
     seconds: float = TIMEOUT,
 ) -> None:
-    """Test these members, or all, until ``find_errors`` finds none; ``Unhealthy`` with
-    the errors after so many ``seconds``."""
+    """Poll the members ``names`` (default: all) until ``find_errors`` yields nothing.
+
+    Raise ``Unhealthy`` with the remaining errors after ``seconds``.
+    """
 
     def poll() -> list[Reason]:
         errors = run.fleet.all(lambda host: list(find_errors(host)), names or None)
@@ -69,14 +73,18 @@ def wait_until_correct(
 
 
 def wait_for_certificates(run: Run, *names: str) -> None:
-    """Wait until each port of these members, or of all, shows the certificate in
-    pki.dir, and lets in a client that has one from there."""
+    """Wait until the members ``names`` (default: all) use the certificates in pki.dir.
+
+    Each port must present its own certificate and accept ours.
+    """
     wait_until_correct(run, lambda host: certificate_errors(run, host), *names)
 
 
 def hosts_without_forwarding(run: Run) -> list[Refused]:
-    """The hosts whose ports cannot be tested, because sshd there does not forward
-    connections."""
+    """Return a refusal for each host whose sshd does not allow port forwarding.
+
+    The ports of such a host cannot be tested.
+    """
 
     def connect(host: Host) -> None:
         with handshake.open_stream(host, host.member.client_endpoint):
@@ -95,8 +103,7 @@ def hosts_without_forwarding(run: Run) -> list[Refused]:
 
 
 def certificate_errors(run: Run, host: Host) -> Iterator[str]:
-    """Each port that does not show the certificate in pki.dir, or does not let in a
-    client that has one from there."""
+    """Yield an error for each port that does not use the certificates in pki.dir."""
     pki = run.keystore.member_files(host.member, run.now())
     client_endpoint, peer_endpoint = _ports(run, host)
     for port, ca, expected in (
@@ -121,15 +128,14 @@ def certificate_errors(run: Run, host: Host) -> Iterator[str]:
 
 
 def new_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
-    """Each port that does not let in a client with a certificate of these new
-    ``cas``."""
+    """Yield an error for each port that does not accept certificates from ``cas``."""
     for port, result in _connect_with(run, host, cas):
         if reason := result.trouble or result.unseen or result.refusal:
             yield f"{port} does not accept a certificate of the new CA: {reason}"
 
 
 def old_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
-    """Each port that still lets in a client with a certificate of these old ``cas``."""
+    """Yield an error for each port that may still accept certificates from ``cas``."""
     for port, result in _connect_with(run, host, cas):
         if unknown := result.trouble or result.unseen:
             yield f"{port} cannot be tested with a certificate of the old CA: {unknown}"
@@ -140,8 +146,10 @@ def old_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
 def _connect_with(
     run: Run, host: Host, cas: Mapping[str, CA]
 ) -> Iterator[tuple[MemberPort, HandshakeResult]]:
-    """What each port says to a client with a certificate of these ``cas``, which is
-    made for this. One that has expired cannot issue any, and needs no test."""
+    """For each CA, connect to its port with a throwaway certificate that it signed.
+
+    An expired CA is skipped, since it cannot issue certificates and needs no test.
+    """
     member = host.member
     client_endpoint, peer_endpoint = _ports(run, host)
     for stem, ca in cas.items():
@@ -156,7 +164,7 @@ def _connect_with(
             leaf = ca.issue(request, "ecdsa-p256", timedelta(hours=1), run.now())
         except PemError:
             continue
-        # No other user may open this folder.
+        # Only the current user can read this directory, so the key stays private.
         with tempfile.TemporaryDirectory(prefix="etcdops-") as directory:
             Path(directory, "test.pem").write_bytes(leaf.certificate_pem)
             Path(directory, "test-key.pem").write_bytes(leaf.key_pem)
@@ -166,11 +174,10 @@ def _connect_with(
 
 
 def access_errors(run: Run, host: Host, stage: TlsStage) -> Iterator[str]:
-    """Each kind of client that a port lets in and should not, or the other way round,
-    for a member at ``stage``.
+    """Yield an error wherever a port's behavior does not match the TLS ``stage``.
 
-    Tried: plain http, TLS with a certificate, and TLS without. ``NoForwarding`` if sshd
-    does not forward connections.
+    Each port is tried with plain HTTP, and with TLS both with and without a client
+    certificate. Raise ``NoForwarding`` if sshd does not allow port forwarding.
     """
     cas = run.keystore.cas()
     no_certificate = run.keystore.directory / "none"
@@ -183,7 +190,7 @@ def access_errors(run: Run, host: Host, stage: TlsStage) -> Iterator[str]:
             ("plain http", None, HTTP in schemes)
         ]
         trust = None
-        if ca:  # else the cluster has never used https
+        if ca:  # without a CA, the cluster has never used TLS
             trust = ca.certificate_pem.decode()
             attempts += [
                 ("a certificate", port.pair, HTTPS in schemes),

@@ -1,4 +1,4 @@
-"""What backup --follow has last said of itself on this machine."""
+"""The last status that the WAL archiver (``backup --follow``) saved on this machine."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from etcdops.remote.runs.local_state import LocalRecord
 
 
 class ArchiverRecord(LocalRecord):
-    """Its last try to archive the WAL. Without an ``error``, that has worked."""
+    """The outcome of the last attempt to archive the WAL.
+
+    ``error`` is empty if the attempt succeeded.
+    """
 
     kind: ClassVar = "archiver"
 
     ended: AwareDatetime
     error: str = ""
-    has_lasted: bool = False  # the error, for longer than a host takes to restart
+    has_lasted: bool = False  # the error has outlasted a normal host restart
 
     @property
     def age(self) -> timedelta:

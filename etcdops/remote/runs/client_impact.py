@@ -1,5 +1,8 @@
-"""What a plan does to the clients of the cluster. applications/ says what that means
-for each application that we know."""
+"""The effects that a plan can have on the cluster's clients.
+
+Tasks announce these effects before changing anything, and ``tasks.applications`` works
+out what they mean for each known application.
+"""
 
 from __future__ import annotations
 
@@ -8,29 +11,29 @@ from enum import Enum, auto
 
 
 class ClientImpact(Enum):
-    START = auto()  # of members that were down
-    INTERRUPTION = auto()  # a member comes, goes or changes, and the others serve
-    RESTARTS = auto()  # of members, one at a time
-    OUTAGE = auto()  # until somebody starts the cluster again
+    START = auto()  # members that were down are started
+    INTERRUPTION = auto()  # one member changes while the others keep serving
+    RESTARTS = auto()  # a rolling restart
+    OUTAGE = auto()  # the cluster is down until it is started again
     COMPACTION = auto()  # old revisions can no longer be read or watched
     CLOSED_PORT = auto()
     CLOSED_HTTP = auto()
     CLOSED_HTTPS = auto()
-    NEW_CA = auto()  # a rotation begins or goes on; the next two are its stages
+    NEW_CA = auto()  # a CA rotation starts or resumes; the next two are its stages
     NEW_CA_SIGNS = auto()
     OLD_CA_ENDS = auto()
 
 
 @dataclass(frozen=True)
 class NewLogin:
-    """Clients of the keys that begin so need a password that they do not have yet."""
+    """Clients of the keys under ``prefix`` will need a new password."""
 
     prefix: str = ""
 
 
 @dataclass(frozen=True)
 class Revoked:
-    """The client of this name, whose keys begin so, loses its access for good."""
+    """The client ``name``, which uses the keys under ``prefix``, loses its access."""
 
     name: str
     prefix: str
@@ -38,14 +41,14 @@ class Revoked:
 
 @dataclass(frozen=True)
 class OldValues:
-    """These keys get values of the past, while the cluster serves."""
+    """These keys are reverted to earlier values while the cluster is serving."""
 
     keys: frozenset[bytes] = field(repr=False)
 
 
 @dataclass(frozen=True)
 class KeyEdit:
-    """The operator writes or deletes this key, or deletes all that begin so."""
+    """The operator writes or deletes ``key``, or deletes every key with that prefix."""
 
     key: bytes
     is_prefix: bool = False

@@ -1,9 +1,11 @@
-"""Ctrl-C during a change: the first one stops the run at the next safe point, the
-second one immediately.
+"""Handle Ctrl-C during a run that changes something.
 
-A point is safe between two rounds of commands, when nothing runs on any host, and while
-no member is being changed. As long as the plan has not been recorded, nothing has been
-changed, and the first Ctrl-C stops the run immediately.
+The first Ctrl-C stops the run at the next safe point, and the second stops it
+immediately. A *safe point* lies between two rounds of commands, when nothing is running
+on any host and no member is partway through a change. Until the plan is recorded
+nothing has changed, so even the first Ctrl-C stops the run immediately.
+
+SIGTERM and SIGHUP are treated like Ctrl-C.
 """
 
 from __future__ import annotations
@@ -26,19 +28,21 @@ STOPPING_MESSAGE = (
 
 
 class Interrupted(KeyboardInterrupt):
-    """The run stops at a safe point."""
+    """Raised at a safe point to stop the run."""
 
 
 class Interrupts:
-    """Handles the signals of one run while it is used as a context manager, on the main
-    thread."""
+    """A context manager that handles signals for one run.
+
+    It installs its handlers only if it is entered on the main thread.
+    """
 
     def __init__(self) -> None:
-        self.progress = ""  # how far the run has come, for the message
-        # the plan has been recorded: from here on something may be changed
+        self.progress = ""  # how far the run got, for the error message
+        # True once the plan is recorded, after which changes may have been made.
         self.planned = False
-        self.has_touched_hosts = False  # a command has run on a host since then
-        self.is_terminated = False  # by another signal than that of Ctrl-C
+        self.has_touched_hosts = False  # a host command ran after planning
+        self.is_terminated = False  # received SIGTERM or SIGHUP
         self.was_signaled = False
         self._is_prompting = False
         self._defer_depth = 0
@@ -49,7 +53,7 @@ class Interrupts:
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
             for signum in SIGNALS:
-                # set by nohup, or by a script that uses `&`
+                # Respect SIG_IGN, which nohup sets, as does `&` in a script.
                 if signal.getsignal(signum) != signal.SIG_IGN:
                     self._previous_handlers[signum] = signal.signal(
                         signum, self._handle
@@ -61,9 +65,9 @@ class Interrupts:
             signal.signal(signum, handler)  # type: ignore[arg-type]
 
     def stop_if_interrupted(self) -> None:
-        """Call this at a safe point.
+        """Mark a safe point, and raise ``Interrupted`` if a stop was requested.
 
-        It raises ``Interrupted`` once: what undoes a change then runs to its end.
+        The exception is raised only once, so that a rollback can run to completion.
         """
         if threading.current_thread() is not threading.main_thread():
             return
@@ -72,9 +76,9 @@ class Interrupts:
             raise Interrupted
 
     def one_by_one(self, names: Sequence[str], done: str) -> Iterator[str]:
-        """Yield each member; the first Ctrl-C takes effect between two of them.
+        """Yield each member, deferring the first Ctrl-C until between two members.
 
-        ``done`` says in the message what has happened to the earlier ones, such as
+        ``done`` describes the finished members in the error message, such as
         "restarted".
         """
         for index, name in enumerate(names):
@@ -92,8 +96,11 @@ class Interrupts:
 
     @contextlib.contextmanager
     def defer(self, activity: str = "") -> Iterator[None]:
-        """The first Ctrl-C takes effect after the block only; ``activity`` says what a
-        second one has interrupted."""
+        """Defer the first Ctrl-C until after the block.
+
+        ``activity`` is reported as the progress if a second Ctrl-C interrupts the
+        block.
+        """
         previous = self.progress
         self.progress = activity or previous
         self._defer_depth += 1
@@ -106,8 +113,11 @@ class Interrupts:
 
     @contextlib.contextmanager
     def allow(self, activity: str) -> Iterator[None]:
-        """The block has safe points again, within ``defer``. It is for a long wait that
-        changes nothing; ``activity`` says what goes on without the run."""
+        """Allow safe points again inside a ``defer`` block.
+
+        This is for long waits that change nothing. ``activity`` describes what will
+        carry on after the run stops.
+        """
         progress = self.progress
         deferred = self._defer_depth
         self.progress = f"{progress}; {activity}"
@@ -120,7 +130,7 @@ class Interrupts:
 
     @contextlib.contextmanager
     def prompting(self) -> Iterator[None]:
-        """While the operator is asked something, Ctrl-C stops the run immediately."""
+        """Make Ctrl-C stop the run immediately while the operator is being prompted."""
         self.stop_if_interrupted()
         self._is_prompting = True
         try:
@@ -129,7 +139,7 @@ class Interrupts:
             self._is_prompting = False
 
     def explain(self, error: BaseException, command: str) -> tuple[str, str]:
-        """The message about an interrupt, and what to do next."""
+        """Return the error message and the hint for an interrupted run."""
         if not self.planned:
             return "interrupted", "run the same command again to continue"
         if not self.has_touched_hosts:
@@ -151,20 +161,20 @@ class Interrupts:
         if signum == signal.SIGHUP:
             _detach_from_terminal()
         if self._stop_requested:
-            # what undoes the change must not be stopped again at a safe point
+            # Do not interrupt the rollback at a later safe point.
             self._stopped = True
             raise KeyboardInterrupt
         if self._is_prompting or not (self.planned or self._defer_depth):
             raise KeyboardInterrupt
         self._stop_requested = True
+        # A closed stderr must not abort the run in the middle of a change.
         with contextlib.suppress(OSError), spinner.paused():
-            # the signal may have interrupted a print, which cannot be entered twice
+            # The signal may have interrupted print(), which is not reentrant.
             os.write(2, STOPPING_MESSAGE)
 
 
 def _detach_from_terminal() -> None:
-    """The terminal has been closed: discard all further output, so that printing does
-    not fail."""
+    """Discard further terminal output, which would fail after a hangup."""
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError):
             if stream.isatty():

@@ -1,4 +1,4 @@
-"""What this machine remembers of a cluster, in JSON files beside config.yaml."""
+"""Per-cluster state on the control machine, kept in .etcdops/ next to config.yaml."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from etcdops.errors import OpsError
 
 
 class LocalRecord(BaseModel):
-    """A file for each cluster. ``kind`` is in its name."""
+    """Base class for a record that is stored as ``KIND-CLUSTER.json``."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
@@ -26,8 +26,7 @@ class LocalRecord(BaseModel):
 
     @classmethod
     def read(cls, config: Config) -> Self | None:
-        """What was written last for this cluster; None if that is nothing, or if it
-        cannot be read."""
+        """Return the stored record, or None if it is missing or unreadable."""
         try:
             return cls.model_validate_json(cls.path(config).read_bytes())
         except (OSError, ValidationError):
@@ -38,17 +37,24 @@ class LocalRecord(BaseModel):
         data = self.model_dump_json(indent=2).encode() + b"\n"
         atomic_file.create_secret_dir(path.parent)
         with atomic_file.locked(path.parent):
-            # root may write it, from a timer or cron, and the user of the folder reads
+            # World-readable, because root may write the file from a timer or cron job,
+            # and the owner of the project directory must be able to read it.
             atomic_file.write([atomic_file.NewFile(path, data, 0o644)])
 
     def try_write(self, config: Config) -> None:
-        """Who may not write beside config.yaml can run the task nevertheless."""
+        """Write the record, ignoring errors.
+
+        Tasks must also work for users who cannot write to the project directory.
+        """
         with suppress(OpsError):
             self.write(config)
 
 
 def delete_unfinished(config: Config) -> None:
-    """Delete the temporary files of records whose runs were killed."""
+    """Delete the temporary files left by runs that were killed while writing a record.
+
+    This is only cleanup, so errors are ignored.
+    """
     directory = config.resolve(".etcdops")
     if unfinished := list(directory.glob(".*.json.new")):
         with suppress(OpsError), atomic_file.locked(directory):

@@ -29,8 +29,7 @@ def is_installed(unit: Path) -> bool:
 
 @dataclass(frozen=True)
 class LocalUnits:
-    """The unit files of a cluster, and the ``options`` with which systemctl finds
-    them."""
+    """The paths of a cluster's unit files, and the systemctl options to manage them."""
 
     service: Path
     timer: Path
@@ -39,9 +38,10 @@ class LocalUnits:
 
     @classmethod
     def of(cls, config: Config) -> LocalUnits:
-        """Root's are for the whole machine.
+        """Return the units for ``config``: system units for root, otherwise user units.
 
-        Another config.yaml for a cluster of the same name has units of its own.
+        The names include a hash of the path of config.yaml, so that clusters with the
+        same name do not share units.
         """
         is_root = os.geteuid() == 0
         home = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
@@ -56,7 +56,10 @@ class LocalUnits:
         )
 
     def systemctl(self, *args: str, check: bool = True) -> str:
-        """What systemctl prints. ``OpsError`` if it fails."""
+        """Run systemctl and return its output.
+
+        With ``check``, raise ``OpsError`` if it fails.
+        """
         argv = ["systemctl", *self.options, *args]
         process = subprocess.run(argv, capture_output=True, text=True, check=False)
         if check and process.returncode != 0:
@@ -70,11 +73,15 @@ class LocalUnits:
         return process.stdout.strip()
 
     def linger_warning(self) -> Reason | None:
-        """Without lingering, systemd ends the units of a user who has logged out."""
+        """Return a warning if the user's units would stop at logout.
+
+        systemd keeps them running only if lingering is enabled for the user.
+        """
         if not self.options or not is_installed(self.timer):
             return None
         user = str(os.getuid())
         argv = ["loginctl", "show-user", user, "--property=Linger"]
+        # If loginctl fails, assume that lingering is off.
         with suppress(OSError, subprocess.SubprocessError):
             if b"yes" in subprocess.check_output(
                 argv, stderr=subprocess.PIPE, timeout=10
@@ -89,8 +96,11 @@ class LocalUnits:
     def start_steps(
         self, unit: Path, wanted: Sequence[NewFile], *, is_working: bool = True
     ) -> list[Step]:
-        """The step that writes these files and starts ``unit`` anew, unless it is
-        active with them and ``is_working``."""
+        """Return the steps that write the ``wanted`` files and restart ``unit``.
+
+        There are none if the files are up to date, the unit is active, and
+        ``is_working`` is true.
+        """
         files = atomic_file.outdated(wanted)
         lines = [f"here  {file.path}" for file in files]
         state = self.systemctl("show", "--property=ActiveState", unit.name)
@@ -101,7 +111,7 @@ class LocalUnits:
         return [Step(lines, lambda: self._install(unit, files))] if lines else []
 
     def removal_steps(self, unit: Path, *others: Path) -> list[Step]:
-        """The step that stops ``unit``, and deletes its file and the ``others``."""
+        """Return the steps that stop ``unit`` and delete its file and ``others``."""
         files = [path for path in (unit, *others) if is_installed(path)]
         lines = [f"here  delete {path}" for path in files]
         return [Step(lines, lambda: self._remove(unit, files))] if files else []
@@ -121,7 +131,7 @@ class LocalUnits:
 
     def _remove(self, unit: Path, files: Sequence[Path]) -> None:
         self.systemctl("disable", "--now", unit.name)
-        # systemd notes when a timer elapsed last
+        # Delete systemd's record of when the timer last elapsed.
         self.systemctl("clean", "--what=state", unit.name, check=False)
         for path in files:
             atomic_file.remove(path)
@@ -129,5 +139,5 @@ class LocalUnits:
         self.systemctl("reset-failed", unit.with_suffix(".service").name, check=False)
 
     def journal(self, unit: Path) -> str:
-        """The command that shows what ``unit`` has printed."""
+        """Return the shell command that shows the log of ``unit``."""
         return shlex.join(["journalctl", *self.options, "-u", unit.name])

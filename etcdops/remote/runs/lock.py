@@ -1,19 +1,22 @@
-"""The lock of a cluster: only one run at a time changes it, from any machine.
+"""The cluster lock, which allows only one run at a time to change the cluster.
 
-On each host a process (lock.sh) keeps a file locked for as long as it hears from
-the control machine. No lock is left behind: if the control machine dies, sshd ends the
-process; if the network fails, it ends after a silence. If the control machine has been
-away for longer, such as a closed laptop, check-lock.sh refuses its next command.
+On each host, a process (lock.sh) holds a file lock for as long as it receives
+heartbeats from the control machine, so a stale lock is never left behind. If the
+control machine dies, sshd ends the process; if the network fails, the process times
+out. If the control machine comes back after another run has taken the lock, as when a
+laptop wakes up, check-lock.sh rejects its next command.
 
-A run asks all hosts at once. Each host answers with one line:
+A run requests the lock on all hosts at once, and each host responds with one line:
 
-    taken           this run has the lock now
-    held RUN ...    another run has it. It is `confirmed` if it has enough hosts and
-                    works with them; otherwise it is still asking, as this run is
-    busy            a command of an earlier run still runs; `taken` follows at its end
-    lost RUN ...    this run had the lock, was silent, and another run took it
+    taken           This run now holds the lock.
+    held RUN ...    Another run holds it. That run is "confirmed" if it has acquired
+                    all the hosts it needs; otherwise it is still acquiring them.
+    busy            A command from an earlier run is still running. "taken" follows
+                    when it finishes.
+    lost RUN ...    This run held the lock, went silent, and another run took it.
 
-Until a run has enough hosts, it sends commas as signs of life, and then dots.
+A heartbeat is a single byte: a comma while the run is acquiring hosts, and a dot once
+it is confirmed.
 """
 
 from __future__ import annotations
@@ -33,25 +36,24 @@ from etcdops.remote.runs.record import RunRecord
 from etcdops.remote.ssh import Fleet, Host, Session, echo, line_splitter
 from etcdops.remote.ssh.clock import boot_time_seconds
 
-HEARTBEAT_INTERVAL = 5.0  # seconds between two signs of life
-HEARTBEAT_TIMEOUT = 20.0  # seconds without one after which a host releases the lock
-# seconds of silence after which the run may have ended, so that it is worth waiting
+HEARTBEAT_INTERVAL = 5.0  # seconds
+HEARTBEAT_TIMEOUT = 20.0  # seconds without a heartbeat until a host unlocks
+# After this many seconds without a heartbeat, the holder has probably died, so it is
+# worth waiting for its lock to expire.
 HEARTBEAT_OVERDUE = 2.5 * HEARTBEAT_INTERVAL
-# seconds for a host to say whether its lock is free, or a longer ssh.connect_timeout
+# Seconds for a host to respond to a lock request. A larger ssh.connect_timeout takes
+# precedence.
 RESPONSE_TIMEOUT = 10.0
-MAX_ATTEMPTS = 12  # rounds in which two runs that began in the same instant compete
-STALE_LOCK_WAIT = (
-    HEARTBEAT_TIMEOUT + 10.0
-)  # seconds to wait for the lock of a run that is silent
-RELEASE_WAIT = 2.0  # seconds in which the hosts notice that a run has ended
-RELEASE_TIMEOUT = (
-    3.0  # seconds for the hosts to note in their journals how the run ended
-)
-PREVIOUS_COMMAND_TIMEOUT = (
-    150.0  # seconds for which a command of an earlier run may still run on a host
-)
-MAX_RUN_SECONDS = 7 * 86400.0  # seconds that a run may last
-# the two signs of life that lock.sh knows
+MAX_ATTEMPTS = 12  # retries when two runs that started simultaneously compete
+# Seconds to wait for the lock of a silent run to expire.
+STALE_LOCK_WAIT = HEARTBEAT_TIMEOUT + 10.0
+RELEASE_WAIT = 2.0  # seconds for the hosts to notice that a run has exited
+# Seconds for the hosts to log the run's outcome in their journals.
+RELEASE_TIMEOUT = 3.0
+# Seconds to wait for a command from an earlier run to finish.
+PREVIOUS_COMMAND_TIMEOUT = 150.0
+MAX_RUN_SECONDS = 7 * 86400.0
+# The two heartbeats that lock.sh understands.
 TRYING = b","
 CONFIRMED = b"."
 
@@ -63,7 +65,7 @@ class LockHeldByOther(OpsError):
 
 
 class Lock:
-    """The lock of one run: a ``HostLock`` on each host."""
+    """One run's hold on the cluster lock, made up of a ``HostLock`` per host."""
 
     def __init__(
         self,
@@ -74,37 +76,41 @@ class Lock:
         command: str = "",
         break_lock: bool = False,
     ) -> None:
-        """``command``: as the operator typed it. ``break_lock``: take the lock from a
-        run that has it."""
+        """Prepare the lock without acquiring it.
+
+        Args:
+            say: Prints a progress message.
+            command: The command line as the operator typed it, for hints.
+            break_lock: Take the lock even if another run holds it.
+        """
         self.owner = owner
-        # goes before each command of the run
+        # Prepended to every command of the run.
         self.check_script = host_scripts.CHECK_LOCK.with_variables(LOCK=owner.run).text
         self._record = record
         self._report = say
         self._command = command
         self._break_lock = break_lock
         self._response_timeout = RESPONSE_TIMEOUT
-        # The keys are those of the hosts.
+        # The following collections are keyed by ``Host.key``.
         self._locks: dict[str, HostLock] = {}
         self._guards: dict[str, threading.Lock] = {}
         self._held_before: set[str] = set()
-        # locked already, through another address of the machine
+        # Hosts that are already locked through another address of the same machine.
         self._same_machine: set[str] = set()
-        self.taken = False  # once, even if every connection has been closed since
+        self.taken = False  # stays True even after the connections are closed
         self._lost: LockLost | None = None
-        self._has_reported_wait = False  # for a run that seems to have been killed
+        self._has_reported_wait = False  # for a holder that seems to have died
 
     @property
     def hosts(self) -> list[str]:
         return sorted({lock.host for lock in self._locks.values() if not lock.ended})
 
     def take(self, fleet: Fleet, names: Sequence[str]) -> dict[str, OpsError]:
-        """Take the lock on all hosts at once. Returns the errors of hosts on which that
-        failed.
+        """Acquire the lock on all hosts in parallel, and return the errors by host.
 
-        ``Refused`` if another run has the lock on any host that answers. If two runs
-        begin in the same instant, the one with a majority of the hosts keeps them; the
-        other one gives its hosts back and tries again.
+        Raise ``Refused`` if another run holds the lock on any reachable host. If two
+        runs start simultaneously, the one with a majority of the hosts keeps them, and
+        the other releases its hosts and retries.
         """
         self._response_timeout = max(RESPONSE_TIMEOUT, fleet.ssh.connect_timeout)
         started_at = time.monotonic()
@@ -121,14 +127,14 @@ class Lock:
             if any(other.confirmed for other in held.values()):
                 self.release()
                 self._refuse_if_still_held(held, time.monotonic() - started_at)
-            else:  # the other run began in the same instant
+            else:  # the other run started at the same time
                 if len(answers) <= len(names) // 2:
                     self.release()
                 if attempts > MAX_ATTEMPTS:
                     raise refusal(held, self._command)
                 attempts += 1
-            # A random pause keeps two runs apart. It grows, because a round takes long
-            # on a busy machine.
+            # A random delay keeps two runs from colliding again. It grows with each
+            # attempt, because a round takes longer on a busy machine.
             time.sleep(random.uniform(0.05, 0.4 * (1 + attempts / 2)))  # noqa: S311
         for lock in self._locks.values():
             lock.confirm()
@@ -138,9 +144,10 @@ class Lock:
     def _refuse_if_still_held(
         self, held: Mapping[str, HeldLock], waited: float
     ) -> None:
-        """``Refused`` once this run has ``waited`` for long enough.
+        """Raise ``Refused`` once this run has waited long enough for the holder.
 
-        Another run may just have ended or been killed. Then its lock will soon be free.
+        The wait covers a holder that has just exited or been killed, whose lock will
+        soon be free.
         """
         confirmed_holders = [other for other in held.values() if other.confirmed]
         is_silent = all(
@@ -156,8 +163,11 @@ class Lock:
             )
 
     def hold(self, host: Host, session: Session) -> None:
-        """Make sure before a command that this run has the lock on ``host``;
-        ``LockLost`` if another one has it."""
+        """Ensure that this run holds the lock on ``host``, acquiring it if needed.
+
+        This is called before every command. Raise ``LockLost`` if another run has taken
+        over the lock.
+        """
         if self._lost:
             raise self._lost
         with self._guards.setdefault(host.key, threading.Lock()):
@@ -172,8 +182,7 @@ class Lock:
                 self._acquire_host(host, session, is_reacquiring=is_reacquiring)
 
     def lost(self, host: Host, owner: LockOwner) -> LockLost:
-        """The error that ends this run, because ``owner`` has taken the lock on
-        ``host``."""
+        """Record that ``owner`` took the lock on ``host``, and return the error."""
         self._lost = LockLost(
             f"stopped: {owner.text} has taken the lock on {host.name}, with"
             " --break-lock or while this run was cut off",
@@ -185,8 +194,7 @@ class Lock:
         return self._lost
 
     def release(self, outcome: str = "") -> None:
-        """Release the lock everywhere; the hosts note in their journals ``outcome`` the run
-        ended."""
+        """Release the lock on all hosts, which log ``outcome`` in their journals."""
         locks = list(self._locks.values())
         self._locks = {}
         self._held_before = set()
@@ -232,17 +240,20 @@ class Lock:
                 )
 
     def _handle_held(self, host: Host, held: HeldLock, *, is_reacquiring: bool) -> None:
-        """Raise the error for a host that has said ``held``. There is none if this run
-        itself has it, through another address of the same machine."""
+        """Raise the appropriate error for a ``held`` response.
+
+        It is not an error if this run already holds the lock through another address of
+        the same machine.
+        """
         is_ours = held.owner.run == self.owner.run
         if is_reacquiring and held.confirmed and not is_ours:
             raise self.lost(host, held.owner)
-        if is_reacquiring:  # it may be free when the host is asked once more
+        if is_reacquiring:  # the lock may be free on the next attempt
             who = "an older connection of this" if is_ours else "another"
             message = f"{who} run has the lock and does not release it"
             raise HostError(message, host=host.name)
         if is_ours:
-            # check-lock.sh looks at the machine's lock before each command all the same
+            # check-lock.sh still verifies the machine's lock before each command.
             self._same_machine.add(host.key)
         elif self.taken:
             raise refusal({host.name: held}, self._command)
@@ -251,19 +262,19 @@ class Lock:
 
 
 class HostLock:
-    """Starts the process on a host, and sends it signs of life from a thread."""
+    """A lock.sh process on one host, and the thread that sends it heartbeats."""
 
     def __init__(
         self, host: Host, session: Session, owner: LockOwner, mode: str
     ) -> None:
-        """``mode`` is an argument of lock.sh: first, again or break."""
+        """Start lock.sh in the given ``mode``: "first", "again" or "break"."""
         self.host = host.name
         self._session = session
         self._input: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._responses: queue.SimpleQueue[list[str]] = queue.SimpleQueue()
-        # when the signs of life without an answer were sent
+        # The send times of the heartbeats that are not yet acknowledged.
         self._sent: deque[float] = deque()
-        # when the last sign of life was sent that the host has answered
+        # The send time of the last acknowledged heartbeat.
         self._last_heartbeat = boot_time_seconds()
         self._changed = threading.Condition()
         self._stderr = b""
@@ -283,21 +294,22 @@ class HostLock:
         return " ".join(self._stderr.decode(errors="replace").split())
 
     def answer(self, seconds: float) -> list[str]:
-        """The fields of the next line from the host; none if the process has ended, or
-        says nothing for ``seconds``."""
+        """Return the fields of the next line from the host.
+
+        Return an empty list if the process has exited or is silent for ``seconds``.
+        """
         with contextlib.suppress(queue.Empty):
             return self._responses.get(timeout=seconds)
         return []
 
     def confirm(self) -> None:
-        """This run has the lock on enough hosts, and keeps it: tell the host so with
-        each sign of life from now on."""
+        """Report in all further heartbeats that this run has the hosts it needs."""
         self._input.put(CONFIRMED)
 
     def is_held(self) -> bool:
-        """Whether the host still holds the lock.
+        """Return whether the host still holds the lock for this run.
 
-        Asks the host if it has not answered for a while.
+        If the last acknowledgment is too old, send a heartbeat and wait for the reply.
         """
         if self.ended:
             return False
@@ -316,7 +328,7 @@ class HostLock:
         return not self.ended and self._last_heartbeat > before
 
     def end(self, outcome: str) -> None:
-        """Release the lock; the host notes ``outcome`` the run ended."""
+        """Release the lock, and have the host log ``outcome`` in its journal."""
         self._input.put(b"e" + outcome.encode())
 
     def wait(self, seconds: float) -> None:
@@ -345,9 +357,9 @@ class HostLock:
 
     def _stdin(self, owner: LockOwner) -> Iterator[bytes]:
         yield f"{owner.line}\n".encode()
-        default_heartbeat = (
-            TRYING  # until the other hosts have answered, which may take longer
-        )
+        # Heartbeats are needed even before the lock is confirmed, because the other
+        # hosts may be slow to respond.
+        default_heartbeat = TRYING
         while True:
             try:
                 heartbeat = self._input.get(timeout=HEARTBEAT_INTERVAL)
@@ -366,8 +378,8 @@ class HostLock:
             fields = line.split("\t")
             self._responses.put(fields)
             if fields[0] in ("held", "lost"):
-                self._input.put(b"")  # the process has ended: end its input as well
-        elif self._sent:  # an empty line answers a sign of life
+                self._input.put(b"")  # lock.sh is exiting, so close its input
+        elif self._sent:  # an empty line acknowledges a heartbeat
             with self._changed:
                 self._last_heartbeat = self._sent.popleft()
                 self._changed.notify_all()

@@ -1,5 +1,4 @@
-"""Who has the lock of a cluster, as lock.sh reports it, and the messages about
-that."""
+"""The holder of the cluster lock as lock.sh reports it, and related messages."""
 
 from __future__ import annotations
 
@@ -13,14 +12,14 @@ from datetime import timedelta
 from etcdops.errors import Locked, OpsError, Reason, join_reasons
 from etcdops.output import format_duration
 
-# seconds of silence from which on a refusal says how long the other run was silent
+# A refusal mentions the holder's last heartbeat if it is older than this many seconds.
 SILENCE_REPORT_THRESHOLD = 10.0
-UNKNOWN = "?"  # the lock has just been taken, and its owner is not written yet
+UNKNOWN = "?"  # the lock was just taken, and its owner is not yet recorded
 
 
 @dataclass(frozen=True)
 class LockOwner:
-    """A run: its id, who started it, its process, its task."""
+    """A run's identity: its ID, user@host, process ID and task name."""
 
     run: str
     who: str = UNKNOWN
@@ -29,14 +28,16 @@ class LockOwner:
 
     @property
     def text(self) -> str:
-        """For messages, and for a host's journal."""
+        """A description of the run, for messages and for the hosts' journals."""
         return f"{self.task} by {self.who} ({self.run})"
 
     @property
     def line(self) -> str:
-        """The fields that lock.sh stores, and reports to others; it gets the
-        run's id separately."""
-        # an older release has something in the second field
+        """The tab-separated fields that lock.sh stores and reports to other runs.
+
+        The run ID is not among them, because lock.sh receives it as an argument.
+        """
+        # The second field is a placeholder for compatibility with older releases.
         fields = (self.who, UNKNOWN, str(self.pid), self.task, self.text)
         return "\t".join(map(_printable, fields))
 
@@ -55,11 +56,12 @@ class LockOwner:
 
 @dataclass(frozen=True)
 class HeldLock:
-    """Another run has the lock on a host: for ``age`` seconds, and last heard from
-    ``silence`` seconds ago.
+    """A lock that another run holds on a host.
 
-    ``confirmed``: it has the lock on enough hosts and keeps it; otherwise it is still
-    trying.
+    Attributes:
+        confirmed: Whether that run has acquired all the hosts it needs.
+        age: Seconds since it took the lock.
+        silence: Seconds since its last heartbeat.
     """
 
     owner: LockOwner
@@ -69,7 +71,7 @@ class HeldLock:
 
     @classmethod
     def parse(cls, fields: list[str]) -> HeldLock:
-        """Read the fields of a line of lock.sh that begins with ``held``."""
+        """Parse the fields of a ``held`` line from lock.sh."""
         _, run, confirmed, age, silence, *rest = fields
         return cls(
             LockOwner.parse(run, rest), confirmed == "yes", float(age), float(silence)
@@ -77,12 +79,19 @@ class HeldLock:
 
 
 def _printable(field: str) -> str:
-    """A tab would end the field, and a name in Latin-1 cannot be sent."""
+    """Replace unprintable characters with "?".
+
+    A tab would end the field, and the undecodable bytes of a Latin-1 name could not be
+    encoded for sending.
+    """
     return "".join(character if character.isprintable() else "?" for character in field)
 
 
 def refusal(held: Mapping[str, HeldLock], command: str) -> Locked:
-    """The error for a run that comes second; ``held``: what each host said."""
+    """Return the error for a run that finds the cluster locked.
+
+    ``held`` contains the response of each locked host.
+    """
     known = [other for other in held.values() if other.owner.who != UNKNOWN]
     if not known:
         return Locked(
@@ -109,11 +118,11 @@ def refusal(held: Mapping[str, HeldLock], command: str) -> Locked:
 
 
 def minority_warning(names: Sequence[str], failed: Mapping[str, OpsError]) -> str:
-    """A warning if this run has the lock on no more than half of the hosts: another run
-    may have the others.
+    """Return a warning if this run has locked at most half of the hosts, or ''.
 
-    ``failed``: why the lock could not be taken, for each host without it. '' if that is
-    every host, because the run then ends with these errors anyway.
+    Another run could then hold the rest. ``failed`` has the error for each host that
+    could not be locked. If all hosts failed there is no warning, because the run is
+    about to fail with those errors anyway.
     """
     held = len(names) - len(failed)
     if not 0 < held <= len(names) // 2:

@@ -1,5 +1,7 @@
-"""Notifications of upkeep and of backup --follow; notify.sh sends those of the
-backups that hosts make."""
+"""Send notifications for ``upkeep`` and ``backup --follow``.
+
+Backups that are scheduled on the hosts use notify.sh instead.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +21,11 @@ from etcdops.remote.ssh.background import in_background
 
 HTTP_TIMEOUT = 10.0  # seconds for notify.url
 COMMAND_TIMEOUT = 20.0  # seconds for notify.command
-MAX_BODY_LENGTH = 9000  # characters of a notification; healthchecks.io keeps 10 kB
+MAX_BODY_LENGTH = 9000  # characters; healthchecks.io keeps 10 kB
 
 
 def title(run: Run, what: str = "upkeep") -> str:
-    """The first line of a notification."""
+    """Return the first line of a notification."""
     return f"{what} of the etcd cluster {run.config.cluster.name} on {platform.node()}"
 
 
@@ -34,15 +36,15 @@ def notify(
     *,
     job: Literal["upkeep", "log"] = "upkeep",
 ) -> None:
-    """Tell notify.url how the run goes, and notify.command that it failed.
+    """Report ``event`` to notify.url, and on failure also run notify.command.
 
-    Whatever goes wrong here costs the run some seconds and a warning, no more.
+    If a notification cannot be delivered, the run continues with a warning.
     """
     settings = run.config.notify
     body = printable(plain(text))[-MAX_BODY_LENGTH:].encode()
     if url := _url(run, event, job):
-        # The timeout of a request counts from the last byte, and does not count while a
-        # name is looked up.
+        # Enforce an overall deadline, because urllib's timeout restarts with every byte
+        # and does not cover DNS lookups.
         pending = in_background(lambda: _call(url, body))
         try:
             failure = pending.result(HTTP_TIMEOUT)
@@ -66,26 +68,29 @@ def notify(
 
 
 def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:
-    """The URL to call, '' if there is none."""
+    """Return the URL to call, or '' if there is none."""
     try:
         settings = resolve_notify_url(run.config)
     except OpsError as error:
         run.ui.warn(f"{error.message}; {error.hint}")
         return ""
-    # Under the URL of upkeep, this would hide that upkeep has failed.
+    # If both jobs share a URL, the archiver's success would mask a failure of upkeep.
     if (job, event) == ("log", "success") and "{job}" not in settings.url:
         return ""
     return settings.urls(job)[event]
 
 
 def _call(url: str, body: bytes) -> str:
-    """Send a request; returns why it failed, without the URL, which may be a secret."""
+    """Send a request, and return the reason if it fails or '' if it succeeds.
+
+    The reason omits the URL, which may be a secret.
+    """
     try:
         urllib.request.urlopen(url, body, timeout=HTTP_TIMEOUT).close()  # noqa: S310 - http or https
     except urllib.error.HTTPError as error:
         return f"HTTP {error.code}"
     except TimeoutError:
-        raise  # the caller waits just as long, and has one message for both timeouts
+        raise  # the caller reports this in the same way as its own timeout
     except (OSError, ValueError, http.client.HTTPException) as error:
         return str(getattr(error, "reason", "") or type(error).__name__)
     return ""

@@ -1,4 +1,4 @@
-"""The lock, the record and the handling of Ctrl-C of a run that changes something."""
+"""The lock, the record and the Ctrl-C handling of a run that makes changes."""
 
 from __future__ import annotations
 
@@ -19,15 +19,16 @@ from etcdops.remote.runs.lock_owner import LockOwner, minority_warning
 from etcdops.remote.runs.record import RunRecord, records_dir
 from etcdops.remote.ssh import CommandResult, Fleet, Host, Session
 
-# the exit code of a script when another run has the lock (check-lock.sh)
+# The exit status of check-lock.sh when another run holds the lock.
 LOCK_LOST = 75
 
 
 class Operation:
-    """The lock and the record of one run; ``ssh.CommandHooks`` for each of its
-    commands.
+    """The lock and the record of one run.
 
-    Its id names the run in its record, on the hosts and in their journals.
+    This class implements ``ssh.CommandHooks``, so every host command passes through it.
+    It also generates the run ID, which appears in the record, in the lock on each host,
+    and in the hosts' journals.
     """
 
     def __init__(
@@ -41,8 +42,11 @@ class Operation:
         *,
         break_lock: bool = False,
     ) -> None:
-        """``cluster_name`` is called late, because it reads the ``config``.
-        ``break_lock``: take the lock from a run that has it."""
+        """Set up the lock and the record without touching any host.
+
+        ``cluster_name`` is a function so that the ``config`` file is not read until it
+        is needed. ``break_lock`` takes the lock even if another run holds it.
+        """
         started_at = datetime.now(UTC)
         run_id = f"{started_at:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}"
         owner = LockOwner.for_current_process(run_id, task)
@@ -76,8 +80,7 @@ class Operation:
         ui.on_line = lambda text: self.record.write("said", text=text)
 
     def take_lock(self, fleet: Fleet, names: Sequence[str]) -> None:
-        """Take the lock on every host of ``fleet`` that answers; ``Refused`` if another
-        run has it."""
+        """Lock every reachable host, or raise ``Refused`` if another run holds one."""
         failed = self.lock.take(fleet, names)
         away = {name: error.message for name, error in failed.items()}
         self.record.write("locked", hosts=self.lock.hosts, away=away)
@@ -85,8 +88,10 @@ class Operation:
             self._ui.warn(warning)
 
     def record_plan(self, lines: Iterable[str]) -> None:
-        """Record what is going to be done, as a dry run prints it; from here on
-        something may be changed."""
+        """Record the plan, in the form that a dry run prints.
+
+        From this point on, the run is assumed to be making changes.
+        """
         self.record.write("decided", lines=list(lines))
         self._interrupts.planned = True
 
@@ -98,8 +103,10 @@ class Operation:
         args: Sequence[str],
         execute: Callable[[str], CommandResult],
     ) -> CommandResult:
-        """Call ``execute`` with the program while this run has the lock on ``host``;
-        ``LockLost`` if another has it."""
+        """Call ``execute`` with the script while holding the lock on ``host``.
+
+        Raise ``LockLost`` if another run has taken the lock.
+        """
         self.lock.hold(host, session)
         if self._interrupts.planned:
             self._interrupts.has_touched_hosts = True
@@ -112,7 +119,10 @@ class Operation:
         return output
 
     def close(self, error: BaseException | None) -> None:
-        """Release the lock and end the record; ``error``: what has ended the run."""
+        """Release the lock and close the record.
+
+        ``error`` is the exception that ended the run, if any.
+        """
         code = exit_code(error)
         fields: dict[str, Any] = {}
         if isinstance(error, OpsError):

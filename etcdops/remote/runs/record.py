@@ -1,12 +1,12 @@
-"""The record of a run on this machine: one line of JSON for each thing that it saw,
-planned and did.
+"""The run record, a JSON Lines log of what a run observed, planned and did.
 
-Each line is written before the next thing happens, so the record shows what a killed
-run was about to do. It is for people only, and `inv history` shows it: no decision
-depends on it, it may be deleted, and a run goes on if it cannot be written.
+Each line is written before the next action starts, so the record shows what a killed
+run was about to do. The record is kept on the control machine and is only for people to
+read, with ``inv history``. No decision depends on it, it can be deleted, and a run
+continues if it cannot be written.
 
-It holds no secrets: they are never in the arguments of a command, which `ps` shows to
-everybody, and standard input and output are not recorded.
+The record contains no secrets. They are never passed as command arguments, which anyone
+can see with ``ps``, and standard input and output are not recorded.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from etcdops import atomic_file
 from etcdops.errors import OpsError
 
 MAX_RUNS = 500
-MAX_TOTAL_BYTES = 64 << 20  # bytes of all records
-# bytes of one record; a larger one leaves out remote calls, because a run may poll for
-# hours
+MAX_TOTAL_BYTES = 64 << 20  # for all records together
+# Once a record reaches this size, remote calls are omitted from it, because a run may
+# poll for hours.
 MAX_BYTES_WITH_CALLS = 8 << 20
 MAX_ARGUMENTS = 200  # characters
 
@@ -36,14 +36,14 @@ Event = dict[str, Any]
 
 
 def records_dir(config: Path) -> Path:
-    """The folder with the records of all runs that used this config.yaml."""
+    """Return the directory that holds the run records for this config.yaml."""
     return config.parent / ".etcdops" / "runs"
 
 
 class RunRecord:
-    """Writes the record of one run.
+    """The writer of one run's record.
 
-    The file is made at the first event, and stays locked until the run ends.
+    The file is created at the first event and stays locked until the run ends.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class RunRecord:
         head: Callable[[], Mapping[str, Any]],
         warn: Callable[[str], None],
     ) -> None:
-        """``head`` returns the fields of the first line."""
+        """Prepare the record. ``head`` returns the fields of its first line."""
         self._path = directory / f"{run}.jsonl"
         self._head = head
         self._warn = warn
@@ -86,10 +86,10 @@ class RunRecord:
 
     @contextlib.contextmanager
     def call(self, host: str, what: str, args: Sequence[str] = ()) -> Iterator[Event]:
-        """Record the beginning and the end of a remote call; ``what`` is the name of a
-        script, or of another action.
+        """Record the start and the end of a remote call.
 
-        Yields the event of its end, with the exit status "rc"; None if nobody knows it.
+        ``what`` is the name of a script or other action. Yield the end event, so that
+        the caller can set its "rc" to the exit status, or to None if that is unknown.
         """
         fields = {"args": shorten(shlex.join(args))} if args else {}
         with self._lock:
@@ -108,7 +108,7 @@ class RunRecord:
             self._write_call("done", **end)
 
     def close(self, **fields: Any) -> None:
-        """The run has ended. If nothing has been written, no record is made."""
+        """Write the final event, unless nothing at all has been recorded."""
         with self._lock:
             if self._handle is not None:
                 self.write("end", calls=self._calls, **fields)
@@ -125,8 +125,8 @@ class RunRecord:
         atomic_file.create_private_dir(self._path.parent)
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND
         self._handle = os.open(self._path, flags, 0o600)
-        # Some network shares have no locks. There, the record counts as cut short while
-        # the run goes on.
+        # Some network file systems do not support locks. On those, the record of a run
+        # in progress looks like that of a killed run.
         with contextlib.suppress(OSError):
             fcntl.flock(self._handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         self._append("begin", self._head())
@@ -142,6 +142,10 @@ class RunRecord:
 
 
 def delete_old_records(directory: Path) -> None:
+    """Delete the oldest records beyond ``MAX_RUNS`` or ``MAX_TOTAL_BYTES``.
+
+    Errors are ignored, because another run may be deleting the same files.
+    """
     total = 0
     for number, path in enumerate(sorted(directory.glob("*.jsonl"), reverse=True)):
         with contextlib.suppress(OSError):
@@ -151,7 +155,7 @@ def delete_old_records(directory: Path) -> None:
 
 
 def shorten(arguments: str) -> str:
-    """The beginning of a command's arguments, which may be whole scripts."""
+    """Truncate a command's arguments, which may contain entire scripts."""
     if len(arguments) <= MAX_ARGUMENTS:
         return arguments
     return f"{arguments[:MAX_ARGUMENTS]}..."

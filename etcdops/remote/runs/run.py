@@ -1,4 +1,4 @@
-"""One run of a task: its options, the configuration, the hosts and the output."""
+"""The context object that every task receives."""
 
 from __future__ import annotations
 
@@ -43,67 +43,72 @@ if TYPE_CHECKING:
 
 class EffectListener(Protocol):
     def announce(self, run: Run, effects: set[Effect]) -> None:
-        """Warn of these effects before they happen, or refuse them."""
+        """Warn about these effects before they happen, or refuse them."""
 
 
 @dataclass
 class Run:
-    """What a task works with.
+    """One invocation of a task: its options, configuration, hosts and output.
 
-    It connects to the hosts when it runs the first command on them.
+    Connections are opened on first use. Methods such as ``with_config`` return a
+    *derived run*, which has a different configuration but shares the lock, the output
+    and, where possible, the connections.
     """
 
-    path: Path  # of config.yaml
+    path: Path  # the path of config.yaml
     ui: Reporter = field(default_factory=Reporter)
     dry_run: bool = False
     yes: bool = False
     json: bool = False
-    trusts_wal: bool = False  # a replay goes on although a witness contradicts it
-    takes_over: bool = False  # a restore replaces a stored cluster that may still run
+    trusts_wal: bool = False  # continue a replay even if a witness contradicts it
+    takes_over: bool = False  # a restore may supersede a cluster that is still running
     is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder
-    # the members to leave out, with commas between them; None: the task needs them all
+    # The comma-separated members to skip, or None if the task does not support
+    # --without.
     without: str | None = None
-    words: tuple[str, ...] = ()  # of the command line, after `--`
+    words: tuple[str, ...] = ()  # the command-line arguments after `--`
     command: str = ""  # as the operator typed it, for hints
-    task: str = ""  # its row in hosts/runtime_support.py
-    # seconds that the canary's writes may wait; 0: there is no canary
+    task: str = ""  # the task's key in hosts/runtime_support.py
+    # How many seconds the canary's writes may stall. 0 disables the canary.
     max_gap: float = 0.0
-    # raises if the canary's writes have waited for longer
+    # Raises if the canary's writes have stalled for longer than that.
     check_canary: Callable[[], None] = lambda: None
-    # what the last canary has measured, for --json
+    # The measurements of the last canary, for --json.
     canary_report: Mapping[str, object] | None = None
-    # tells what a plan does to applications
+    # Warns about a plan's effects on applications.
     listener: EffectListener | None = None
     interrupts: Interrupts = field(default_factory=Interrupts)
     sync: SyncState = field(default_factory=SyncState)
-    # the lock and the record, if this run changes something
+    # The lock and the run record. None unless this run changes something.
     operation: Operation | None = None
-    # the passwords that somebody has typed, by their prompts
+    # The passwords that the operator has entered, keyed by prompt.
     entered_passwords: dict[str, str] = field(default_factory=dict, repr=False)
-    # for the operator, at the end; also of the runs that are made from this one
+    # Follow-up actions to show the operator at the end. Shared with derived runs.
     left_to_do: list[Reason] = field(default_factory=list)
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
-    # also those of the runs that are made from this one
+    # All fleets to close at the end, including those of derived runs.
     _fleets: list[Fleet] = field(default_factory=list)
-    _loaded: Config | None = None  # what was read from the file
-    _base: Run | None = None  # the run whose connections this one uses
+    _loaded: Config | None = None  # the configuration as read from the file
+    _base: Run | None = None  # the run whose connections this one shares
 
     @cached_property
     def config(self) -> Config:
-        """The configuration; the file is read and checked on first use."""
+        """The configuration, which is loaded and validated on first use."""
         self._loaded = load_config(self.path)
         return self._loaded
 
     @property
     def has_config(self) -> bool:
-        """Tasks that are given a file work without one."""
+        """Whether there is a configuration. Tasks that take a file do not need one."""
         return "config" in vars(self) or self.path.exists()
 
     def reload_config(self) -> None:
-        """Call this when the run itself has changed the file: another change would be
-        refused."""
+        """Reload config.yaml after this run has edited it.
+
+        Otherwise the edit would be mistaken for a concurrent change and be refused.
+        """
         self.config = self._loaded = load_config(self.path)
 
     @property
@@ -111,11 +116,10 @@ class Run:
         return self._fleet or self.connect()
 
     def connect(self) -> Fleet:
-        """Make connections possible. If this run changes something, it takes the lock
-        here, on all hosts that answer.
+        """Create the fleet and, if this run changes something, take the cluster lock.
 
-        ``fleet`` calls this when a task first needs a host. So no task can forget it,
-        and none takes the lock before it has checked what the operator gave it.
+        The ``fleet`` property calls this when a task first needs a host. That way no
+        task can forget the lock, and none takes it before validating its input.
         """
         config = self.config
         operation = self.operation
@@ -133,11 +137,11 @@ class Run:
         )
         self._fleets.append(fleet)
         if operation and not shared:
-            # A run that reconnects after Ctrl-C has the lock already, and may have
-            # changed the file itself.
+            # A run that reconnects after Ctrl-C already holds the lock, and may have
+            # edited config.yaml itself.
             is_reconnecting = operation.lock.taken
             if not is_reconnecting and self.is_cluster_named:
-                # which one: the file may be that of another folder
+                # Name the cluster, since config.yaml may be in a different directory.
                 file = config.display_path(self.path.name)
                 self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
             operation.take_lock(fleet, self.names)
@@ -151,22 +155,26 @@ class Run:
         return fleet
 
     def now(self) -> datetime:
-        """The time by the clocks of the hosts; by that of the control machine until a
-        host has answered.
+        """Return the current time according to the hosts' clocks.
 
-        It dates certificates, and tells how old something is.
+        The local clock is used until a host has reported its time. Use this to date
+        certificates and to calculate ages.
         """
         return self._clock.now()
 
     @cached_property
     def credentials(self) -> Credentials:
-        """The etcd user; its password is asked for once."""
+        """The etcd user and password. The operator is prompted at most once."""
         return credentials.get_credentials(
             self.config.auth.user, self._password_prompt()
         )
 
     def _password_prompt(self) -> Callable[[str], str] | None:
-        """After ``fresh``, each prompt first gets the answer that it got before."""
+        """Return a function that prompts for passwords, or None without a terminal.
+
+        In a run created by ``fresh``, the first call for each prompt reuses the
+        password that was entered earlier.
+        """
         ask = password_prompt()
         if ask is None:
             return None
@@ -181,14 +189,15 @@ class Run:
 
     @cached_property
     def keystore(self) -> Keystore:
-        # also loads `cryptography`: a seventh of the time of a task without hosts
+        # Imported lazily, because loading `cryptography` takes a seventh of the run
+        # time of a task that uses no hosts.
         from etcdops.pki.keystore import Keystore
 
         return Keystore(self.config.resolve(self.config.pki.dir), self.config.pki)
 
     @cached_property
     def excluded(self) -> list[str]:
-        """The members that this run does not touch, because their hosts are away."""
+        """The members that this run skips because of ``--without``."""
         excluded = self.config.selected_names(self.without or "")
         if excluded and set(excluded) == set(self.config.names):
             raise UsageError("--without names every member, so nothing is left to do")
@@ -196,17 +205,17 @@ class Run:
 
     @property
     def names(self) -> list[str]:
-        """The members that this run works with."""
+        """The members that this run operates on."""
         return [name for name in self.config.names if name not in self.excluded]
 
     @property
     def timeout(self) -> int:
-        """Seconds to wait until etcd has started, or the cluster is healthy."""
+        """Seconds to wait for etcd to start or for the cluster to become healthy."""
         return int(self.config.cluster.start_timeout or self.config.ssh.command_timeout)
 
     @property
     def cache(self) -> Path:
-        """The folder that keeps downloads between runs."""
+        """The directory in which downloads are cached between runs."""
         home = os.environ.get("XDG_CACHE_HOME")
         return (Path(home) if home else Path.home() / ".cache") / "etcdops"
 
@@ -223,13 +232,18 @@ class Run:
         otherwise: str = "nothing was changed",
         hint: str = "add --yes",
     ) -> None:
-        """Ask the operator to type ``answer`` before something destructive, unless
-        --yes was given; else ``Refused``.
+        """Ask the operator to confirm a destructive action, or raise ``Refused``.
 
-        ``what`` is a sentence without its full stop; ``otherwise`` says how things are
-        without the change. ``facts``: what the question is based on, if that is not
-        read again afterwards. The answer counts only if it still holds. ``hint``: what
-        to do without a terminal.
+        Do nothing with ``--yes`` or in a dry run.
+
+        Args:
+            what: A sentence that describes the action, without the final period.
+            facts: The host facts that the question is based on. The confirmation is
+                rejected if they have changed meanwhile. Omit this if the caller reads
+                them again anyway.
+            answer: What the operator must type.
+            otherwise: Describes the resulting state if the operator declines.
+            hint: What to do if there is no terminal.
         """
         if self.yes or self.dry_run:
             return
@@ -242,7 +256,7 @@ class Run:
         question = (
             "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
         )
-        # Nothing may follow a marked command on its line.
+        # A marked command must be the last thing on its line.
         separator = "\n" if what.endswith("`") else ". "
         with self.interrupts.prompting():
             reply = self.ui.ask(f"{what}{separator}{question}") or ""
@@ -269,8 +283,7 @@ class Run:
             )
 
     def set_canary(self, wanted: bool, max_gap: float) -> None:
-        """Use a canary if it is ``wanted``; the run stops when its writes wait for more
-        than ``max_gap`` seconds."""
+        """Enable the canary if ``wanted``, allowing stalls of ``max_gap`` seconds."""
         if max_gap <= 0:
             raise UsageError("--max-gap must be a number of seconds above 0")
         self.max_gap = max_gap if wanted else 0.0
@@ -279,10 +292,9 @@ class Run:
     def locked_operation(
         self, task: str, *, break_lock: bool = False
     ) -> Iterator[None]:
-        """Keep a record of the block, and take the lock when the hosts are first
-        needed.
+        """Record the block as a run, and take the lock when it first needs a host.
 
-        ``break_lock``: take it from a run that has it.
+        ``break_lock`` takes the lock even if another run holds it.
         """
         self.operation = Operation(
             task,
@@ -298,7 +310,8 @@ class Run:
             with self.interrupts:
                 yield
             if self._loaded:
-                with suppress(OpsError):  # not everybody may write beside config.yaml
+                # The user may not be allowed to write to the project directory.
+                with suppress(OpsError):
                     forget_followed_advice(self._loaded, task)
         except BaseException as caught:
             error = caught
@@ -309,24 +322,26 @@ class Run:
 
     @property
     def cluster_name(self) -> str:
-        """Its name, '?' if config.yaml cannot be read."""
+        """The cluster's name, or '?' if config.yaml cannot be read."""
         with suppress(OpsError):
             return self.config.cluster.name
         return "?"
 
     def announce_inspection(self) -> None:
-        """Say that every host is looked at now, which takes a moment."""
+        """Report that the hosts are being inspected, which takes a moment."""
         self.ui.step(f"Look at {', '.join(self.names)}")
 
     def announce(self, *effects: Effect) -> None:
-        """Call this before clients are affected, also in a dry run. The operator is
-        warned once of each effect; ``Refused`` if an application would take harm."""
+        """Warn the operator, once per effect, about the impact on clients.
+
+        Call this before clients are affected, even in a dry run. Raise ``Refused`` if
+        an application would be harmed.
+        """
         if self.listener and effects:
             self.listener.announce(self, {*effects})
 
     def warn_and_continue(self, warning: str, to_do: Reason) -> None:
-        """Something has failed that the task can do without. Warn of it once, and list
-        it at the end."""
+        """Warn once about a nonfatal failure, and add ``to_do`` to the final list."""
         if to_do not in self.left_to_do:
             self.ui.warn(warning)
             self.left_to_do.append(to_do)
@@ -338,8 +353,7 @@ class Run:
             self.ui.line(": ".join(filter(None, (reason.message, reason.hint))))
 
     def explain_interrupt(self, error: BaseException) -> OpsError:
-        """Say how far the run had come when Ctrl-C stopped it, and which command
-        continues."""
+        """Return an error that shows where Ctrl-C stopped the run and how to resume."""
         if self.operation is None:
             return OpsError("interrupted", hint="run the same command again")
         message, hint = self.interrupts.explain(error, self.command)
@@ -348,8 +362,11 @@ class Run:
     def record_plan(
         self, lines: Iterable[str], document: Mapping[str, object] = {}
     ) -> None:
-        """Print the plan in a dry run, with --json beside ``document``; otherwise write
-        it to the run's record, before anything is changed."""
+        """Print the plan in a dry run, and otherwise write it to the run record.
+
+        Call this before changing anything. ``document`` holds additional fields for the
+        output of a dry run with ``--json``.
+        """
         lines = list(lines)
         if self.dry_run:
             self.emit({**document, "plan": lines}, "\n".join(lines) or "nothing to do")
@@ -357,8 +374,10 @@ class Run:
             self.operation.record_plan(lines)
 
     def emit(self, value: Any, show: str | Callable[[], None]) -> None:
-        """Print the result: ``value`` with --json, else the text ``show``, or what that
-        function shows."""
+        """Print the task's result, as ``value`` with ``--json`` and otherwise as text.
+
+        ``show`` is either the text or a function that prints it.
+        """
         if self.json:
             self.ui.json(value)
         elif isinstance(show, str):
@@ -367,8 +386,7 @@ class Run:
             show()
 
     def explain_unreachable(self, error: OpsError) -> OpsError:
-        """Add a hint to ``error`` if hosts do not answer: which file has their
-        addresses."""
+        """Point to config.yaml in the hint if ``error`` is about unreachable hosts."""
         unreachable = [
             failure for failure in error.reasons if isinstance(failure, Unreachable)
         ]
@@ -381,21 +399,20 @@ class Run:
         return HostsFailed(error.reasons, hint=hint)
 
     def only(self, names: Sequence[str]) -> Run:
-        """The same run for a cluster that has only these members."""
+        """Return a derived run whose cluster has only the members ``names``."""
         return self.with_members(
             [member for member in self.config.members if member.name in names]
         )
 
     def with_members(self, members: Sequence[Member]) -> Run:
-        """The same run for a cluster of ``members``, which need not be in
-        config.yaml."""
+        """Return a derived run for ``members``, which need not be in config.yaml."""
         return self.with_config(self.config.with_members(members))
 
     def without_password(self) -> Run:
-        """The same run for a cluster that was just restored, whose users have the
-        passwords of that time.
+        """Return a run that logs in to etcd by certificate instead, if possible.
 
-        With TLS, each host has a certificate for root, which needs none.
+        After a restore, users have the passwords from the time of the backup. With TLS,
+        each host has a certificate for root, which needs no password.
         """
         if not (self.config.cluster.tls and self.config.auth.user):
             return self
@@ -404,9 +421,9 @@ class Run:
         return other
 
     def with_config(self, config: Config) -> Run:
-        """The same run with another configuration.
+        """Return a derived run with a different configuration.
 
-        It uses the connections of this run to the hosts that both have.
+        It reuses this run's connections to the hosts that both have in common.
         """
         other = replace(self, _fleet=None, _base=self)
         other.config = config
@@ -414,8 +431,10 @@ class Run:
         return other
 
     def fresh(self, config: Config) -> Run:
-        """The same run as after a new start with ``config``: it reads the SSH keys, the
-        known hosts and the clocks again."""
+        """Return a run that behaves as if the program had restarted with ``config``.
+
+        It reads the SSH keys, the known hosts and the hosts' clocks again.
+        """
         other = replace(
             self,
             _previous_passwords=dict(self.entered_passwords),
@@ -429,7 +448,7 @@ class Run:
         return other
 
     def reconnect(self) -> None:
-        """Allow new connections after Ctrl-C, which has closed all of them for good."""
+        """Allow new connections after Ctrl-C has closed the fleet."""
         if self._fleet is None or not self._fleet.closed:
             return
         self._fleet = None
@@ -442,8 +461,7 @@ class Run:
 
 
 def password_prompt() -> Callable[[str], str] | None:
-    """A function that asks for a password on the terminal; None if there is no
-    terminal."""
+    """Return a function that prompts for a password, or None without a terminal."""
     if not sys.stdin.isatty():
         return None
 

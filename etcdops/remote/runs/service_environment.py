@@ -1,4 +1,4 @@
-"""The variables that systemd gives to a service of this machine at its next start."""
+"""Determine the environment that a local systemd service will get at its next start."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ TIMEOUT = 30  # seconds
 
 
 def service_environment(unit: str) -> dict[str, str]:
-    """Those of the manager, with its own PATH, and what the unit adds.
+    """Return the service manager's environment merged with the settings of ``unit``.
 
-    As everywhere, root has the units of the machine, and others have their own.
+    The manager has its own PATH. As in ``local_units``, root uses the system manager
+    and other users use their user manager.
     """
     manager_variables = parse_conf(_systemctl("show-environment"))
     variables = {name: _unquote(value) for name, value in manager_variables.items()}
@@ -30,13 +31,14 @@ def service_environment(unit: str) -> dict[str, str]:
     for line in files.splitlines():
         pattern, _, _ = line.rpartition(" (ignore_errors=")
         for path in sorted(glob(pattern)):  # noqa: PTH207 - the pattern is absolute
+            # Skip unreadable files, which may be optional.
             with suppress(OSError):
                 variables |= _read_file(Path(path))
     return variables
 
 
 def _unquote(value: str) -> str:
-    """systemctl writes a value with special characters as $'...', with C's escapes."""
+    """Decode the $'...' quoting (with C escapes) that systemctl sometimes uses."""
     quoted = re.fullmatch(rb"\$'(.*)'", os.fsencode(value))
     if not quoted:
         return value
@@ -44,7 +46,10 @@ def _unquote(value: str) -> str:
 
 
 def _read_file(path: Path) -> dict[str, str]:
-    """People also write spaces around the = and single quotes, which systemd drops."""
+    """Parse an EnvironmentFile.
+
+    Like systemd, ignore spaces around the "=" and strip single quotes from values.
+    """
     text = os.fsdecode(path.read_bytes())
     text = re.sub(r"(?m)^([ \t]*\w+)[ \t]*=[ \t]*", r"\1=", text)
     return {
@@ -54,7 +59,7 @@ def _read_file(path: Path) -> dict[str, str]:
 
 
 def _systemctl(*args: str) -> str:
-    """'' if it fails."""
+    """Run systemctl and return its output, or '' if it fails."""
     argv = ["systemctl", "--user" if os.geteuid() else "--system", *args]
     try:
         process = subprocess.run(argv, capture_output=True, check=True, timeout=TIMEOUT)

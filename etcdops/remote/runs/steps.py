@@ -1,5 +1,7 @@
-"""A change as a list of steps. A dry run prints them, and a run carries out the same
-ones, so the two cannot differ."""
+"""Express a change as a list of steps.
+
+A dry run prints the same steps that a real run executes, so the two cannot diverge.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +16,12 @@ from etcdops.remote.runs.run import Run
 
 @dataclass(frozen=True)
 class Step:
-    """``lines``: what it changes, each with the host, as in "etcd03  systemctl stop
-    etcd"; none if it only looks or waits.
+    """One step of a plan.
 
-    ``do``: makes these changes, and shows its progress.
+    Attributes:
+        lines: The changes, each prefixed with its host, such as "etcd03  systemctl stop
+            etcd". Empty if the step only inspects or waits.
+        do: Makes the changes and reports progress.
     """
 
     lines: Sequence[str]
@@ -25,9 +29,9 @@ class Step:
 
     @classmethod
     def on(cls, hosts: Iterable[str], change: str, do: Callable[[], object]) -> Step:
-        """The same ``change`` on each of the ``hosts``; "here" is the control machine.
+        """Return a step that makes the same ``change`` on each of the ``hosts``.
 
-        Without a host, the step does nothing.
+        The host "here" is the control machine. With no hosts, the step does nothing.
         """
         lines = [f"{host}  {change}" for host in hosts]
         return cls(lines, do if lines else lambda: None)
@@ -38,7 +42,7 @@ def plan_lines(steps: Iterable[Step]) -> list[str]:
 
 
 def host_lines(changes: Mapping[str, Iterable[object]]) -> list[str]:
-    """The changes of each host as lines of a step."""
+    """Format each host's changes as lines for a ``Step``."""
     return [
         f"{host}  {change}"
         for host, host_changes in changes.items()
@@ -52,7 +56,7 @@ def run_steps(steps: Iterable[Step]) -> None:
 
 
 def within(context: AbstractContextManager[object], steps: Sequence[Step]) -> Step:
-    """``steps`` as one step that does them in the block ``with context``."""
+    """Combine ``steps`` into a single step that runs them inside ``context``."""
 
     def do() -> None:
         with context:
@@ -69,14 +73,15 @@ def execute_plan(
     effects: Sequence[Effect],
     document: Mapping[str, object] = {},
 ) -> float | None:
-    """Print the steps in a dry run; otherwise record them, ``ask`` the operator, and do
-    them in order.
+    """Record and execute the steps, or only print them in a dry run.
 
-    Returns how many seconds they took, None in a dry run.
+    Return the seconds that the steps took, or None in a dry run.
 
-    ``effects``: what they do to clients; it has no default, so that no plan can forget
-    it. ``document``: what a dry run with
-    --json prints beside the plan.
+    Args:
+        ask: Asks the operator for confirmation before the first step.
+        effects: The plan's impact on clients. It is required so that no plan can forget
+            to declare it.
+        document: Additional fields for the output of a dry run with ``--json``.
     """
     lines = plan_lines(steps)
     if lines and effects:

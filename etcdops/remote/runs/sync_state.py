@@ -10,20 +10,20 @@ from etcdops.errors import Reason, Refused
 
 @dataclass
 class SyncState:
-    """The result of the last comparison, shared by all runs derived from one run.
+    """The result of the last comparison, shared by a run and its derived runs.
 
-    recovery/project_dir/ fills it in, and the layers below that package obey it.
+    ``recovery.project_dir`` fills it in, and the layers below that package read it.
 
     Attributes:
         stale: Why the directory is out of date and could not be updated.
-        has_removed_recipient: The store's newer copy no longer lists an age recipient
-            of this directory, so nothing may be encrypted with its settings.
+        has_removed_recipient: The store's newer copy omits one of this directory's age
+            recipients, so nothing may be encrypted with the local settings.
         is_unverified: The store could not be read.
-        issued: The names of the applications by the serial numbers that any directory
-            has issued to them, or None if the store does not tell.
+        issued: Application names by certificate serial number, covering every copy of
+            the project directory. None if the store does not have this information.
         refresh: Compares again, and updates the directory if it is behind.
         on_lock: Called when the run has taken the cluster lock.
-        checkpoint: Stores what the task has changed in the directory so far.
+        checkpoint: Stores the changes that the task has made to the directory so far.
     """
 
     stale: Reason | None = None

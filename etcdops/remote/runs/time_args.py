@@ -1,6 +1,6 @@
-"""Times as people type them for --at and --since, and as they are shown.
+"""Parse and display the times passed to ``--at`` and ``--since``.
 
-time_formats.py has the spellings.
+The accepted formats are defined in ``time_formats``.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from etcdops.remote.runs.time_formats import is_time as is_time
 from etcdops.remote.runs.time_formats import read_time
 from etcdops.remote.ssh import Host
 
-# What a text has that is no time, and what to write instead
+# Patterns for common errors, and what to write instead.
 FORMAT_HINTS = {
     r"\d[./]\d\d?[./]\d": "write the year first: '2026-12-20 14:31'",
     r"(?<![\d:])\d\d?[.h]\d\d(?![\d:])": "write a colon after the hour: 14:31",
@@ -28,17 +28,18 @@ FORMATS = (
     "such as 14:31, '2026-12-20 14:31', '2026-12-20 14:31 UTC', or 10m for ten minutes"
     " ago"
 )
-# status shows the end of the recovery window rounded up, and by the clock of one host.
+# How far in the future a time may be. `status` shows the end of the recovery window
+# rounded up, and according to a single host's clock.
 ROUNDING = timedelta(seconds=2)
 
 
 def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
-    """``text`` as a time in UTC, such as '14:31' (the last time that it was 14:31 here)
-    or '10m' (ten minutes ago).
+    """Parse ``text``, the value of ``flag``, and return the time in UTC.
 
-    ``UsageError`` names the ``flag`` that it was given with. ``now`` is None if only
-    the clock of this machine is known, which may be wrong. Then a time may be in the
-    future.
+    Examples are '14:31' (the most recent 14:31 in local time) and '10m' (ten minutes
+    ago). Raise ``UsageError`` if the time is invalid or later than ``now``. Pass None
+    for ``now`` if only the local clock is available; since that may be wrong, future
+    times are then accepted.
     """
     try:
         parsed = read_time(text, now or datetime.now(UTC))
@@ -59,21 +60,24 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
 def parse_with_host_clocks(
     run: Run, text: str, flag: str, names: Sequence[str] | None = None
 ) -> datetime:
-    """``parse_and_report`` by the clocks of these hosts, or of all."""
-    parse_time(text, None, flag)  # a mistake is said before any host is asked
+    """Read the clocks of the hosts ``names`` (default: all), then parse and report."""
+    parse_time(text, None, flag)  # reject invalid input before contacting any host
     run.fleet.try_all(_query_clock, names)
     return parse_and_report(run, text, flag)
 
 
 def parse_and_report(run: Run, text: str, flag: str) -> datetime:
-    """``parse_time``, and say which time that is."""
+    """Parse ``text`` and print how it was interpreted."""
     when = parse_time(text, run.now(), flag)
     report_parsed_time(run, when, flag)
     return when
 
 
 def report_parsed_time(run: Run, when: datetime, flag: str) -> None:
-    """A user may have meant another time: 21:50 is of yesterday until 21:50 today."""
+    """Print the time that ``flag`` resolved to, in case the user meant another.
+
+    For example, "21:50" refers to yesterday until it is 21:50 today.
+    """
     age = max(run.now() - when, timedelta())
     run.ui.line(f"{flag} is {show(when)}, {format_duration(age)} ago")
 
@@ -84,5 +88,5 @@ def _query_clock(host: Host) -> None:
 
 
 def show(when: datetime) -> str:
-    """A time in the zone of this machine."""
+    """Format ``when`` in the local time zone."""
     return f"{when.astimezone():%Y-%m-%d %H:%M:%S %Z}"

@@ -1,8 +1,8 @@
-"""Reads a time as people say it, or paste it from a log.
+"""Parse times as people type them or paste them from logs.
 
-A text must match one of the spellings here from its first character to its last.
-Readers that take more, such as ``datetime.fromisoformat``, also misread more: for them,
-14.31 is a moment after 14:00, and 10:00-10:30 has the zone -10:30.
+The entire text must match one of the formats defined here. More lenient parsers, such
+as ``datetime.fromisoformat``, misread common input: they take "14.31" as a moment just
+after 14:00, and "10:00-10:30" as a time with the UTC offset -10:30.
 """
 
 from __future__ import annotations
@@ -26,52 +26,53 @@ WEEKDAYS = [
     *("monday", "tuesday", "wednesday", "thursday", "friday"),
     *("saturday", "sunday"),
 ]
-# A date without a year that is less far ahead is in the future, not of last year: the
-# log that it comes from may be in another zone.
+# A date without a year that is at most this far ahead is treated as a future date
+# rather than last year's, because it may come from a log in a different time zone.
 MAX_FUTURE = timedelta(days=31)
 
-# A capital M alone may be a month. 'a' needs its space, or 'am' would be a minute.
+# A lone capital "M" could mean months, so it is rejected. "a" requires a space, or "am"
+# would be read as "a minute".
 AMOUNT = (
     r"(\d{1,6}(?:\.\d+)? ?|(?:half )?an? |one )"
     r"(seconds?|secs?|s|minutes?|mins?|(?-i:m)|hours?|hrs?|h|days?|d|weeks?|w)(?![a-z])"
 )
-# 10m, 1h30m, 'an hour ago', -1h of journalctl, now-1h of Grafana
+# Matches "10m", "1h30m", "an hour ago", "-1h" (journalctl) and "now-1h" (Grafana).
 AGO = re.compile(
     rf"now|(?:(?:now)?-)?{AMOUNT}(?:,? ?(?:and )?{AMOUNT})*(?: ago)?", re.IGNORECASE
 )
-# Seconds from 2014 on, or their thousandths, millionths or billionths. A smaller number
-# is rather a revision.
+# A Unix time from 2014 onward, in seconds, milliseconds, microseconds or nanoseconds. A
+# smaller number is more likely a revision.
 UNIX = re.compile(r"@?(1[4-9]\d{8}|2\d{9})(?:\.(\d+)|((?:\d{3}){0,3}))")
-# What is copied with a time: quotes and brackets, the '; 2h ago' of systemctl, and the
-# monotonic clock of Go.
+# Text that often gets copied along with a time: quotes, brackets, systemctl's "; 2h
+# ago", and Go's monotonic clock reading.
 SURROUNDING_TEXT = re.compile(
     r"""^(?:since |["'\[])|(?:["'\],]+|; [\w ]+ ago| m=\+[\d.]+)$"""
 )
 
 WEEKDAY = r"(?:(?P<weekday>(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*),? )?"
-YEAR = r"(?P<year>20\d\d)"  # in '26 Dec 1431', 1431 is rather a time
+YEAR = r"(?P<year>20\d\d)"  # in "26 Dec 1431", 1431 is more likely a time
 MONTH = r"(?P<month>(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)\.?"
 DAY = r"(?P<day>\d\d?)(?:st|nd|rd|th)?"
 # 2026-12-26, 20261226, 2026-W52-6
 ISO_DATE = r"(?P<iso>\d{4}-\d\d-\d\d|\d{8}|\d{4}-?W\d\d(?:-?\d)?)"
 RECENT_DATE = r"(?P<recent>today|yesterday)"
-# 12/26/2026 is not among them: 03/04/2026 has two meanings.
+# The format 12/26/2026 is not supported, because 03/04/2026 would be ambiguous.
 DATES = (
     ISO_DATE,
     RECENT_DATE,
-    rf"{YEAR}[-/](?P<month>\d\d?)[-/]{DAY}",  # 2026/12/26 of Go's log
-    rf"{MONTH} {DAY}(?:,? {YEAR})?",  # Dec 26 of journalctl
-    rf"{DAY}\.?[ /-]{MONTH}(?:[ /-]{YEAR})?",  # 26 Dec 2026 of kubectl describe
-    r"(?-i:[IWEF])(?P<month>\d\d)(?P<day>\d\d)",  # I1226 of klog
+    rf"{YEAR}[-/](?P<month>\d\d?)[-/]{DAY}",  # 2026/12/26 (Go's log package)
+    rf"{MONTH} {DAY}(?:,? {YEAR})?",  # Dec 26 (journalctl)
+    rf"{DAY}\.?[ /-]{MONTH}(?:[ /-]{YEAR})?",  # 26 Dec 2026 (kubectl describe)
+    r"(?-i:[IWEF])(?P<month>\d\d)(?P<day>\d\d)",  # I1226 (klog)
 )
 FRACTION = r"(?:[.,:](?P<fraction>\d+))?"
-# 14:31, 9:05:07.123, 2:31 pm, 2pm; but no hour alone
+# Matches 14:31, 9:05:07.123, 2:31 pm and 2pm, but not a bare hour.
 CLOCK = (
     r"(?P<hour>\d\d?)(?=:| ?[ap]\.?m)"
     rf"(?::(?P<minute>\d\d)(?::(?P<second>\d\d){FRACTION})?)?"
     r"(?: ?(?P<half>[ap])\.?m\b\.?)?"
 )
-# 14, 1431, 143105; but not in 14-05 or 0900-1000
+# Matches 14, 1431 and 143105, but not as part of 14-05 or 0900-1000.
 SHORT_CLOCK = (
     r"(?:(?<=T)(?!\d\d-)|(?!\d{2,4}-))"
     rf"(?P<hour>\d\d)(?:(?P<minute>\d\d)(?:(?P<second>\d\d){FRACTION})?)?"
@@ -81,7 +82,7 @@ OFFSET = (
     r"(?P<offset> ?(?:(?:UTC|GMT) ?|(?=[+-]\d\d))"
     r"(?P<sign>[+-])(?P<hours>\d\d?)(?::?(?P<minutes>\d\d))?)"
 )
-# Go, Java and JavaScript also name the zone: +0100 CET
+# Go, Java and JavaScript append the zone name to the offset, as in "+0100 CET".
 ZONE_NAME_SUFFIX = (
     r" (?-i:[A-Z]{2,4}T|UTC|MSK)| [+-]\d+|[ \[][a-z]+/[\w/]+\]?| \([a-z ]+\)"
 )
@@ -95,27 +96,29 @@ TIME_PATTERNS = (
     f"{RECENT_DATE} {SHORT_CLOCK}{ZONE}",
     f"{CLOCK}{ZONE}",
     *(f"{CLOCK}{ZONE},? (?:on )?{WEEKDAY}{day}" for day in DATES),
-    f"{WEEKDAY}{MONTH} {DAY} {CLOCK}{ZONE} {YEAR}",  # of date
-    f"{WEEKDAY}{MONTH} {DAY} {CLOCK} {YEAR}{ZONE}",  # of git log
+    f"{WEEKDAY}{MONTH} {DAY} {CLOCK}{ZONE} {YEAR}",  # date(1)
+    f"{WEEKDAY}{MONTH} {DAY} {CLOCK} {YEAR}{ZONE}",  # git log
 )
 
-# How a time begins or ends that may be none of the above: 14.31, 12/26/2026
+# Text that was probably meant as a time even if it matches no supported format, such as
+# 14.31 or 12/26/2026.
 LOOKS_LIKE_TIME = re.compile(
     r"^(\d\d?[:.h]\d\d(?![.\d])|\d\d?[./]\d\d?[./]\d{4}|\d{4}-\d\d-\d\d|today|yesterday)"
     r"| \d\d?:\d\d| ago$",
     re.IGNORECASE,
 )
-# 2026-12-26.db, 2026-12-26T04:00:00Z_etcd, 20261226
+# File names such as 2026-12-26.db, 2026-12-26T04:00:00Z_etcd and 20261226.
 LOOKS_LIKE_FILE = re.compile(r"\S*(_[a-z]\S*|\.[a-z]{2,}\d?)|[\dTZ]+")
 
-Parts = Mapping[str, str]  # the groups that a spelling has matched
+Parts = Mapping[str, str]  # the named groups that a format matched
 
 
 def read_time(text: str, now: datetime) -> datetime:
-    """``text`` as a time in UTC; without a date, the last such time before ``now``.
+    """Parse ``text`` and return the time in UTC.
 
-    ``ValueError`` or ``OverflowError`` if it is no time; ``UsageError`` if it may be
-    one of several.
+    A time without a date means its most recent occurrence as of ``now``. Raise
+    ``ValueError`` or ``OverflowError`` if the text is not a time, and ``UsageError`` if
+    it is ambiguous or contradictory.
     """
     text = SURROUNDING_TEXT.sub("", " ".join(text.split()))
     if AGO.fullmatch(text):
@@ -134,7 +137,7 @@ def read_time(text: str, now: datetime) -> datetime:
 
 
 def matches_time_format(text: str) -> bool:
-    """Whether all of ``text`` is a time, even if it is unknown which one."""
+    """Return whether ``text`` is a time in a supported format, even if ambiguous."""
     try:
         with suppress(UsageError):
             read_time(text, datetime.now(UTC))
@@ -144,7 +147,7 @@ def matches_time_format(text: str) -> bool:
 
 
 def is_time(text: str) -> bool:
-    """Whether somebody means a time with this, and not the name of a backup."""
+    """Return whether ``text`` is meant as a time rather than as a backup name."""
     if LOOKS_LIKE_FILE.fullmatch(text):
         return False
     return bool(LOOKS_LIKE_TIME.search(text)) or matches_time_format(text)
@@ -155,7 +158,7 @@ def _parse_duration(text: str) -> timedelta:
     previous_size = float("inf")
     for number, unit in re.findall(AMOUNT, text):
         size = UNIT_SECONDS[unit[0]]
-        if size >= previous_size:  # as in '2h 3h', which are two times
+        if size >= previous_size:  # units must decrease: "2h 3h" is two times
             raise ValueError(text)
         previous_size = size
         seconds += size * float(NUMBER_WORDS.get(number.strip(), number))
@@ -174,7 +177,7 @@ def _parse_zone(parts: Parts) -> Zone:
 
 
 def _wall_time(parts: Parts, zone: Zone, now: datetime) -> datetime:
-    """What the clocks in the ``zone`` showed."""
+    """Return the naive wall-clock time in ``zone`` that ``parts`` describes."""
     clock = _parse_clock(parts)
     today = now.astimezone(zone.rules).date()
     day = _parse_date(parts, today)
@@ -221,19 +224,23 @@ def _parse_date(parts: Parts, today: date) -> date | None:
 
 
 def _index_by_prefix(word: str, names: list[str]) -> int:
-    """Which of the ``names`` begins with ``word``, counted from 1."""
+    """Return the 1-based index of the first of ``names`` that starts with ``word``."""
     return [name.startswith(word.lower()) for name in names].index(True) + 1
 
 
 def _refuse_range(parts: Parts, wall: datetime) -> None:
-    """``UsageError`` for 09:00-10:00: an hour in a chat, or 09:00 in Hawaii."""
+    """Raise ``UsageError`` if what looks like a UTC offset may be the end of a range.
+
+    For example, "09:00-10:00" could mean a one-hour period or 09:00 in Hawaii.
+    """
     looks_like_time = re.fullmatch(r"-\d\d(:\d\d)?", parts.get("offset", ""))
-    # Programs that write an offset also write seconds, or a T.
+    # Programs that print an offset also print the seconds or a "T".
     if not looks_like_time or "second" in parts or "t" in parts:
         return
     end = time(int(parts["hours"]), int(parts.get("minutes", 0)))
     is_over_midnight = wall.hour >= 20 and end.hour <= 2
-    # For the hour in which America changes its clocks, our own hint has this spelling.
+    # During a daylight saving change in the Americas, the hint in ``Zone.to_utc``
+    # suggests exactly this format, so it must be accepted.
     zones = Zone(), zone_by_name("America/New_York")
     is_hint = any(len(zone.moments(wall)) > 1 for zone in zones)
     if (wall.time() < end or is_over_midnight) and not is_hint:

@@ -1,5 +1,4 @@
-"""The zone that somebody has written behind a time, and the time in UTC that follows
-from it."""
+"""Resolve the time zone in a typed time, and convert wall-clock times to UTC."""
 
 from __future__ import annotations
 
@@ -11,7 +10,8 @@ from zoneinfo import ZoneInfo
 from etcdops.errors import UsageError
 
 UTC_NAMES = {"UTC", "GMT", "Z"}
-# A place for each pair of short names. It tells on which days each of them is in force.
+# A representative zone for each abbreviation. Its rules determine when the abbreviation
+# is in effect.
 ZONE_ABBREVIATIONS = {
     "Europe/Lisbon": "WET WEST",
     "Europe/London": "BST",
@@ -33,22 +33,28 @@ ZONE_ABBREVIATIONS = {
     "America/Chicago": "CDT",
     "America/New_York": "EST EDT",
 }
-AMBIGUOUS_ABBREVIATIONS = {"AST", "CST", "IST"}  # such as India, Ireland and Israel
+AMBIGUOUS_ABBREVIATIONS = {"AST", "CST", "IST"}  # IST: India, Ireland or Israel
 OFFSET_HINT = "write how far it is from UTC, as in UTC+2, or a place: Europe/Berlin"
 
 
 @dataclass(frozen=True)
 class Zone:
-    """``rules`` is None for the zone of this machine. ``abbreviation`` is such as CEST,
-    if it was written: it must be in force at the time."""
+    """A time zone as the user wrote it.
+
+    Attributes:
+        rules: The zone's rules, or None for the local time zone.
+        abbreviation: The abbreviation that was used, if any, such as CEST. It must be
+            in effect at the time being converted.
+    """
 
     rules: tzinfo | None = None
     abbreviation: str = ""
 
     def to_utc(self, wall: datetime) -> datetime:
-        """The moment at which the clocks in this zone showed ``wall``.
+        """Convert the wall-clock time ``wall`` in this zone to UTC.
 
-        ``UsageError`` if they never did, or twice.
+        Raise ``UsageError`` if a daylight saving change skipped or repeated that time
+        and no abbreviation resolves it, or if the abbreviation was not in effect.
         """
         moments = self.moments(wall)
         if self.abbreviation:
@@ -67,7 +73,7 @@ class Zone:
         )
 
     def moments(self, wall: datetime) -> list[datetime]:
-        """What ``wall`` can mean: two moments if the clocks were changed then."""
+        """Return the UTC times that ``wall`` can mean: two during a clock change."""
         candidates = (wall.replace(tzinfo=self.rules, fold=fold) for fold in (0, 1))
         return sorted({local.astimezone(UTC) for local in candidates})
 
@@ -86,7 +92,10 @@ class Zone:
 
 
 def zone_by_name(name: str) -> Zone:
-    """Such as UTC, CEST or Europe/Berlin; ``ValueError`` if there is no such zone."""
+    """Return the zone for a name such as UTC, CEST or Europe/Berlin.
+
+    Raise ``ValueError`` if the name is unknown, and ``UsageError`` if it is ambiguous.
+    """
     abbreviation = name.upper()
     if abbreviation in UTC_NAMES:
         return Zone(UTC)
@@ -104,7 +113,10 @@ def zone_by_name(name: str) -> Zone:
 
 
 def zone_by_offset(sign: str, hours: int, minutes: int) -> Zone:
-    """Such as +05:30; ``ValueError`` if no zone is that far from UTC."""
+    """Return the zone for a UTC offset such as +05:30.
+
+    Raise ``ValueError`` if the offset is not plausible for a real time zone.
+    """
     offset = timedelta(hours=hours, minutes=minutes) * (-1 if sign == "-" else 1)
     if sign == "-":
         exists = (hours <= 12 and not minutes) or (hours in (2, 3, 9) and minutes == 30)

@@ -1,4 +1,9 @@
-"""The record of the last run of upkeep, for everybody who tells of it."""
+"""The outcome of the last ``upkeep`` run, saved so that other tasks can report it.
+
+Upkeep is the periodic task that runs routine jobs such as backups. The text of a failed
+job may include *advice*, a command for the operator to run. Such a failure is dropped
+from the record once the advice has been followed.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +21,15 @@ from etcdops.output.markup import plain
 from etcdops.remote.runs.local_state import LocalRecord
 
 AGAIN = "then `inv upkeep`"
-DATA_TASKS_PATTERN = "restore|recover|check-data"  # obsolete once the data is replaced
+# Advice to run these tasks becomes obsolete once the data has been replaced.
+DATA_TASKS_PATTERN = "restore|recover|check-data"
 AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
 
 
 class UpkeepRecord(LocalRecord):
-    """A run that has come to its end.
+    """A completed upkeep run.
 
-    One that found the cluster locked by another run leaves no record.
+    A run that found the cluster locked by another run leaves no record.
     """
 
     kind: ClassVar = "upkeep"
@@ -31,21 +37,25 @@ class UpkeepRecord(LocalRecord):
     began: AwareDatetime
     ended: AwareDatetime
     exit_code: int
-    error: str = ""  # what was wrong in the end, such as "left to you: backup"
-    # what is left to somebody, such as {"backup": "etcd02: no answer within 10 s"}
+    error: str = ""  # the final error, such as "left to you: backup"
+    # The jobs that need attention, such as {"backup": "etcd02: no answer within 10 s"}.
     failed: Mapping[str, str] = {}
-    # when each job was last done, in this run or before
+    # When each job last completed, in this run or an earlier one.
     done: Mapping[str, AwareDatetime] = {}
-    # backup.age.recipients at the last test restore; earlier releases noted none
+    # The value of backup.age.recipients at the last test restore. Records from older
+    # releases do not have it.
     drilled_for: list[str] | None = None
-    # when the next run must have ended; None after one that somebody ran by hand
+    # The deadline for the next run to finish, or None if upkeep is run manually.
     next_by: AwareDatetime | None = None
 
     def __str__(self) -> str:
         return f"upkeep: {format_duration(datetime.now(UTC) - self.ended)} ago"
 
     def without_advice(self, tasks: str) -> UpkeepRecord:
-        """Drop the failures that advise a task matching the pattern ``tasks``."""
+        """Return a copy without the failures that advise running one of ``tasks``.
+
+        ``tasks`` is a regular expression for task names.
+        """
         advice = re.compile(rf"(inv|etcdops) (-f .+? )?({tasks})(?![\w-]|\.\w)")
         remaining = {
             job: reason
@@ -61,15 +71,16 @@ class UpkeepRecord(LocalRecord):
         return self
 
     def reasons(self, now: datetime, shown: Iterable[Reason] = ()) -> Iterator[Reason]:
-        """What somebody has to look at.
+        """Yield the problems with upkeep that need the operator's attention.
 
-        What is wrong with the cluster itself is not repeated. Nor is a job that has
-        failed for a reason that is ``shown`` anyway.
+        Problems with the cluster itself are not repeated, and neither are jobs that
+        failed for a reason that is already in ``shown``.
         """
         messages = [_normalize(reason.message) for reason in shown]
         for job, failure in self.failed.items():
             if any(message in _normalize(failure) for message in messages):
                 continue
+            # The stored text is a full error line, which may already end with the hint.
             detail = failure.removeprefix("error: ").removesuffix(f"; {AGAIN}")
             detail = detail.removesuffix(f"; {plain(AGAIN)}")
             yield Reason(f"the last upkeep left {job} to you: {detail}", AGAIN)
@@ -82,13 +93,16 @@ class UpkeepRecord(LocalRecord):
 
 
 def _normalize(message: str) -> str:
-    """Drop ages, which change, and markup, which records of 0.2.0 do not have."""
+    """Remove ages, which change, and markup, which records from 0.2.0 do not have."""
     return AGE.sub("ago", plain(message))
 
 
 def forget_followed_advice(config: Config, task: str) -> None:
-    """``task`` has succeeded, so stop repeating the advice to run it: whoever follows
-    that again might restore twice. The next upkeep reports what is still wrong."""
+    """Drop the advice to run ``task``, which has just succeeded.
+
+    Otherwise an operator might follow the advice again and, for example, restore twice.
+    The next upkeep run reports any problem that remains.
+    """
     last = UpkeepRecord.read(config)
     if not last or task == "upkeep":
         return

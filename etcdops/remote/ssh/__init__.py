@@ -1,7 +1,11 @@
-"""Run commands on the members' hosts over SSH. ``Fleet`` has all hosts, ``Host`` runs a
-script on one of them as root.
+"""Run commands on the members' hosts over SSH.
 
-Fabric and paramiko are slow to import, so that happens when the first host is used.
+``Fleet`` runs work on many hosts in parallel, and ``Host`` runs a script as root on one
+of them. Beneath those, ``Session`` adds sudo, ``SshConnection`` manages the SSH
+channels, and ``Connector`` connects and logs in.
+
+Fabric and paramiko are slow to import, so they are loaded only when a host is first
+used.
 """
 
 from etcdops.remote.ssh.background import keepalive_input, line_splitter

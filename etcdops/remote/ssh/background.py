@@ -1,5 +1,4 @@
-"""Run a function on a thread of its own, and a command until Ctrl-C, whose output comes
-line by line."""
+"""Helpers for background threads and for long-running remote commands."""
 
 from __future__ import annotations
 
@@ -13,8 +12,10 @@ T = TypeVar("T")
 
 
 def in_background(work: Callable[[], T]) -> Future[T]:
-    """Run ``work`` on a thread that does not keep Python from ending, as those of a
-    thread pool would."""
+    """Run ``work`` on a daemon thread and return a future for its result.
+
+    Unlike the threads of a thread pool, it does not keep Python from exiting.
+    """
     future: Future[T] = Future()
 
     def run() -> None:
@@ -28,7 +29,7 @@ def in_background(work: Callable[[], T]) -> Future[T]:
 
 
 def line_splitter(on_line: Callable[[str], None]) -> Callable[[bytes], None]:
-    """A function that takes output in chunks, and gives each whole line to ``on_line``."""
+    """Return a function that takes chunks of output and calls ``on_line`` per line."""
     pending = b""
 
     def feed(chunk: bytes) -> None:
@@ -41,8 +42,10 @@ def line_splitter(on_line: Callable[[str], None]) -> Callable[[bytes], None]:
 
 
 def keepalive_input() -> Iterator[bytes]:
-    """Input for a command that while-connected.sh runs: it ends only with the
-    connection."""
+    """Yield a newline every second, as input for a command under while-connected.sh.
+
+    The input never ends, so the command sees EOF only when the connection closes.
+    """
     while True:
         time.sleep(1)
         yield b"\n"

@@ -1,8 +1,9 @@
-"""Keeps paramiko from sending anything on a channel that it has closed.
+"""Prevent paramiko from sending on a channel that it has already closed.
 
-paramiko makes a message and sends it in two steps. So on a busy machine, the input of
-one thread can follow the "close" of another (paramiko#1115). sshd then ends the whole
-connection, or takes that input for the next command's.
+paramiko builds a message and sends it in two separate steps. On a busy machine, one
+thread's data can therefore be sent after another thread's close message
+(paramiko#1115). sshd then either drops the entire connection or passes the data to the
+next command.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ def guard_against_late_sends(channel: Channel) -> Channel:
 
 
 class _CloseGuardTransport:
-    """Stands in for the transport of one channel."""
+    """A proxy for one channel's transport that drops messages after the close."""
 
     def __init__(self, transport: Any) -> None:
         self._transport = transport

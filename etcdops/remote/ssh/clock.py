@@ -1,4 +1,4 @@
-"""The time by the clocks of the hosts."""
+"""Tell the time by the hosts' clocks rather than the control machine's."""
 
 from __future__ import annotations
 
@@ -7,33 +7,30 @@ from datetime import UTC, datetime
 
 
 def boot_time_seconds() -> float:
-    """Seconds by a clock that nobody sets, and that goes on while this machine
-    sleeps."""
+    """Return monotonic time in seconds, including time spent suspended on Linux."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 class Clock:
-    """Tells the time by the clocks of the hosts, because that of the control machine
-    may be wrong.
+    """A clock that follows the hosts, because the control machine's may be wrong.
 
-    As long as no host has told its time, the clock of the control machine counts.
+    The local clock is used until a host has reported its time.
     """
 
     def __init__(self) -> None:
         self._offsets: dict[str, float] = {}  # seconds, by host
-        # the time on the hosts, and that of ``boot_time_seconds`` then
+        # The hosts' time and ``boot_time_seconds()`` at the same instant.
         self._reference: tuple[float, float] | None = None
 
     def record_offset(self, host: str, offset: float) -> None:
-        """Note by how many seconds the clock of ``host`` is ahead of ours."""
+        """Record that the clock of ``host`` is ``offset`` seconds ahead of ours."""
         self._offsets.setdefault(host, offset)
 
     def now(self) -> datetime:
-        """The time on most hosts.
+        """Return the median of the hosts' times.
 
-        The first call after an answer sets the clock for good. So the time never goes
-        back during a run, also if the clock of the control machine is corrected
-        meanwhile.
+        The offset is fixed at the first call after any host has reported. From then on
+        the time never goes backward, even if the local clock is adjusted.
         """
         if self._reference is None:
             if not self._offsets:

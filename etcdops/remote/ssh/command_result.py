@@ -7,11 +7,13 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class CommandResult:
-    """The exit status of a command, its output, and how long it took.
+    """The exit status, output and duration of a command.
 
-    ``rc`` is negative if a signal ended it. In the output, what is not UTF-8 is
-    replaced. ``has_started``: whether the command has printed its first line. If not, the
-    output is from the login shell.
+    Attributes:
+        rc: The exit status, which is negative if a signal killed the command.
+        stdout: The output, with invalid UTF-8 replaced. The same goes for ``stderr``.
+        has_started: Whether the command printed its start marker. If not, the output
+            came from the login shell.
     """
 
     rc: int
@@ -22,12 +24,12 @@ class CommandResult:
 
     @property
     def was_killed(self) -> bool:
-        """Whether the exit status is that of `timeout`, or of a signal."""
+        """Whether the exit status indicates timeout(1) or a signal."""
         return self.rc in {124, 137, -1}
 
 
 def last_lines(text: str, lines: int = 3) -> str:
-    """The last ``lines`` that are not blank, as one line."""
+    """Return the last nonblank lines of ``text``, joined into one line."""
     stripped = [line.strip() for line in text[-4000:].splitlines()]
     return "; ".join([line for line in stripped if line][-lines:])
 

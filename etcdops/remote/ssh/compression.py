@@ -1,11 +1,14 @@
-"""Compresses files on their way to and from a host. files/common/pack.sh is the other
-end.
+"""Compress files in transit to and from a host.
 
-A file travels in blocks. Each begins with a line such as "gzip 4096" or "plain 4096".
-To a host, the number counts the bytes that follow, and the line "end" comes last. From
-a host, it counts the bytes of the file, because a script cannot know the other number
-before it has sent them. A host also sends a line such as "total 8192", the size of the
-whole file, so that we can show the time that is left.
+files/common/pack.sh implements the host's side. A file is sent in blocks, and only
+blocks that compress well are compressed, because gzip can be slower than the network.
+Each block starts with a header line such as "gzip 4096" or "plain 4096":
+
+- To a host, the number is the length of the payload that follows, and the line "end"
+  follows the last block.
+- From a host, the number is the uncompressed length, because a script cannot know the
+  compressed length in advance. The host also sends the size of the entire file in a
+  line such as "total 8192", so that we can show the remaining time.
 """
 
 from __future__ import annotations
@@ -17,18 +20,20 @@ from pathlib import Path
 
 from etcdops.atomic_file import CHUNK_SIZE, read_chunks
 
-BLOCK = 4 << 20  # bytes; the host starts a program for each block
+BLOCK = 4 << 20  # bytes; the host starts a process for each block
 SAMPLE = 32 << 10  # bytes
 LEVEL = 1  # higher levels take several times as long, and save little
-GZIP = 16 + zlib.MAX_WBITS  # zlib's name for the format of the program gzip
+GZIP = 16 + zlib.MAX_WBITS  # the wbits value that selects the gzip format
 HEADER = re.compile(rb"(gzip|plain|total) (\d{1,18})\n")
 MAX_HEADER_BYTES = 25  # bytes
 END = b"end\n"
 
 
 def compress_file(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
-    """The input for `unpack` on a host. ``advance`` is told how many bytes of the file
-    have been taken."""
+    """Yield the contents of ``path`` encoded for the host's ``unpack`` function.
+
+    ``advance`` is called with the number of bytes of the file consumed so far.
+    """
     done = 0
     advance(done)
     for block in read_chunks(path, BLOCK):
@@ -39,7 +44,7 @@ def compress_file(path: Path, advance: Callable[[int], object]) -> Iterator[byte
 
 
 def compress_bytes(data: bytes) -> list[bytes]:
-    """The input for `unpack` on a host, in one block."""
+    """Encode ``data`` as a single block for the host's ``unpack`` function."""
     return [*_encode_block(data), END]
 
 
@@ -57,26 +62,27 @@ def is_compressible(block: bytes) -> bool:
 
 
 class BlockDecompressor:
-    """Takes the output of `pack` in chunks of any size, and gives the bytes of the file
-    to ``write``.
+    """An incremental decoder for the output of the host's ``pack`` function.
 
-    It ignores all that follows a fault, so that the script can end and say why.
-    ``total``: how many bytes the host expects to send; 0 until it has said that.
+    It accepts chunks of any size and passes the decoded bytes to ``write``. After an
+    error it discards all further input instead of raising, so that the script can
+    finish and report the cause.
+
+    ``total`` is the file size that the host announced, or 0 until it has done so.
     """
 
     def __init__(self, write: Callable[[bytes], object]) -> None:
         self.total = 0
         self._write = write
         self._header = b""
-        self._remaining = (
-            0  # bytes of the file that the present block still has to give
-        )
+        # The number of decoded bytes still expected from the current block.
+        self._remaining = 0
         self._gzip: zlib._Decompress | None = None
         self._is_damaged = False
 
     @property
     def is_complete(self) -> bool:
-        """Whether all blocks so far were good and complete."""
+        """Whether all blocks so far were valid and complete."""
         return not (self._is_damaged or self._header or self._remaining or self._gzip)
 
     def feed(self, chunk: bytes) -> None:
@@ -95,7 +101,7 @@ class BlockDecompressor:
         self._remaining = size
         self._gzip = zlib.decompressobj(GZIP) if kind == b"gzip" else None
 
-    # Each of the following returns the part of the chunk that it has not used.
+    # Each of the following methods returns the unconsumed part of the chunk.
 
     def _read_header(self, chunk: bytes) -> bytes:
         text, newline, rest = chunk.partition(b"\n")

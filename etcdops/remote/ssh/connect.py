@@ -1,8 +1,9 @@
-"""Connect to the hosts over SSH.
+"""Open SSH connections to the hosts.
 
-Fabric supports ~/.ssh/config, the agent and jump hosts. This module adds what it lacks:
-it checks host keys (Fabric accepts any), limits every wait, turns Nagle's algorithm off
-(it makes each command four times slower), and notices when the network is gone.
+Fabric provides support for ~/.ssh/config, the agent and jump hosts. This module adds
+host key checking (Fabric accepts any key), a timeout for every wait, and detection of a
+dead network. It also disables Nagle's algorithm, which makes each command four times
+slower.
 """
 
 from __future__ import annotations
@@ -42,16 +43,17 @@ from etcdops.remote.ssh.ssh_config import (
 )
 from etcdops.remote.ssh.transport import BannerTransport, QuickAckSocket
 
-KEEPALIVE = 15  # seconds without data until a keep-alive message is sent
+KEEPALIVE = 15  # idle seconds before a keepalive is sent
 REKEY_AFTER = 32 << 30  # bytes: see Connector._transport
-# `ufw limit` bans a machine at its sixth connection in 30 s, and each further try
-# renews the ban. So we wait for so many seconds between the tries at a busy sshd, and
-# after any other failure that the host may have seen.
+# `ufw limit` bans a machine at its sixth connection within 30 s, and every further
+# attempt renews the ban. To avoid that, wait BUSY_RETRY_DELAYS seconds between attempts
+# on a busy sshd, and RETRY_DELAY after any other failure that may have reached the
+# host.
 BUSY_RETRY_DELAYS = (0.4, 1.2, 4.0, 12.0, 24.0)
 RETRY_DELAY = 10.0
-# seconds without an acknowledgement until the kernel closes the connection
+# Seconds without a TCP acknowledgment before the kernel closes the connection.
 DEAD_PEER_TIMEOUT = 45
-# the option for that on macOS, in seconds; Python has no name for it
+# The macOS socket option for that timeout, in seconds. Python does not expose it.
 TCP_RXT_CONNDROPTIME = 0x80
 
 # Without a handler, logging prints paramiko's log to stderr.
@@ -59,13 +61,15 @@ logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 
 class Connector:
-    """Connects to the hosts, with the settings of config.yaml, then of ~/.ssh/config,
-    then the defaults of config.yaml.
+    """A factory for SSH connections, which can also close them all at once.
 
-    Host keys are checked, also those of jump hosts. All members behind a jump host
-    share one connection to it. Its user is ssh.user if it has no other. These settings
-    of ~/.ssh/config are used: CertificateFile, HostName, HostKeyAlias, IdentitiesOnly,
-    IdentityAgent, IdentityFile, Port, ProxyCommand, ProxyJump and User.
+    Explicit settings in config.yaml take precedence over ~/.ssh/config, which takes
+    precedence over the defaults of config.yaml. The supported ssh_config keywords are
+    CertificateFile, HostName, HostKeyAlias, IdentitiesOnly, IdentityAgent,
+    IdentityFile, Port, ProxyCommand, ProxyJump and User.
+
+    Host keys are checked for jump hosts too. All members behind a jump host share one
+    connection to it, whose user defaults to ssh.user.
     """
 
     def __init__(self, ssh: SshSection, resolve: Callable[[str], Path]) -> None:
@@ -81,10 +85,7 @@ class Connector:
         self._closed = False
 
     def connect(self, member: Member) -> SshConnection:
-        """Connect to a member and log in.
-
-        ``HostError`` says why that is not possible.
-        """
+        """Connect to a member and log in, or raise ``HostError``."""
         return SshConnection(lambda: self._open_and_return(self.connection_to(member)))
 
     def connection_to(self, member: Member) -> Connection:
@@ -94,11 +95,11 @@ class Connector:
             return self._connection(member_address(member, self._ssh), self._gateway())
 
     def connect_non_member(self, host: str, user: str, port: int) -> SshConnection:
-        """Connect to a host that is not a member, and log in. ``user`` may be '', and
-        ``port`` 0.
+        """Connect to a host that is not a member, and log in.
 
-        Here ~/.ssh/config overrides ssh.user. ssh.port and ssh.gateway are not used,
-        because they are for members.
+        Pass '' for ``user`` or 0 for ``port`` to use the default. For such a host,
+        ~/.ssh/config overrides ssh.user, and ssh.port and ssh.gateway are ignored
+        because they apply only to members.
         """
 
         def connect() -> Connection:
@@ -109,11 +110,11 @@ class Connector:
         return SshConnection(connect)
 
     def close(self) -> None:
-        """Close all connections at once, even while they are being opened, and refuse
-        to open others."""
+        """Close all connections, even those still opening, and allow no new ones."""
         with self._lock:
             self._closed = True
-        # Jump hosts come first. Once they are closed, no other waits for them.
+        # Jump hosts come first in the list, so that closing the connections behind them
+        # does not block on them.
         for transport in self._transports:
             close(transport)
 
@@ -122,9 +123,9 @@ class Connector:
         return connection
 
     def _gateway(self) -> Connection | bool | None:
-        """The jump host of config.yaml.
+        """Return the jump host from config.yaml.
 
-        None: that of ~/.ssh/config. False: none at all.
+        None means that ~/.ssh/config decides, and False that no jump host is used.
         """
         if self._ssh.gateway.lower() == "none":
             return False
@@ -136,16 +137,15 @@ class Connector:
     def _connection(
         self, address: Address, gateway: Connection | bool | None = None
     ) -> Connection:
-        """``gateway``: the jump host. None: what ~/.ssh/config says. False: none at
-        all."""
-        # Each connection has its own Config, because several threads connect at once
-        # and reading a Config changes it. ``lazy`` ignores /etc/fabric.yaml,
-        # ~/.fabric.yaml and the environment, which are for other tools.
+        """Return an unopened connection. See ``_gateway`` for ``gateway``."""
+        # Each connection needs its own Config, because several threads connect at once
+        # and reading a Config mutates it. ``lazy`` skips /etc/fabric.yaml,
+        # ~/.fabric.yaml and the environment, which are meant for other tools.
         config = Config(
             lazy=True, ssh_config=self._user_config, overrides={"user": self._ssh.user}
         )
-        # _prepare replaces connect_kwargs. If it were empty, Fabric would take a
-        # dictionary that all connections share.
+        # connect_kwargs is only a placeholder until _prepare replaces it. If it were
+        # empty, Fabric would use a dictionary that all connections share.
         connection = Connection(
             address.host,
             user=address.user or None,
@@ -158,16 +158,16 @@ class Connector:
         return self._prepare(connection)
 
     def _proxy(self, connection: Connection) -> Connection | str | None:
-        """The jump host or the ProxyCommand of ~/.ssh/config.
+        """Return the jump host or the ProxyCommand from ~/.ssh/config.
 
-        Fabric would visit several jump hosts in reverse.
+        Fabric's own implementation would visit multiple jump hosts in reverse order.
         """
         gateway: Connection | None = None
         hops = expand(connection.ssh_config.get("proxyjump", ""), tokens(connection))
         for hop in hops.split(",") if hops else ():
             address = split_address(hop)
             if address.host in {connection.host, connection.original_host}:
-                return None  # "Host *" sets the jump host for itself, too
+                return None  # "Host *" also matches the jump host itself
             gateway = self._shared_jump_host(
                 self._connection(address, gateway)
             ).connection
@@ -186,7 +186,7 @@ class Connector:
             ]
 
         limit = self._ssh.connect_timeout
-        # Fabric's own argument only takes whole seconds
+        # Set directly, because Fabric's argument accepts only whole seconds.
         connection.connect_timeout = limit
         connection.client.set_missing_host_key_policy(
             HostKeyCheck(self._known_hosts, name)
@@ -212,8 +212,10 @@ class Connector:
             return self._jump_hosts.setdefault(key, JumpHost(connection))
 
     def _transport(self, name: str, sock: Any, **options: Any) -> paramiko.Transport:
-        """A transport that prefers fast ciphers and the known types of host keys, and
-        that notices a dead network."""
+        """Create a transport that detects a dead network.
+
+        It prefers fast ciphers, and the host key types already known for ``name``.
+        """
         if isinstance(sock, socket.socket):
             sock = QuickAckSocket(fileno=sock.detach())
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -228,16 +230,16 @@ class Connector:
                     socket.IPPROTO_TCP, TCP_RXT_CONNDROPTIME, DEAD_PEER_TIMEOUT
                 )
         transport = BannerTransport(sock, **options)
-        # paramiko 5.1 asks for new keys after 512 MiB, and deadlocks if a command ends
-        # meanwhile. RFC 4344, 3.2, allows 64 GiB for one AES key. OpenSSH asks for new
-        # keys at that size, and then paramiko does not deadlock.
+        # paramiko 5.1 rekeys after 512 MiB, and deadlocks if a command exits meanwhile.
+        # RFC 4344, section 3.2, allows 64 GiB per AES key. OpenSSH rekeys at that size,
+        # and paramiko does not deadlock when the server initiates.
         transport.packetizer.REKEY_BYTES = REKEY_AFTER
         security = transport.get_security_options()
         security.ciphers = sorted(
             security.ciphers, key=lambda cipher: "gcm" not in cipher
         )
         known = self._known_hosts.types(name)
-        # rsa-sha2-512 and its like are signatures with a key of the type ssh-rsa.
+        # rsa-sha2-512 and similar names are signature algorithms for ssh-rsa keys.
         security.key_types = sorted(
             security.key_types,
             key=lambda kind: re.sub("^rsa-.*", "ssh-rsa", kind) not in known,
@@ -279,7 +281,10 @@ class Connector:
 
 @contextmanager
 def _address_errors(address: str, keys: str) -> Iterator[None]:
-    """Report an invalid ``address``; ``keys`` are its sources in config.yaml."""
+    """Raise ``UsageError`` if the block fails because ``address`` is invalid.
+
+    ``keys`` names the settings in config.yaml that the address came from.
+    """
     try:
         yield
     except (ValueError, RecursionError) as error:
@@ -292,21 +297,21 @@ def _address_errors(address: str, keys: str) -> Iterator[None]:
 
 
 class JumpHost:
-    """A jump host that members share.
+    """A connection to a jump host that several members share.
 
-    It is opened once. If that fails, all who waited for it get the same error.
+    Only one thread opens it. If that fails, all waiting threads get the same error.
     """
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self._lock = threading.Lock()
-        # when and why the last attempt has failed
+        # The time and the error of the last failed attempt.
         self._last_failure: tuple[float, HostError] = (0.0, HostError(""))
 
     def open(self, connect: Callable[[Connection], None]) -> None:
-        """Open it with ``connect`` if it is not open.
+        """Open the connection with ``connect`` unless it is already open.
 
-        ``HostError`` names the jump host.
+        On failure, raise a ``HostError`` that names the jump host.
         """
         requested_at = time.monotonic()
         with self._lock:
@@ -324,9 +329,9 @@ class JumpHost:
 
 
 class HostKeyCheck(paramiko.MissingHostKeyPolicy):
-    """Checks every host key against ``KnownHosts``.
+    """A paramiko policy that checks every host key against ``KnownHosts``.
 
-    paramiko gets no list of known hosts, so it asks for each one.
+    paramiko is given no known hosts of its own, so it treats every key as missing.
     """
 
     def __init__(self, known: KnownHosts, name: str) -> None:
@@ -336,16 +341,16 @@ class HostKeyCheck(paramiko.MissingHostKeyPolicy):
     def missing_host_key(
         self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey
     ) -> None:
-        """Called by paramiko before the login. It raises if the key is refused."""
+        """Raise if the key is not acceptable. paramiko calls this before the login."""
         self._known_hosts.check(self._name, HostKey(key.get_name(), key.asbytes()))
 
 
 class SshdBusy(HostError):
-    """sshd runs, and takes no login for a while."""
+    """Raised when sshd is running but temporarily rejects new logins."""
 
 
 def _may_have_reached_host(error: BaseException) -> bool:
-    """False if the host was silent, or if there is no way to it."""
+    """Return False for errors such as timeouts and routing or DNS failures."""
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))
     return isinstance(error, ConnectionError) or not isinstance(error, OSError)
@@ -358,10 +363,9 @@ def explain(
     limit: float,
     pre_banner: str = "",
 ) -> HostError | None:
-    """The error to show for a failed connection; None if ``error`` is not an expected
-    one.
+    """Translate a connection failure into a ``HostError``, or None if it is unexpected.
 
-    ``pre_banner``: what the server said before it hung up.
+    ``pre_banner`` is the text that the server sent before it disconnected.
     """
     if isinstance(error, HostError):
         return error
@@ -370,7 +374,7 @@ def explain(
             f"{endpoint}: its sshd has too many logins at the same time",
             hint="try again in a minute, or raise MaxStartups in its sshd_config",
         )
-    if "Not allowed at this time" in pre_banner:  # OpenSSH from 9.8 on, in both cases
+    if "Not allowed at this time" in pre_banner:  # OpenSSH 9.8+, for either cause
         return SshdBusy(
             f"{endpoint}: its sshd has too many logins at the same time, or has banned"
             " this machine after failed logins",
@@ -389,14 +393,14 @@ def explain(
 def _reason(
     error: BaseException, seconds: float, limit: float, pre_banner: str
 ) -> tuple[str, str] | None:
-    """What went wrong, and what to do."""
+    """Return the message and the hint for ``error``, or None if it is unexpected."""
     match error:
         case ConnectionRefusedError():
             return (
                 "connection refused",
                 "check that sshd runs there, and that ssh.port in config.yaml is right",
             )
-        # UnicodeError: a part is empty or over 63 letters long
+        # UnicodeError means that a DNS label is empty or longer than 63 characters.
         case socket.gaierror() | UnicodeError():
             return (
                 "the name cannot be resolved"
@@ -425,7 +429,7 @@ def _reason(
             elif seconds >= limit * 0.9 and no_handshake:
                 reason = f"no SSH handshake within {limit:g} s"
             elif "banner" in reason and not pre_banner:
-                # Podman and Docker accept a connection before they ask the container.
+                # Podman and Docker accept a connection before contacting the container.
                 return (
                     "the connection was closed before any SSH server answered",
                     "if this port is forwarded, as to a container, check that the host"

@@ -1,7 +1,7 @@
-"""An open SSH connection, and how commands run over it.
+"""Run commands over an open SSH connection.
 
-They use a channel of paramiko. Fabric's ``Connection.run`` needs quadratic time for
-output and sends only a hundred bytes of stdin a second.
+Commands use paramiko channels directly, because Fabric's ``Connection.run`` takes time
+quadratic in the size of the output and sends only about 100 bytes of stdin per second.
 """
 
 from __future__ import annotations
@@ -28,37 +28,37 @@ from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.channel_order import guard_against_late_sends
 from etcdops.remote.ssh.command_result import CommandResult
 
-# Bytes that a host may send before we acknowledge them. sshd copies them around while
-# they wait: for half a gigabyte it needs 0.5 s of CPU time with 4 MiB, 0.9 s with 8,
-# 2.4 s with 16. With a latency of 100 ms, 4 MiB allow 40 MB/s.
+# The SSH window: how many unacknowledged bytes a host may send. A larger window costs
+# sshd more copying; sending half a gigabyte takes 0.5 s of CPU time with 4 MiB, 0.9 s
+# with 8 MiB and 2.4 s with 16 MiB. At a latency of 100 ms, 4 MiB allows 40 MB/s.
 WINDOW = 4 << 20
-READ_SIZE = (
-    512 << 10
-)  # bytes of output in one read. They fit into the processor's cache
-PACKET = 32 << 10  # bytes of input in one write: sshd takes no more at once
-STALL_POLL_INTERVAL = 1.0  # between two looks at whether a transfer moves
+# Bytes per read, chosen to fit in the CPU cache.
+READ_SIZE = 512 << 10
+PACKET = 32 << 10  # bytes per write, the most that sshd accepts at once
+STALL_POLL_INTERVAL = 1.0  # seconds between checks for a stalled transfer
 
-# The longest wait for a command to begin once sudo has the password. If sudo asks for
-# it again, it takes what follows for passwords, and ends.
+# Seconds to wait for a command to start after sudo has received the password. If sudo
+# is prompting again, it then reads the command's input as passwords and exits.
 PASSWORD_TIMEOUT = 10.0
 
-# What paramiko raises if the connection is broken or closed
+# The exceptions that paramiko raises for a broken or closed connection.
 CONNECTION_ERRORS = (EOFError, OSError, SSHException)
 
-# Functions that get stdout and stderr. Without the second, stderr is in the result
+# Callbacks for stdout and stderr. If the second is None, stderr goes into the result.
 Relay = tuple[Callable[[bytes], object], Callable[[bytes], object] | None]
 
 
 class SshConnection:
-    """An open connection to a host, which runs commands, also several at once.
+    """An open connection to a host, which can run several commands concurrently.
 
-    Each command needs a session, and sshd limits the sessions of a connection
-    (MaxSessions: 10, and 1 or 2 on hardened hosts). So there may be several
-    connections. They count as one: if one is lost, all are closed.
+    Each command needs an SSH session, and sshd limits the sessions per connection
+    (MaxSessions is 10 by default, and 1 or 2 on hardened hosts). This class therefore
+    opens additional transports as needed. They act as a single connection: if one is
+    lost, all are closed.
     """
 
     def __init__(self, connect: Callable[[], Connection]) -> None:
-        """``connect`` opens a new connection each time."""
+        """Connect using ``connect``, which must open a new connection on each call."""
         self._connect = connect
         connection = connect()
         self.user: str = connection.user
@@ -70,7 +70,7 @@ class SshConnection:
         return all(transport.is_active() for transport in self._transports)
 
     def close(self) -> None:
-        """Close the connection at once, even if another thread runs a command."""
+        """Close the connection immediately, even if a command is still running."""
         for transport in self._transports:
             close(transport)
 
@@ -84,21 +84,21 @@ class SshConnection:
         password: bytes = b"",
         stall_timeout: float | None = None,
     ) -> CommandResult:
-        """Run ``command`` in the login shell, send it ``stdin`` and read its output,
-        for at most ``limit`` seconds.
+        """Run ``command`` in the login shell and return its result.
 
-        With ``stall_timeout`` it is a transfer, which may take any time. It ends if no byte
-        moves for ``stall_timeout`` seconds, or for ``limit`` once all of ``stdin`` is sent.
+        The command does not have to read all of ``stdin``. If the connection breaks or
+        the command times out, raise ``HostError`` and close the connection, since it
+        may still have pending output.
 
-        ``relay`` gets stdout and stderr as they arrive, and the result has neither. It
-        is no error if the command ends before it has read all of ``stdin``.
-        ``HostError`` if the connection breaks or time runs out. The connection is
-        closed then, because it may still hold old output.
-
-        ``marker`` is what the command prints first, on both streams. All that comes
-        before it is left out, because the start-up files of the login shell have
-        printed it. ``password`` is a line for sudo, which reads it before the command
-        begins.
+        Args:
+            limit: The timeout in seconds.
+            relay: Receives the output as it arrives, instead of the result.
+            marker: What the command prints first on both streams. Anything before it
+                comes from the shell's startup files and is discarded.
+            password: A line for sudo to read before the command starts.
+            stall_timeout: Makes the command a transfer, which has no overall timeout.
+                It fails only if no data moves for ``stall_timeout`` seconds, or for
+                ``limit`` seconds once all of ``stdin`` has been sent.
         """
         start = time.monotonic()
         channel = self._open_session(stall_timeout or limit)
@@ -123,8 +123,8 @@ class SshConnection:
             if not channel.status_event.wait(_seconds_until(deadline)):
                 raise TimeoutError
         except BaseException as error:
-            # before the channel: to close a channel can take for ever if the host does
-            # not answer
+            # Close the connection first, because closing the channel can block forever
+            # if the host is unresponsive.
             self.close()
             if isinstance(error, TimeoutError):
                 raise _timeout_error(limit) from None
@@ -133,11 +133,11 @@ class SshConnection:
             raise
         finally:
             close(channel)
-        # the channel is closed, so it ends with its next chunk
+        # The channel is closed, so the feeding thread exits at its next chunk.
         if wait([feeding], timeout=5).done:
-            feeding.result()  # raises the error of an iterable, if any
+            feeding.result()  # reraises any error from the stdin iterable
         if channel.exit_status < 0 and not channel.eof_received:
-            # if a signal had ended the command, its output would have been closed
+            # A command that was killed by a signal would have closed its output.
             raise _connection_lost_error()
         return CommandResult(
             channel.exit_status,
@@ -148,23 +148,23 @@ class SshConnection:
         )
 
     def _feed(self, traffic: ChannelMonitor, chunks: Iterable[bytes]) -> None:
-        """Send ``chunks``, as far as the command reads them."""
+        """Send ``chunks`` until they run out or the command stops reading."""
         try:
             for chunk in chunks:
                 if not traffic.send(chunk):
                     return
         except BaseException:  # from the iterable
-            self.close()  # to close only the channel would not wake the readers
+            self.close()  # closing only the channel would not wake the readers
             raise
-        # the connection may be closed by now
+        # The connection may have been closed in the meantime.
         with contextlib.suppress(*CONNECTION_ERRORS):
             traffic.channel.shutdown_write()
 
     def subsystem(self, name: str, limit: float) -> Channel:
-        """Open a channel to a subsystem, such as sftp. It ends at once if the server
-        does not have it.
+        """Open a channel to a subsystem such as sftp.
 
-        No wait on the channel takes longer than ``limit`` seconds.
+        The channel closes immediately if the server does not have the subsystem. Each
+        operation on it times out after ``limit`` seconds.
         """
         channel = self._open_session(limit)
         channel.settimeout(limit)
@@ -172,11 +172,10 @@ class SshConnection:
         return channel
 
     def tunnel(self, address: str, port: int, limit: float) -> Channel:
-        """Let the host connect to ``address``. No wait on the connection takes longer
-        than ``limit`` seconds.
+        """Open a TCP connection from the host to ``address`` and ``port``.
 
-        ``HostError`` if nothing listens there, ``NoForwarding`` if the host's sshd does
-        not allow it.
+        Each operation on it times out after ``limit`` seconds. Raise ``HostError`` if
+        the connection fails, and ``NoForwarding`` if the host's sshd does not allow it.
         """
         try:
             channel = self._transports[0].open_channel(
@@ -194,7 +193,8 @@ class SshConnection:
         return channel
 
     def _open_session(self, limit: float) -> Channel:
-        # the oldest has the lock, which keeps its session
+        # Try the newest first, because the cluster lock occupies a session on the
+        # oldest.
         for transport in reversed(self._transports):
             with contextlib.suppress(ChannelException):  # sshd refuses another session
                 return self._open_session_on(transport, limit)
@@ -226,16 +226,16 @@ class SshConnection:
             raise _connection_lost_error() from None
 
     def _request(self, channel: Channel, kind: str, value: str | bytes) -> None:
-        """Like ``Channel.exec_command``, but do not wait for the answer.
+        """Send a request like ``Channel.exec_command``, without waiting for the reply.
 
-        That wait has no limit and takes long.
+        That wait is slow and has no timeout.
         """
         transport: Any = channel.transport
         message = Message()
         message.add_byte(cMSG_CHANNEL_REQUEST)
         message.add_int(channel.remote_chanid)
         message.add_string(kind)
-        message.add_boolean(True)  # paramiko closes the channel when the answer is no
+        message.add_boolean(True)  # want_reply: paramiko closes the channel on refusal
         message.add_string(value)
         transport._send_user_message(message)
 
@@ -243,10 +243,10 @@ class SshConnection:
 def _after_password(
     password: bytes, ready: threading.Event, chunks: Iterable[bytes]
 ) -> Iterator[bytes]:
-    """The password, and ``chunks`` once the command has begun.
+    """Yield the password, wait for the command to start, and then yield ``chunks``.
 
-    sudo-rs before 0.2.7 (Debian 13 has 0.2.5) reads all that is there, and drops what
-    follows the password.
+    sudo-rs before 0.2.7 (Debian 13 has 0.2.5) reads all available input and discards
+    whatever follows the password.
     """
     yield password
     ready.wait(PASSWORD_TIMEOUT)
@@ -288,23 +288,25 @@ def _stall_error(seconds: float) -> HostError:
 
 
 def close(stream: Transport | Channel) -> None:
-    """Close a connection or one of its channels, in any state."""
-    # The last message cannot be sent if another thread is closing the connection, or
-    # if its jump host is closed already.
+    """Close a transport or a channel, whatever state it is in."""
+    # Sending the close message fails if another thread is closing the connection or if
+    # its jump host is already closed.
     with contextlib.suppress(*CONNECTION_ERRORS):
         stream.close()
 
 
 class ChannelMonitor:
-    """Sends and receives on a channel, and notices when no byte moves."""
+    """A wrapper around a channel that detects when a transfer stalls."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
         self._has_activity = False
 
     def send(self, data: bytes) -> bool:
-        """False if the command does not read any more; its status and stderr say
-        why."""
+        """Send ``data``, and return False if the command has stopped reading.
+
+        The command's exit status and stderr then explain why.
+        """
         sent = 0
         with contextlib.suppress(*CONNECTION_ERRORS):
             while sent < len(data):
@@ -326,15 +328,17 @@ class ChannelMonitor:
         return data
 
     def wait_for(self, output: Future[bytes], get_timeout: Callable[[], float]) -> None:
-        """Wait for the end of ``output``. ``CommandTimeout`` if no byte moves for as
-        many seconds as ``get_timeout`` returns."""
+        """Wait for ``output`` to complete.
+
+        Raise ``CommandTimeout`` if no data moves for ``get_timeout()`` seconds.
+        """
         window = self.channel.out_window_size
-        idle_seconds = (
-            0.0  # not by the clock, which goes on while this process is stopped
-        )
+        # Count polls rather than reading the clock, which keeps running while this
+        # process is suspended.
+        idle_seconds = 0.0
         while not wait([output], STALL_POLL_INTERVAL).done:
-            # Megabytes may still be on their way when we have sent the last byte. sshd
-            # widens the window as they arrive.
+            # Megabytes may still be in flight after we send the last byte. sshd extends
+            # the window as they arrive, so that also counts as activity.
             if self._has_activity or window != self.channel.out_window_size:
                 self._has_activity = False
                 window = self.channel.out_window_size
@@ -346,13 +350,14 @@ class ChannelMonitor:
 
 
 class OutputReader:
-    """Reads stdout or stderr to its end on its own thread.
+    """A thread that reads stdout or stderr until EOF.
 
-    ``Channel.fileno`` would need no thread, but it misses events when both streams are
-    busy.
+    Polling ``Channel.fileno`` would avoid the thread, but misses events when both
+    streams are busy.
 
-    The output begins after ``marker``. If that never comes, ``has_started`` stays False,
-    and the result is all there was. ``ready`` is set in both cases.
+    Everything up to and including ``marker`` is discarded. If the marker never arrives,
+    ``has_started`` stays False and the result contains all that was received. The
+    ``ready`` event is set in either case.
     """
 
     def __init__(
@@ -390,6 +395,6 @@ class OutputReader:
         self._chunks.append(preamble)
 
     def result(self, deadline: float) -> str:
-        """Wait for the whole output. ``TimeoutError`` at ``deadline``."""
+        """Return the complete output, or raise ``TimeoutError`` at ``deadline``."""
         output = self.output.result(_seconds_until(deadline))
         return output.decode(errors="replace")

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from etcdops.host_scripts import HostScript
 
 HIDDEN = "<hidden>"
-# Shared by all threads and fleets of the running task
+# Shared by all threads and fleets of the running task.
 _printers: list[Callable[[str], None]] = []
 
 

@@ -1,4 +1,4 @@
-"""All hosts of a cluster, on which work runs in parallel."""
+"""Run work on the hosts of a cluster in parallel."""
 
 from __future__ import annotations
 
@@ -21,33 +21,34 @@ if TYPE_CHECKING:
     from etcdops.remote.ssh.connect import Connector
     from etcdops.remote.ssh.connection import SshConnection
 
+# Errors that concern the entire cluster, even if only one host raises them.
 CLUSTER_WIDE_ERRORS = (
     Denied,
     LockLost,
     WrongRuntime,
-)  # errors that all hosts have, if one has
+)
 
 T = TypeVar("T")
 Call = Callable[[], None]
-PASSWORD = "ETCDOPS_SUDO_PASSWORD"  # the name of the variable  # noqa: S105
+PASSWORD = "ETCDOPS_SUDO_PASSWORD"  # a variable name  # noqa: S105
 
 
 class Fleet:
-    """The hosts of ``members``. As a context manager, it closes every connection at its
-    end.
+    """The hosts of ``members``, and a context manager that closes their connections.
 
-    Work runs on daemon threads, one for each host. A thread pool would delay Ctrl-C,
-    because Python waits for its threads.
+    Work runs on one daemon thread per host. A thread pool would delay Ctrl-C, because
+    Python waits for its threads at exit.
 
-    ``resolve``: turns a path in config.yaml into an absolute one.
-    ``ask``: shows a prompt and returns a password; None if nobody can answer. It runs
-        on the thread that waits for the work, so that it can restore the terminal.
-    ``credentials``: the login at etcd.
-    ``hooks``: called around each command of a run that changes something.
-    ``shared``: another fleet, whose connections are used for the hosts that both have.
-        They stay open when this one is closed.
-    ``clock``: is told the time of the hosts.
-    ``task``: what the run does, as hosts/runtime_support.py names it.
+    Args:
+        resolve: Converts a path from config.yaml into an absolute path.
+        ask: Prompts for a password, or is None if there is no terminal. It is called on
+            the thread that waits for the work, so that it can restore the terminal.
+        credentials: The etcd user and password.
+        hooks: Called around each command of a run that changes something.
+        shared: Another fleet, whose connections are reused for the hosts that both have
+            in common. They stay open when this fleet is closed.
+        clock: Receives the hosts' clock offsets.
+        task: The task's key in hosts/runtime_support.py.
     """
 
     def __init__(
@@ -70,7 +71,7 @@ class Fleet:
         self.dns_names = frozenset(
             name for member in members for name in member.dns_names
         )
-        self.closed = False  # every connection, for good
+        self.closed = False  # once True, no new connections are allowed
         self._shared = shared
         self._resolve = resolve
         self._connector: Connector | None = None
@@ -101,14 +102,14 @@ class Fleet:
         names: Collection[str] | None = None,
         stop_when: Callable[[object], bool] = lambda result: False,
     ) -> HostResults[T]:
-        """Run ``work`` on all hosts, or on those in ``names``, in parallel. Answers are
-        in the order of config.yaml.
+        """Run ``work`` in parallel on the hosts ``names`` (default: all).
 
-        Each ``OpsError`` is among the errors of the result. But those in ``CLUSTER_WIDE_ERRORS`` are
-        raised, because they are the same for all hosts. Any other exception is a bug,
-        and is raised when all work has ended. Ctrl-C closes every connection and is
-        raised at once. Once a result is ``stop_when``, the other hosts are not waited for,
-        and are not in the result.
+        Return each host's result or ``OpsError``, in the order of config.yaml. As soon
+        as ``stop_when`` is true for a result, return without the unfinished hosts.
+
+        ``CLUSTER_WIDE_ERRORS`` are raised instead of returned. So is any exception
+        other than ``OpsError``, which indicates a bug, but only after all work has
+        finished. Ctrl-C closes every connection and propagates immediately.
         """
         if self.hooks:
             self.hooks.stop_if_interrupted()
@@ -135,8 +136,8 @@ class Fleet:
             while len(results) < len(hosts) and not any(
                 map(stop_when, results.values())
             ):
-                # A wait without a timeout would miss a Ctrl-C that arrives just before
-                # it.
+                # Without a timeout, this would miss a Ctrl-C that arrives just before
+                # the wait starts.
                 with contextlib.suppress(queue.Empty):
                     calls.get(timeout=0.2)()
         except BaseException:
@@ -158,42 +159,40 @@ class Fleet:
         work: Callable[[Host], T],
         names: Collection[str] | None = None,
     ) -> HostResults[T]:
-        """Like ``try_all``, but raise ``HostsFailed`` with the errors of all hosts if
-        any host fails."""
+        """Run ``work`` like ``try_all``, but raise ``HostsFailed`` on any failure."""
         answers = self.try_all(work, names)
         answers.raise_errors()
         return answers
 
     def on(self, name: str, work: Callable[[Host], T]) -> T:
-        """Like ``all``, for one host."""
+        """Run ``work`` like ``all``, but on one host, and return its result."""
         return self.all(work, [name])[name]
 
     def close(self) -> None:
-        """Close every connection at once, even while work is running."""
+        """Close every connection immediately, even while work is running."""
         with self._lock:
             self.closed = True
         if self._connector:
             self._connector.close()
 
     def _host(self, member: Member) -> Host:
-        """The host of the shared fleet if it is reached in the same way, else a new
-        one."""
+        """Return the shared fleet's host if its settings match, or else a new one."""
         shared = self._shared
         if shared and shared.ssh == self.ssh and shared.credentials == self.credentials:
             host = shared._hosts.get(member.name)
             if host and host.member == member:
-                host.dns_names |= self.dns_names  # it must resolve new ones, too
+                host.dns_names |= self.dns_names  # it must also resolve the new names
                 return host
         return Host(member, self.dns_names, self._access)
 
     def connect(self, member: Member) -> SshConnection:
-        """Connect to a member; ``HostError`` says why that is not possible."""
+        """Connect to a member, or raise ``HostError``."""
         with self._lock:
             if self.closed:
                 raise HostError("the run has ended")
             if self._connector is None:
-                # Fabric and paramiko take a fifth of a second to import. A task without
-                # hosts does not need them.
+                # Imported lazily, because Fabric and paramiko take 0.2 s to load and a
+                # task that uses no hosts does not need them.
                 from etcdops.remote.ssh.connect import Connector
 
                 self._connector = Connector(self.ssh, self._resolve)
@@ -201,18 +200,18 @@ class Fleet:
 
 
 class CallQueue(threading.local):
-    """The queue of calls for the thread that waits for this one.
+    """A worker thread's queue for running functions on the thread that waits for it.
 
-    None on other threads.
+    ``queue`` is None on threads that are not workers.
     """
 
     queue: queue.SimpleQueue[Call] | None = None
 
 
 class SudoPasswords:
-    """The sudo passwords.
+    """A cache of sudo passwords.
 
-    Each is asked for once for a user, and used on every host where sudo wants it.
+    The operator is prompted once per user, and the password is reused on every host.
     """
 
     def __init__(self, ask: Callable[[str], str] | None) -> None:
@@ -222,9 +221,9 @@ class SudoPasswords:
         self._values: dict[str, str] = {}  # by user
 
     def of(self, host: str, user: str) -> str:
-        """Take the password from the environment, or ask for it.
+        """Return the password for ``user``, from the environment or from a prompt.
 
-        ``HostError`` if there is none.
+        Raise ``HostError`` if neither provides one.
         """
         with self._lock:
             if user not in self._values:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 COMMAND_TIMEOUT_HINT = "ssh.command_timeout in config.yaml sets the limit for a command"
-# for a limit that no setting changes
+# The hint for timeouts that are not configurable.
 SLOW_HOST_HINT = (
     "the host hangs, or its processor or disk is too busy; see docs/hosts.md#slow-hosts"
 )
@@ -47,8 +47,7 @@ class CommandKilled(HostError):
 
 
 class CommandHooks(Protocol):
-    """What a changing run does around each command on a host: it holds the lock there,
-    and keeps its record."""
+    """Callbacks through which a run holds the lock and records each host command."""
 
     def run(
         self,
@@ -58,39 +57,37 @@ class CommandHooks(Protocol):
         args: Sequence[str],
         execute: Callable[[str], CommandResult],
     ) -> CommandResult:
-        """Call ``execute`` with the program while this run has locked ``host``."""
+        """Call ``execute`` with the script while holding the lock on ``host``."""
 
     def record_call(self, host: str, what: str) -> AbstractContextManager[object]:
-        """Record the beginning and the end of another action on a host, such as a new
-        connection."""
+        """Record the start and end of any other action, such as connecting."""
 
     def record_event(self, event: str, **fields: object) -> None:
-        """Record what else happened, such as that facts were gathered about a host."""
+        """Record an event, such as that a host's facts were read."""
 
     def stop_if_interrupted(self) -> None:
-        """Called between two rounds of commands: raises if the operator has pressed
-        Ctrl-C."""
+        """Raise if Ctrl-C was pressed. This is called between rounds of commands."""
 
 
 class Stream(Protocol):
-    """A connection, as a socket is one."""
+    """A socket-like connection."""
 
     def recv(self, nbytes: int, /) -> bytes:
-        """Up to so many bytes; none at its end."""
+        """Receive up to ``nbytes`` bytes, or b'' at EOF."""
 
     def sendall(self, s: bytes, /) -> None:
-        """All of the bytes."""
+        """Send all of ``s``."""
 
     def close(self) -> None:
-        """End it."""
+        """Close the connection."""
 
 
 @dataclass(frozen=True)
 class HostAccess:
-    """What all hosts of a fleet share. ``Fleet`` says what each part is."""
+    """The settings and callbacks that all hosts of a ``Fleet`` share."""
 
     connect: Callable[[Member], SshConnection]
-    sudo_password: Callable[[str, str], str]  # by host and user
+    sudo_password: Callable[[str, str], str]  # takes a host and a user
     command_timeout: float
     credentials: Credentials
     hooks: CommandHooks | None
@@ -99,9 +96,9 @@ class HostAccess:
 
 
 class Host:
-    """The host of a member.
+    """The host of one member.
 
-    It connects when it is first used, and again if the connection was lost.
+    It connects on first use, and reconnects if the connection was lost.
     """
 
     def __init__(
@@ -109,9 +106,9 @@ class Host:
     ) -> None:
         self.member = member
         self.name = member.name
-        # identifies the machine if two members of different names share it
+        # Identifies the machine even if two members with different names share it.
         self.key = f"{member.ssh or member.address}:{member.port}"
-        # of all members, which this host must be able to resolve
+        # The DNS names of all members, which this host must be able to resolve.
         self.dns_names = dns_names
         self.credentials = access.credentials
         self.task = access.task
@@ -119,7 +116,7 @@ class Host:
         self._hooks = access.hooks
         self._lock = threading.Lock()
         self._open: Session | None = None
-        # when to try again, and why the last attempt to connect failed
+        # After a failed connection attempt, the earliest time to retry and the error.
         self._last_failure: tuple[float, HostError] | None = None
 
     def run(
@@ -131,22 +128,22 @@ class Host:
         check: bool = True,
         relay: Relay | None = None,
     ) -> CommandResult:
-        """Run ``sh -c SCRIPT etcdops ARGS...`` as root and wait for its end.
+        """Run ``sh -c SCRIPT etcdops ARGS...`` as root and wait for it to exit.
 
-        ``stdin`` is sent while output is read, so neither blocks the other. An iterable
-        is read on another thread. If the connection breaks, the script sees the end of
-        its stdin as if the data were complete. So it must know the size or a digest
-        before it puts a file in place.
+        Raise ``HostError`` if the host is unreachable, root access is denied, the
+        connection breaks, or the script is killed or times out.
 
-        ``relay`` gets stdout and stderr as they arrive, and the result has neither.
-
-        After the ``timeout`` (default: ssh.command_timeout) the host ends the script
-        and its children. If this run is interrupted, the script goes on there until
-        then. The script of a transfer must end when its input or output does.
-
-        ``HostError``: the host cannot be reached, root is refused, the connection
-        breaks, or time runs out. With ``check`` also for an exit status other than 0,
-        with the last lines that the script wrote.
+        Args:
+            stdin: Sent on a separate thread while the output is read, so that neither
+                blocks the other. A broken connection looks like a normal EOF to the
+                script, so it must check a size or digest before installing a file.
+            timeout: When the host kills the script and its children. The default is
+                ssh.command_timeout. If this run is interrupted, the script keeps
+                running until then. A transfer's script must exit when its input or
+                output closes.
+            check: Also raise for a nonzero exit status, with the script's last lines of
+                output as the message.
+            relay: Receives the output as it arrives, instead of the result.
         """
         timeout = timeout or TimeoutPolicy()
         limit, stall_timeout = self._resolve_timeouts(timeout)
@@ -195,7 +192,7 @@ class Host:
     def _resolve_timeouts(
         self, timeout: TimeoutPolicy | float
     ) -> tuple[float, float | None]:
-        """The ``limit`` and the ``stall_timeout`` for ``Session.execute``."""
+        """Return ``limit`` and ``stall_timeout`` for ``Session.execute``."""
         if not isinstance(timeout, TimeoutPolicy):
             return timeout, None
         command_timeout = self._access.command_timeout
@@ -214,10 +211,11 @@ class Host:
         check: bool = True,
         relay: Relay | None = None,
     ) -> CommandResult:
-        """``run`` a script that talks to the member on this host.
+        """Run a script that talks to etcd as ``user`` (default: the run's user).
 
-        client.sh defines ``client`` and logs in to etcd as ``user`` (default: the
-        user of this run). A program includes it; other commands are put after it.
+        The credentials are prepended to stdin for client.sh, which defines the
+        ``client`` function. A ``HostScript`` must already include client.sh, whereas a
+        string is appended to it. The other arguments are as for ``run``.
         """
         return self.run(
             host_scripts.CLIENT.then(script) if isinstance(script, str) else script,
@@ -229,9 +227,9 @@ class Host:
         )
 
     def open(self) -> Session:
-        """The open connection.
+        """Return the session, connecting first if there is no live connection.
 
-        Connects if that is not done yet, or if the connection was lost.
+        Shortly after a failed attempt, raise the same error again without retrying.
         """
         with self._lock:
             if self._open is None or not self._open.link.is_alive:
@@ -241,26 +239,25 @@ class Host:
             return self._open
 
     def retry_open(self) -> Session:
-        """``open``, also if an attempt has failed only a moment ago."""
+        """Call ``open``, retrying even if an attempt has just failed."""
         self._last_failure = None
         return self.open()
 
     @property
     def is_connected(self) -> bool:
-        """Whether a command can run here without a new connection."""
+        """Whether the host has a live connection."""
         return self._open is not None and self._open.link.is_alive
 
     def disconnect(self) -> None:
-        """End the connection with its commands. The next command makes a new one."""
+        """Close the connection and its channels. The next command reconnects."""
         if self._open:
             self._open.link.close()
 
     def connect(self, address: str, port: int, timeout: float) -> Stream:
-        """Connect from this host to ``address``, such as to a port of its loopback
-        interface.
+        """Open a TCP connection from this host, for example to its loopback interface.
 
-        No wait on the connection takes longer than ``timeout`` seconds. ``HostError``
-        if it cannot be made.
+        Each operation on it times out after ``timeout`` seconds. Raise ``HostError`` if
+        the connection fails.
         """
         link = self.open().link
         with (
@@ -278,13 +275,12 @@ class Host:
             raise
 
     def record_facts(self, digest: str) -> None:
-        """Write to the record of the run, if there is one, which facts were found
-        here."""
+        """Write a digest of this host's facts to the run record, if there is one."""
         if self._hooks:
             self._hooks.record_event("saw", host=self.name, digest=digest)
 
     def record_clock_offset(self, offset: float) -> None:
-        """Tell the run by how many seconds the clock here is ahead of ours."""
+        """Record that this host's clock is ``offset`` seconds ahead of ours."""
         self._access.clock.record_offset(self.name, offset)
 
     def _record_call(self, what: str) -> AbstractContextManager[object]:
@@ -308,9 +304,9 @@ class Host:
 
 
 def retry_if_lost(work: Callable[[], T]) -> T:
-    """Call ``work``, and call it once more if the connection is lost meanwhile.
+    """Call ``work``, and retry once if the connection is lost.
 
-    It must be safe to repeat.
+    ``work`` must be safe to repeat.
     """
     try:
         return work()

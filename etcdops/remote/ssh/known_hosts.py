@@ -1,10 +1,10 @@
 """Check host keys against OpenSSH's known_hosts file, and add new ones to it.
 
 The format is described in sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT". Hashed names,
-wildcards, negation, ``[host]:port`` and ``@revoked`` work as in ``ssh``. Lines with
-``@cert-authority`` are ignored, because host certificates are not supported. Invalid
-lines are ignored as well, so that one of them does not hide the others. The system's
-own file, ``SYSTEM``, counts beside the user's, as in ``ssh``.
+wildcards, negation, ``[host]:port`` and ``@revoked`` work as in ``ssh``, and the
+system-wide file is read in addition to the user's. Lines with ``@cert-authority`` are
+ignored, because host certificates are not supported. Invalid lines are skipped, so that
+one of them does not invalidate the whole file.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from pathlib import Path
 from etcdops.errors import HostError
 
 SYSTEM = Path("/etc/ssh/ssh_known_hosts")
-# Names, type and key, with the types that servers use with us. Other lines are ignored.
+# Matches the host names, key type and key. Lines with unsupported types are ignored.
 LINE = re.compile(
     r"\s*(@revoked\s+)?([^\s@#]\S*)"
     r"\s+(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa)\s+(\S+).*"
 )
-# the name of a server that is not at port 22
+# The name of a server on a port other than 22.
 NAME_WITH_PORT = re.compile(r"^\[(.+)\]:(\d+)$")
 
 
@@ -51,7 +51,7 @@ class HostKey:
 
 @dataclass(frozen=True)
 class KnownHost:
-    """A line of a file with a key."""
+    """An entry in a known_hosts file."""
 
     path: Path
     line: int
@@ -63,7 +63,7 @@ class KnownHost:
         return f"{self.path}:{self.line}"
 
     def covers(self, name: str) -> bool:
-        """Whether the line is for ``name``. If a negated pattern matches, it is not."""
+        """Return whether ``name`` matches a pattern of the entry and no negated one."""
         matches = [
             pattern
             for pattern in self.names
@@ -87,7 +87,7 @@ def _matches(pattern: str, name: str) -> bool:
 
 
 def parse(text: str, path: Path) -> list[KnownHost]:
-    """The lines with a key in ``text``, which is the content of ``path``."""
+    """Parse ``text``, the contents of ``path``, skipping invalid lines."""
     entries = []
     for number, line in enumerate(text.splitlines(), 1):
         if match := LINE.fullmatch(line):
@@ -101,16 +101,15 @@ def parse(text: str, path: Path) -> list[KnownHost]:
 
 
 def known_hosts_name(host: str, port: int) -> str:
-    """The name in known_hosts of the server at ``host`` and ``port``."""
+    """Return the name under which known_hosts lists ``host`` and ``port``."""
     return host.lower() if port == 22 else f"[{host.lower()}]:{port}"
 
 
 class KnownHosts:
-    """The known_hosts file at ``path``. With ``accept_new``, keys of new hosts are
-    added to it.
+    """The known_hosts file at ``path``.
 
-    A name may have capitals (HostKeyAlias). As in ``ssh``, it is looked up and saved in
-    lower case.
+    With ``accept_new``, the keys of unknown hosts are added to it. As in ``ssh``, names
+    are looked up and saved in lowercase, even if a HostKeyAlias has uppercase letters.
     """
 
     def __init__(self, path: Path, *, accept_new: bool) -> None:
@@ -118,9 +117,9 @@ class KnownHosts:
         self._accept_new = accept_new
 
     def types(self, name: str) -> list[str]:
-        """The types of the known keys of ``name``.
+        """Return the types of the known keys for ``name``.
 
-        A server with several keys must be asked for one of these.
+        If a server has several keys, we must negotiate one of these types.
         """
         entries = [entry for entry in self._read() if not entry.revoked]
         for wanted in (name.lower(), _strip_port(name.lower())):
@@ -129,9 +128,10 @@ class KnownHosts:
         return []
 
     def check(self, name: str, key: HostKey) -> None:
-        """Check that ``key`` is the key of ``name``.
+        """Verify that ``key`` belongs to ``name``, adding it if new keys are accepted.
 
-        ``HostError`` if it is revoked, has changed or is not accepted.
+        Raise ``HostError`` if the key is revoked, has changed, or is new and not
+        accepted.
         """
         name = name.lower()
         if self._is_known(name, key):
@@ -169,22 +169,21 @@ class KnownHosts:
             except FileNotFoundError:
                 continue
             except OSError as error:
-                if path == SYSTEM:  # ssh does without it as well
+                if path == SYSTEM:  # ssh also ignores this error
                     continue
                 hint = "make it readable, or change ssh.known_hosts in config.yaml"
                 raise HostError(f"{path}: {error.strerror}", hint=hint) from None
         return entries
 
     def _is_known(self, name: str, key: HostKey) -> bool:
-        """True if the key is known, False if the host is new.
+        """Return True if the key is known, and False if the host is new.
 
-        ``HostError`` if the key is revoked or has changed.
+        Raise ``HostError`` if the key is revoked or has changed.
         """
         entries = self._read()
         host_entries = [entry for entry in entries if entry.covers(name)]
-        if (
-            not host_entries
-        ):  # as for ssh, this key of the host without its port is enough
+        if not host_entries:
+            # Like ssh, accept an entry without the port if it has the same key.
             host = _strip_port(name)
             host_entries = [
                 entry for entry in entries if entry.key == key and entry.covers(host)
@@ -213,18 +212,19 @@ class KnownHosts:
         )
 
     def _add(self, name: str, key: HostKey) -> None:
-        """Append a line.
+        """Append an entry to the file.
 
-        The lock keeps other threads and processes from adding the same host at the same
-        time.
+        A file lock keeps other threads and processes from adding the same host
+        concurrently.
         """
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._path.touch(0o600)
         with self._path.open("ab", buffering=0) as file:
-            # some shares have no locks; there, a host may be added twice
+            # Some network file systems do not support locks. At worst, a host is then
+            # added twice.
             with suppress(OSError):
                 fcntl.flock(file, fcntl.LOCK_EX)
-            # another thread or process has added it meanwhile
+            # Another thread or process may have added the key in the meantime.
             if self._is_known(name, key):
                 return
             contents = self._path.read_bytes()
@@ -232,7 +232,7 @@ class KnownHosts:
             encoded = base64.b64encode(key.blob).decode()
             line = f"{separator}{name} {key.type} {encoded}\n".encode()
             if file.write(line) != len(line):
-                # a part of the key would look like another key of this host
+                # A truncated key would look like a conflicting key for this host.
                 file.truncate(len(contents))
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 

@@ -1,5 +1,4 @@
-"""Log in with SSH keys: which keys are offered, in which order, and the error if none
-is accepted."""
+"""Authenticate with SSH keys, from files or from an agent."""
 
 from __future__ import annotations
 
@@ -37,8 +36,8 @@ from etcdops.errors import HostError
 from etcdops.remote.ssh.ssh_config import expand_path
 from etcdops.remote.ssh.transport import BannerTransport
 
-# Seconds for the user of an agent to confirm a login, as 1Password, Secretive, `ssh-add
-# -c` and tokens want it. sshd closes the connection after 120.
+# Seconds for the user to approve a signature, as 1Password, Secretive, hardware tokens
+# and `ssh-add -c` require. sshd closes the connection after 120 s.
 AGENT_SIGN_TIMEOUT = 60.0
 
 _DEFAULT_KEY_FILES = ("id_ed25519", "id_ecdsa", "id_rsa")
@@ -51,16 +50,18 @@ NO_ED25519_HINT = (
 class KeyAuthStrategy:
     """An authentication strategy for paramiko that offers keys as ``ssh`` does.
 
-    First come the key files that are configured: ssh.key in config.yaml, then
-    ``IdentityFile``. If there are none, the usual files in ~/.ssh. Then come the keys
-    of the agent. With ``identities_only`` (IdentitiesOnly) the agent's keys are offered only if
-    they belong to one of these files. The agent's keys that belong to one come first,
-    because a host takes only so many. The certificates of a key are offered after the
-    key itself: the one beside it, and those of ``certificates`` (CertificateFile).
-    ``agent`` is the path of the agent's socket.
+    paramiko's own strategy stops at the first missing file and reports only the last
+    failure. This one offers keys in the following order:
 
-    paramiko's own strategy stops at the first missing file, and reports only the last
-    failure.
+    - The configured ``files``: ssh.key from config.yaml, then IdentityFile. If there
+      are none, the default files in ~/.ssh.
+    - The agent's keys that match one of those files. They come early because a host
+      allows only a limited number of attempts.
+    - The agent's other keys, unless ``identities_only`` (IdentitiesOnly) is set.
+
+    Each key is followed by its certificates: the one next to the key file, and any
+    matching ``certificates`` (CertificateFile). ``agent`` is the path of the agent's
+    socket.
     """
 
     def __init__(
@@ -79,7 +80,7 @@ class KeyAuthStrategy:
         self._agent = agent
 
     def authenticate(self, transport: BannerTransport) -> None:
-        """Log in. ``HostError`` says which keys were tried and why that failed."""
+        """Log in, or raise a ``HostError`` that lists the keys that were tried."""
         tried: list[str] = []
         locked: list[Path] = []
         key_types: list[str] = []
@@ -126,7 +127,7 @@ class KeyAuthStrategy:
         ]
         for path in files:
             if path.suffix == ".pub":
-                continue  # it says which of the agent's keys is meant
+                continue  # a public key only selects one of the agent's keys
             if not path.exists():
                 if self._configured:
                     tried.append(f"{_shorten_path(path)} (does not exist)")
@@ -192,9 +193,9 @@ class KeyAuthStrategy:
 
 
 def add_certificate(key: PKey, path: Path) -> bool:
-    """Let ``key`` log in with the certificate in ``path``.
+    """Attach the certificate in ``path`` to ``key``.
 
-    False if that is not a certificate of this key.
+    Return False if the file is unreadable or is not a certificate for this key.
     """
     public = Message(key.asbytes())
     public.get_string()  # the type
@@ -202,7 +203,7 @@ def add_certificate(key: PKey, path: Path) -> bool:
         blob = PublicBlob.from_file(str(path))
         certificate = Message(blob.key_blob)
         certificate.get_string()  # the type
-        certificate.get_string()  # a random number
+        certificate.get_string()  # the nonce
         if certificate.get_remainder().startswith(public.get_remainder()):
             key.public_blob = blob
             return True
@@ -210,9 +211,9 @@ def add_certificate(key: PKey, path: Path) -> bool:
 
 
 def _public_blobs(path: Path) -> Iterator[bytes]:
-    """The public key and the certificate that belong to ``path``, in wire format.
+    """Yield the public key and the certificate for the key ``path``, in wire format.
 
-    ``path`` may be the public key.
+    ``path`` may name the private or the public key. Unreadable files are skipped.
     """
     private = str(path).removesuffix(".pub")
     for name in (f"{private}.pub", f"{private}-cert.pub"):
@@ -228,9 +229,10 @@ def _shorten_path(path: Path) -> str:
 
 
 class KeyAgent(AgentSSH):
-    """The agent at a socket.
+    """An SSH agent at a given socket path.
 
-    ``reason`` says why it has no keys. paramiko's own class only knows SSH_AUTH_SOCK.
+    paramiko's own class supports only SSH_AUTH_SOCK. If the agent provides no keys,
+    ``reason`` explains why.
     """
 
     def __init__(self, path: str) -> None:
@@ -256,10 +258,11 @@ class KeyAgent(AgentSSH):
 
 
 def agent_socket(identity_agent: str, tokens: Mapping[str, str]) -> str:
-    """The path of the agent's socket, '' for none. ``identity_agent``: as in
-    ssh_config(5), '' if it is not set.
+    """Return the path of the agent's socket, or '' if there is no agent.
 
-    ``none`` is no agent. ``SSH_AUTH_SOCK`` and ``$NAME`` are variables.
+    ``identity_agent`` is the IdentityAgent setting of ssh_config(5), or '' if unset.
+    ``none`` disables the agent, and ``SSH_AUTH_SOCK`` and ``$NAME`` refer to
+    environment variables.
     """
     if identity_agent.lower() == "none":
         return ""
@@ -269,17 +272,20 @@ def agent_socket(identity_agent: str, tokens: Mapping[str, str]) -> str:
 
 
 class ProbingAuthHandler(AuthHandler):
-    """Asks the host whether it accepts a key, and only then signs, as ``ssh`` does.
+    """An auth handler that, like ``ssh``, signs only once the host accepts the key.
 
-    paramiko signs with every key that it offers, and so would make the user of an agent
-    confirm each one.
+    paramiko signs with every key that it offers, which would make the user of an agent
+    approve each one.
     """
 
     is_signing = False
-    refused = False  # by the agent or its user
+    refused = False  # the agent or its user declined to sign
 
     def log_in(self, user: str, key: PKey) -> list[str]:
-        """As ``Transport.auth_publickey``: what else the host wants."""
+        """Log in with ``key``, and return any further methods that the host requires.
+
+        This is the equivalent of ``Transport.auth_publickey``.
+        """
         transport: Transport = self.transport
         transport.auth_handler = self
         answered = threading.Event()
@@ -297,7 +303,7 @@ class ProbingAuthHandler(AuthHandler):
                     raise
 
     def _parse_service_accept(self, message: Any) -> None:
-        """The host is ready for a login: ask about the key."""
+        """Offer the key without a signature, once the host is ready for a login."""
         self._accepted = message
         kind, public = self._get_key_type_and_bits(self.private_key)  # type: ignore[attr-defined]
         query = Message()
@@ -310,8 +316,11 @@ class ProbingAuthHandler(AuthHandler):
         self.transport._send_message(query)  # type: ignore[attr-defined]
 
     def _parse_userauth_info_request(self, message: Any) -> None:
-        """The host accepts the key: this message has the number of another one that
-        paramiko knows."""
+        """Send the signed request, now that the host has accepted the key.
+
+        The host's USERAUTH_PK_OK arrives here because it has the same message number as
+        USERAUTH_INFO_REQUEST.
+        """
         self._accepted.rewind()
         self.is_signing = True
         try:
@@ -326,20 +335,17 @@ class ProbingAuthHandler(AuthHandler):
 
 
 class EncryptedKeyError(Exception):
-    """The key has a passphrase."""
+    """The key is protected by a passphrase."""
 
 
 class InvalidKey(Exception):
-    """The file cannot be read, or has no private key that can be used.
-
-    The message says why.
-    """
+    """The file is unreadable or contains no usable private key."""
 
 
 def load_key(path: Path) -> PKey:
-    """The key in ``path``.
+    """Load the private key in ``path``.
 
-    paramiko itself reads neither PKCS#8 nor a key that begins with its EC parameters.
+    paramiko itself cannot read PKCS#8, or a key that is preceded by its EC parameters.
     """
     try:
         text = path.read_bytes()

@@ -1,8 +1,7 @@
-"""Ask the program ``ssh`` which settings it uses for a host: ``ssh -G HOST`` prints
-them.
+"""Get a host's effective SSH settings from OpenSSH, by running ``ssh -G HOST``.
 
-So Include, Match, tokens and the files of the system count as they do for ``ssh``. It
-takes 15 ms for a host.
+This way Include, Match, tokens and the system-wide files behave exactly as they do for
+``ssh``. A query takes about 15 ms per host.
 """
 
 from __future__ import annotations
@@ -19,25 +18,26 @@ from etcdops.config.settings import Member, SshSection
 from etcdops.errors import UsageError
 from etcdops.remote.ssh.command_result import last_lines
 
-TIMEOUT = 30.0  # seconds. A name server or the program of a ``Match exec`` may be slow
+TIMEOUT = 30.0  # seconds; DNS or a ``Match exec`` command may be slow
 
-SSH_ERROR_EXIT_CODE = 255  # the exit code of OpenSSH for every error of its own
+SSH_ERROR_EXIT_CODE = 255  # what ssh returns for any error of its own
 
-# With one IdentityFile, ``ssh -G`` leaves out the usual ones, which it lists if no file
-# sets any. This one is the root folder, so it is no key.
+# ``ssh -G`` lists the default key files unless an IdentityFile is set. Passing this
+# dummy path suppresses them, and it cannot be a real key.
 PLACEHOLDER_KEY = "/"
 
-# by keyword in lower case; the values of ``LIST_KEYWORDS`` are lists
+# Values by lowercase keyword. The values of ``LIST_KEYWORDS`` are lists.
 Settings = dict[str, Any]
 LIST_KEYWORDS = ("identityfile", "certificatefile")
 
 
 def query_ssh(host: str, *options: str) -> Settings | None:
-    """The settings of ``ssh`` for a host.
+    """Return the settings that ``ssh`` would use for ``host``.
 
-    None if it cannot tell: there is no ``ssh`` or another program of this name, the
-    user id has no name, or HOME is another folder than in passwd(5), where ``ssh``
-    looks for the user's files. ``UsageError`` if it refuses these files.
+    Return None if they cannot be determined, because ``ssh`` is missing or is not
+    OpenSSH, the user has no passwd(5) entry, or HOME differs from the home directory in
+    that entry, which is where ``ssh`` looks. Raise ``UsageError`` if ``ssh`` rejects
+    its configuration.
     """
     program = shutil.which("ssh")
     if not (program and host and _home_matches_passwd()):
@@ -57,12 +57,11 @@ def query_ssh(host: str, *options: str) -> Settings | None:
             f"ssh -G {host}: no answer within {TIMEOUT:g} s",
             hint="check 'Match exec' in ~/.ssh/config",
         ) from None
-    if "jumphost loop" in process.stderr:  # "Host *" sets the jump host for itself, too
+    if "jumphost loop" in process.stderr:  # "Host *" also matches the jump host itself
         return query_ssh(host, "-o", "ProxyJump=none")
     if process.returncode == SSH_ERROR_EXIT_CODE:
-        reasons = re.sub(
-            r".*: terminating, .*", "", process.stderr
-        )  # it only counts them
+        # Drop the last line, which only counts the errors.
+        reasons = re.sub(r".*: terminating, .*", "", process.stderr)
         raise UsageError(
             f"ssh refuses its settings: {last_lines(reasons)}",
             hint="correct them; 'ssh -G HOST' checks them",
@@ -71,7 +70,7 @@ def query_ssh(host: str, *options: str) -> Settings | None:
 
 
 class Address(NamedTuple):
-    """The parts of ``user@host:port``. ``user`` may be '', and ``port`` 0."""
+    """The parts of ``user@host:port``. A missing user is '', and a missing port 0."""
 
     user: str
     host: str
@@ -79,10 +78,10 @@ class Address(NamedTuple):
 
 
 def split_address(address: str) -> Address:
-    """Split ``user@host:port``, as config.yaml and ``ProxyJump`` have it.
+    """Split a ``user@host:port`` address from config.yaml or ProxyJump.
 
-    An IPv6 address only has a port behind it if it is in brackets. ``ssh -G`` also
-    prints brackets around an IPv4 address. ``ValueError`` if the port is no number.
+    An IPv6 address can have a port only if it is in brackets. ``ssh -G`` also prints
+    brackets around IPv4 addresses. Raise ``ValueError`` if the port is not a number.
     """
     user, _, host_and_port = address.removeprefix("ssh://").rpartition("@")
     if host_and_port.startswith("["):
@@ -97,8 +96,11 @@ def split_address(address: str) -> Address:
 
 
 def member_address(member: Member, ssh: SshSection) -> Address:
-    """Where config.yaml says to log in for ``member``. A user or port that it does not
-    set stays empty, so that ~/.ssh/config can set it."""
+    """Return the SSH address that config.yaml specifies for ``member``.
+
+    A user or port that is not set explicitly is left empty, so that ~/.ssh/config can
+    supply it.
+    """
     explicit = ssh.model_dump(exclude_unset=True)
     user, host, port = split_address(member.ssh or member.address)
     return Address(
@@ -109,10 +111,7 @@ def member_address(member: Member, ssh: SshSection) -> Address:
 
 
 def local_user() -> str:
-    """The name with which ``ssh`` logs in if nothing sets one.
-
-    It does not ask the environment.
-    """
+    """Return the default login name of ``ssh``, which ignores the environment."""
     return pwd.getpwuid(os.getuid()).pw_name
 
 
@@ -125,7 +124,7 @@ def _home_matches_passwd() -> bool:
 
 
 def parse(output: str) -> Settings:
-    """Read the lines ``keyword value``."""
+    """Parse the ``keyword value`` lines that ``ssh -G`` prints."""
     settings: Settings = {keyword: [] for keyword in LIST_KEYWORDS}
     for line in output.splitlines():
         keyword, _, value = line.partition(" ")

@@ -1,8 +1,7 @@
-"""Read and write files on another host over SFTP. The login there may be allowed
-nothing but SFTP.
+"""Read and write remote files over SFTP, even with an SFTP-only account.
 
-Some requests are made here: paramiko's own files have no mode from the start, are not
-synced, and need a thread to be read quickly.
+Some operations send raw SFTP requests, because paramiko's file objects cannot be
+created with a mode, cannot be synced, and need a thread for fast reads.
 """
 
 from __future__ import annotations
@@ -25,42 +24,40 @@ from etcdops.errors import HostError, OpsError
 from etcdops.remote.ssh.connect import Connector
 from etcdops.remote.ssh.timeouts import timeout_for_size
 
-CHUNK_SIZE = 32 << 10  # bytes: as many as paramiko reads with one request
-READ_AHEAD = 256 * CHUNK_SIZE  # bytes that are requested at once
-DISK_FULL_THRESHOLD = (
-    2 << 20
-)  # bytes: a disk with less free space has caused the failure
+CHUNK_SIZE = 32 << 10  # bytes; the same as paramiko's read request size
+READ_AHEAD = 256 * CHUNK_SIZE  # bytes requested at once
+# A failure is blamed on a full disk if fewer than this many bytes are free.
+DISK_FULL_THRESHOLD = 2 << 20
 
 
 class NoPermission(HostError):
-    """The login may not do this with this file."""
+    """The user is not allowed to perform this operation on the file."""
 
 
 @dataclass(frozen=True)
 class RemoteFile:
-    """Size in bytes, and time of the last change in seconds since 1970, by the host's
-    clock."""
+    """A file's size in bytes, and its mtime as a Unix time by the host's clock."""
 
     size: int
     written: float
 
 
 class _Responses(dict[int, tuple[int, Message]]):
-    """The answers to several requests, by the number of the request.
+    """The responses to pipelined requests, keyed by request number.
 
     They may arrive in any order.
     """
 
     def _async_response(self, kind: int, message: Message, number: int) -> None:
-        """Called by paramiko for each answer."""
+        """Store a response. paramiko calls this for each one."""
         self[number] = kind, message
 
 
 class Sftp:
-    """The files on one host.
+    """An SFTP client for one host.
 
-    ``HostError`` names the path that failed, ``OpsError`` a path that does not exist.
-    Every wait has a limit.
+    Every operation has a timeout. Failures raise a ``HostError`` that names the path,
+    except that a missing path raises a plain ``OpsError``.
     """
 
     def __init__(
@@ -76,7 +73,7 @@ class Sftp:
         self._connector = Connector(ssh, resolve)
         try:
             self._connection = self._connector.connect_non_member(host, user, port)
-            # Any, because the methods for single requests are private.
+            # Typed as Any, because the methods for raw requests are private.
             self._client: Any = SFTPClient(
                 self._connection.subsystem("sftp", self._timeout)
             )
@@ -101,7 +98,7 @@ class Sftp:
         self._connector.close()
 
     def listing(self, directory: str) -> dict[str, RemoteFile]:
-        """The regular files in ``directory``; {} if it does not exist."""
+        """Return the regular files in ``directory``, or {} if it does not exist."""
         with self._translate_errors(directory):
             try:
                 entries = self._client.listdir_attr(directory)
@@ -114,9 +111,9 @@ class Sftp:
         }
 
     def make_dir(self, directory: str) -> None:
-        """Create ``directory`` and missing folders above it with mode 0700.
+        """Create ``directory`` and any missing parents with mode 0700.
 
-        Folders that exist keep their mode.
+        Existing directories keep their mode.
         """
         with self._translate_errors(directory):
             if not self.exists(directory):
@@ -130,9 +127,10 @@ class Sftp:
                 yield from self._read(file, start, min(start + READ_AHEAD, size))
 
     def read_many(self, sizes: Mapping[str, int]) -> dict[str, bytes]:
-        """Read small files in three round trips, however many they are.
+        """Read any number of small files in three round trips.
 
-        Those that do not arrive with their size are left out.
+        ``sizes`` maps each path to its expected size. Files that cannot be read or that
+        yield a different number of bytes are omitted from the result.
         """
         with self._translate_errors(next(iter(sizes), "")):
             opened = self._request_all(
@@ -163,16 +161,16 @@ class Sftp:
         }
 
     def write(self, path: str, chunks: Iterable[bytes]) -> None:
-        """Write ``chunks`` to a new file with mode 0600, and wait until it is on the
-        disk if the server supports that.
+        """Write ``chunks`` to a new file with mode 0600, and fsync it if supported.
 
-        ``HostError`` if ``path`` exists. If the write fails, the file is removed.
+        Raise ``HostError`` if ``path`` exists. If the write fails, remove the file.
         """
         with self._translate_errors(path):
             file = self._create(path)
         try:
             size = 0
-            # outside of _doing, because an error of the iterable is not one of the host
+            # Iterate outside _translate_errors, so that errors from the iterable are
+            # not blamed on the host.
             for chunk in chunks:
                 with self._translate_errors(path):
                     file.write(chunk)
@@ -187,25 +185,28 @@ class Sftp:
                     self._client._request(
                         sftp.CMD_EXTENDED, "fsync@openssh.com", file.handle
                     )
-                # an extension of OpenSSH, which other servers do not support
+                # fsync is an OpenSSH extension, which other servers may not support.
                 except OSError as error:
                     if error.errno is not None or "support" not in str(error).lower():
                         raise
-            # paramiko ignores the errors of the last requests. A server that keeps its
-            # files in a bucket knows the size only of those that are closed.
+            # Check the size, because paramiko ignores errors from the last pipelined
+            # writes. Do so after closing, because a server backed by object storage
+            # does not know the size until then.
             with self._translate_errors(path):
                 if self.size(path) != size:
                     raise OSError("Failure")
         except BaseException:
+            # A failed cleanup must not hide the original error.
             with contextlib.suppress(Exception):
                 file.close()
                 self.remove(path)
             raise
 
     def has_sha256(self, path: str, expected: str) -> bool:
-        """Whether this is the SHA-256 of ``path``.
+        """Return whether the SHA-256 digest of ``path`` is ``expected``.
 
-        The host computes it if the login may run sha256sum, else we do.
+        Try sha256sum on the host first. If that is not possible or does not match,
+        download the file and hash it locally.
         """
         with self._translate_errors(path):
             size = self._client.stat(path).st_size
@@ -215,10 +216,10 @@ class Sftp:
                 b"",
                 self._timeout + timeout_for_size(size),
             ).stdout
-            # a start-up file of the login shell may print something before it
+            # The shell's startup files may print other text before the digest.
             if expected in output:
-                # another sum may be of a different file: SFTP can have its own root
-                # folder
+                # Only a match is conclusive. SFTP may be chrooted, in which case the
+                # shell may have hashed a different file.
                 return True
         digest = hashlib.sha256()
         for chunk in self.chunks(path):
@@ -226,14 +227,15 @@ class Sftp:
         return digest.hexdigest() == expected
 
     def rename(self, old: str, new: str) -> None:
-        """Rename ``old`` to ``new``; ``HostError`` if there is a file with that
-        name."""
+        """Rename ``old`` to ``new``, or raise ``HostError`` if ``new`` exists."""
         with self._translate_errors(new):
             self._client.rename(old, new)
 
     def replace(self, old: str, new: str) -> None:
-        """Rename ``old`` to ``new``, which exists. Not all servers can; ``old`` is
-        deleted then."""
+        """Rename ``old`` to ``new``, overwriting it.
+
+        Not all servers support this. On failure, delete ``old`` and raise.
+        """
         try:
             with self._translate_errors(new):
                 self._client.posix_rename(old, new)
@@ -252,7 +254,7 @@ class Sftp:
         return False
 
     def size(self, path: str) -> int | None:
-        """In bytes; None if there is no such file."""
+        """Return the size of ``path`` in bytes, or None if it does not exist."""
         with self._translate_errors(path), contextlib.suppress(FileNotFoundError):
             return int(self._client.stat(path).st_size)
         return None
@@ -260,8 +262,7 @@ class Sftp:
     def _request_all(
         self, requests: Iterable[tuple[object, ...]]
     ) -> list[tuple[int, Message]]:
-        """Send all requests, and then wait for the kind and the content of each
-        answer."""
+        """Pipeline the requests, and return the type and message of each response."""
         responses = _Responses()
         numbers = [
             self._client._async_request(responses, *request) for request in requests
@@ -271,9 +272,9 @@ class Sftp:
         return [responses[number] for number in numbers]
 
     def _read(self, file: SFTPFile, start: int, end: int) -> Iterator[bytes]:
-        """Read chunks that are all requested at once.
+        """Yield the bytes from ``start`` to ``end``, using pipelined requests.
 
-        (After paramiko's ``prefetch``, Ctrl-C prints a traceback.)
+        This avoids paramiko's ``prefetch``, after which Ctrl-C prints a traceback.
         """
         offsets = range(start, end, CHUNK_SIZE)
         responses = self._request_all(
@@ -286,13 +287,15 @@ class Sftp:
             chunk = message.get_string()
             yield chunk
             missing = min(CHUNK_SIZE, end - offset) - len(chunk)
-            if missing > 0:  # a server may return less than was asked for
+            if missing > 0:  # a server may return fewer bytes than requested
                 file.seek(offset + len(chunk))
                 yield file.read(missing)
 
     def _create(self, path: str) -> SFTPFile:
-        """Open a new file that only its owner can read, from the first moment;
-        paramiko's ``open`` sets no mode."""
+        """Create a file that has mode 0600 from the start.
+
+        paramiko's ``open`` cannot set a mode.
+        """
         attributes = SFTPAttributes()
         attributes.st_mode = 0o600
         flags = sftp.SFTP_FLAG_WRITE | sftp.SFTP_FLAG_CREATE | sftp.SFTP_FLAG_EXCL
@@ -303,7 +306,7 @@ class Sftp:
 
     @contextmanager
     def _extend_timeout_for_sync(self, size: int) -> Iterator[None]:
-        """The server is silent while it writes ``size`` bytes to its disk."""
+        """Extend the timeout while the server flushes ``size`` bytes to disk."""
         channel = self._client.get_channel()
         channel.settimeout(self._timeout + timeout_for_size(size))
         try:
@@ -313,13 +316,13 @@ class Sftp:
 
     @contextmanager
     def _translate_errors(self, path: str) -> Iterator[None]:
-        """Turn errors into ones that name ``path`` and say what to do."""
+        """Convert exceptions into errors that name ``path`` and have a hint."""
         try:
             yield
         except OpsError:
             raise
         except TimeoutError:
-            self.close()  # late answers would confuse the next request
+            self.close()  # a late response would confuse the next request
             raise HostError(
                 f"{path}: no answer within {self._timeout:g} s",
                 hint="check whether the host hangs; ssh.command_timeout sets the limit",
@@ -338,7 +341,8 @@ class Sftp:
             if not self._connection.is_alive or isinstance(
                 error, EOFError | SSHException
             ):
-                # perhaps only the channel is lost. The next call connects again
+                # Only the channel may be lost, so close the connection too. The caller
+                # then sees that it must reconnect.
                 self.close()
                 raise HostError(
                     f"{path}: the connection was lost",
@@ -347,9 +351,9 @@ class Sftp:
             raise self._request_error(path, error) from None
 
     def _request_error(self, path: str, error: Exception) -> HostError:
-        """The error for a failed request.
+        """Return the error for a failed request.
 
-        If the disk is full, servers only answer "Failure".
+        Servers report a full disk only as "Failure", so check the free space.
         """
         free = self._free_space(str(PurePosixPath(path).parent))
         if free is not None and free < DISK_FULL_THRESHOLD:
@@ -363,8 +367,10 @@ class Sftp:
         )
 
     def _free_space(self, directory: str) -> int | None:
-        """Free bytes on the disk, None if the server cannot say (this is an extension
-        of OpenSSH)."""
+        """Return the free bytes on the disk, or None if the server cannot report them.
+
+        The request is an OpenSSH extension.
+        """
         with contextlib.suppress(Exception):
             _, message = self._client._request(
                 sftp.CMD_EXTENDED, "statvfs@openssh.com", directory

@@ -1,9 +1,9 @@
-"""The settings of ~/.ssh/config and /etc/ssh/ssh_config for a host, and what their
-tokens and ProxyCommand mean.
+"""Look up a host's settings in ~/.ssh/config and /etc/ssh/ssh_config.
 
-``ssh`` itself tells them, if there is one. Otherwise paramiko reads both files. It
-ignores ``Include``, and Debian's ssh_config begins with one, so the files are put
-together here.
+The settings come from ``ssh -G`` if possible, and otherwise from paramiko's parser.
+paramiko ignores ``Include``, which is the first directive in Debian's ssh_config, so
+this module expands includes itself. It also expands ``%`` tokens and builds the
+ProxyCommand.
 """
 
 from __future__ import annotations
@@ -28,27 +28,28 @@ from etcdops.remote.ssh.openssh import Settings, local_user, query_ssh, split_ad
 
 _MAX_INCLUDE_DEPTH = 16  # as in OpenSSH
 
-# Settings that are left out: they are not used here, and Fabric fails at some of their
-# values (a socket, "none").
+# These settings are dropped, because we do not use them and Fabric fails on some of
+# their values (a socket path, "none").
 _IGNORED_KEYWORDS = {"forwardagent", "connecttimeout"}
 
-# Ctrl-C at a terminal reaches every program in the foreground, and would end the
-# connection in the middle of a change. A session of its own would protect the program
-# as well, but it could not ask for a passphrase at the terminal.
+# Ctrl-C signals every foreground process, so it would kill the proxy and break the
+# connection in the middle of a change. Running the proxy in its own session would also
+# prevent that, but it could then not prompt for a passphrase.
 _IGNORE_CTRL_C = "trap '' INT HUP; exec "
 
 
 class UserConfig(SSHConfig):
-    """The settings of each host, in the form that Fabric reads."""
+    """The SSH settings for each host, in the form that Fabric expects."""
 
     def __init__(self) -> None:
         super().__init__()
         self._query_ssh = cache(query_ssh)
 
     def lookup(self, hostname: str) -> Settings:  # type: ignore[override]
-        """The settings for a host.
+        """Return the settings for a host.
 
-        ``user`` is there only if a file sets it: ``ssh`` itself uses the local name.
+        ``user`` is included only if a file sets it, although ``ssh -G`` always reports
+        one and defaults to the local user.
         """
         settings = self._query_ssh(hostname)
         if settings is None:
@@ -75,25 +76,25 @@ class UserConfig(SSHConfig):
     def _sets_user(self, hostname: str) -> bool:
         try:
             return "user" in self._files.lookup(hostname)
-        except UsageError:  # paramiko does not know all that ssh does
+        except UsageError:  # paramiko cannot parse everything that ssh can
             return True
 
 
 class FileConfig(SSHConfig):
-    """The settings as paramiko finds them, but for "ProxyJump none" and for the proxy
-    setting that counts."""
+    """An ``SSHConfig`` that resolves the proxy settings in the same way as ``ssh``."""
 
     def lookup(self, hostname: str) -> Settings:  # type: ignore[override]
-        """The settings for a host.
+        """Return the settings for a host.
 
-        Of ProxyJump and ProxyCommand the first counts, as for ssh.
+        Whichever of ProxyJump and ProxyCommand comes first takes effect, and "ProxyJump
+        none" disables the jump host.
         """
         options: Settings = dict(super().lookup(hostname))
         proxies = (key for key in options if key in {"proxyjump", "proxycommand"})
         first = next(proxies, "")
         if first == "proxycommand" or options.get("proxyjump", "").lower() == "none":
             options.pop("proxyjump", None)
-        if "certificatefile" in options:  # paramiko finds only the first
+        if "certificatefile" in options:  # paramiko returns only the first one
             options["certificatefile"] = [options["certificatefile"]]
         return options
 
@@ -101,9 +102,9 @@ class FileConfig(SSHConfig):
 def read_user_config(
     user: Path | None = None, system: Path = Path("/etc/ssh/ssh_config")
 ) -> str:
-    """Both files as one text.
+    """Return both configuration files as one text, with includes expanded.
 
-    The user's comes first, because the first value of a setting counts.
+    The user's file comes first, because the first value of a setting wins.
     """
     user = user or Path("~/.ssh/config").expanduser()
     return "\n".join(
@@ -112,10 +113,11 @@ def read_user_config(
 
 
 def _read_lines(path: Path, base: Path, depth: int = 0) -> Iterator[str]:
-    """The lines of ``path``. Relative names in an ``Include`` start at ``base``.
+    """Yield the lines of ``path``, expanding includes relative to ``base``.
 
-    After an ``Include``, its section continues. One difference to ``ssh``: a ``Host``
-    in an included file applies even if the section around the ``Include`` does not.
+    The enclosing section resumes after each ``Include``. Unlike in ``ssh``, a ``Host``
+    section in an included file applies even if the section that contains the
+    ``Include`` does not match.
     """
     try:
         text = path.read_text(encoding="utf-8-sig", errors="replace")
@@ -134,11 +136,10 @@ def _read_lines(path: Path, base: Path, depth: int = 0) -> Iterator[str]:
                 yield from _read_lines(included, base, depth + 1)
                 yield section
         elif keyword not in _IGNORED_KEYWORDS:
-            if keyword != "proxycommand":  # which is a line for the shell
+            if keyword != "proxycommand":  # its "#" is for the shell to interpret
                 line = re.sub(r"""(\s+#[^"']*)$""", "", line)
             if keyword == "match":
-                # paramiko refuses these two words together, and "final" alone means the
-                # same
+                # paramiko rejects "final all", and "final" alone is equivalent.
                 line = re.sub(r"(?i)\bfinal\s+all\b", "final", line)
             if keyword in {"host", "match"}:
                 section = line
@@ -158,7 +159,7 @@ def _resolve_includes(patterns: str, base: Path, location: str) -> Iterator[Path
 
 
 def tokens(connection: Connection) -> dict[str, str]:
-    """What each token of ssh_config(5) means for ``connection``."""
+    """Return the value of each ssh_config(5) token for ``connection``."""
     options = connection.ssh_config
     last_hop = options.get("proxyjump", "").rpartition(",")[2]
     values = {
@@ -175,27 +176,26 @@ def tokens(connection: Connection) -> dict[str, str]:
         "r": connection.user,
         "u": getpass.getuser(),
     }
-    # releases of ssh differ in what they add for a jump host
+    # OpenSSH releases differ in whether and how %C includes the jump host.
     hash_input = "".join(values[token] for token in "lhprj")
     digest = hashlib.sha1(hash_input.encode(), usedforsecurity=False)
     return values | {"C": digest.hexdigest()}
 
 
 def expand(value: str, tokens: Mapping[str, str]) -> str:
-    """Replace the tokens in ``value``. One that is not in ``tokens`` stays."""
+    """Replace the tokens in ``value``, leaving unknown tokens unchanged."""
     return re.sub("%(.)", lambda match: tokens.get(match[1], match[0]), value)
 
 
 def expand_path(value: str, tokens: Mapping[str, str]) -> Path:
-    """A file name with tokens, a ``~`` at its beginning, and variables such as
-    ``${HOME}``."""
+    """Expand tokens, a leading ``~`` and variables such as ``${HOME}`` in a path."""
     return Path(os.path.expandvars(expand(value, tokens))).expanduser()
 
 
 def proxy_command(value: str, tokens: Mapping[str, str]) -> str:
-    """The command for a ``ProxyCommand``, with its tokens replaced.
+    """Return the command for a ProxyCommand setting, with its tokens expanded.
 
-    It ignores Ctrl-C and the end of the terminal.
+    The command ignores Ctrl-C and terminal hangups.
     """
     for name in "hnr":
         if re.search(r"""[\s'"`$\\;&<>|(){}]""", tokens[name]):
@@ -208,9 +208,10 @@ def proxy_command(value: str, tokens: Mapping[str, str]) -> str:
 
 
 def ignore_ctrl_c(command: str) -> str:
-    """``command`` in a shell that ignores both.
+    """Wrap ``command`` in a shell that ignores SIGINT and SIGHUP.
 
-    Unchanged if there is no such program: only then the error names it.
+    If the program does not exist, return the command unchanged, so that the resulting
+    error names the program.
     """
     program = os.path.expandvars(shlex.split(command)[0])
     if shutil.which(Path(program).expanduser()) is None:

@@ -1,4 +1,4 @@
-"""Run commands as root over an SSH connection, always with the same environment."""
+"""Run commands as root over an SSH connection, in a fixed environment."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from etcdops.remote.ssh.timeouts import WEEK
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connection import Relay, SshConnection
 
-# No other variable is passed on: a proxy variable would redirect etcdctl, and an ETCD_*
-# variable would change etcd.
+# No other variables are passed, because a proxy variable would redirect etcdctl and an
+# ETCD_* variable would reconfigure etcd.
 ENVIRONMENT = (
     "env",
     "-i",
@@ -24,29 +24,30 @@ ENVIRONMENT = (
     "LC_ALL=C",
 )
 KILL_AFTER = 5  # seconds between SIGTERM and SIGKILL
-# seconds that we wait longer than the host, so that it can report the timeout
+# Extra seconds to wait beyond the host's own timeout, so that the host can report it.
 GRACE = 2.0
-# bytes: sshd passes a command as one argument, which Linux limits (MAX_ARG_STRLEN)
+# sshd passes the command as a single argument, whose size Linux limits
+# (MAX_ARG_STRLEN).
 MAX_COMMAND_BYTES = 128 * 1024 - 1
 
-# Start-up files of the login shell may print something before each command, on both
-# streams. So each command begins with a line of ours, and what comes before it is
-# ignored. The quotes are for a shell that prints the commands it runs (set -x): they
-# make the command differ from the line.
+# The login shell's startup files may print to either stream. Every command therefore
+# starts by printing a marker, and earlier output is ignored. The quotes keep a shell
+# that echoes its commands (set -x) from producing the marker too early.
 PRINT_MARKER = 'echo "etcdops"-output; echo "etcdops"-output >&2; '
 OUTPUT_MARKER = b"etcdops-output\n"
 
-# csh reads a command line by line, and would run lines from the middle of a script. It
-# reads '\!' as "!", and no other shell does. So this line ends it before that.
+# csh parses a command line by line, and would execute lines from the middle of a quoted
+# script. It is the only shell that reads '\!' as "!", so this line detects it and exits
+# first.
 CSH_GUARD = "test '\\!' = \\\\\\! || exec echo its login shell is csh\n"
 
 SUDO = ("env", "LC_ALL=C", "sudo")
-# What sudo and sudo-rs say to a user who may not use them, or not for every command.
-# Both may also name the file sudoers in a warning that changes nothing.
+# What sudo and sudo-rs print if the user may not run every command. Matching just
+# "sudoers" would be wrong, because harmless warnings also mention that file.
 SUDO_DENIED_PATTERN = (
     "not in the sudoers file|not allowed|may not run|afraid I can't do that"
 )
-# What sudo-rs adds to its reason if there is no second password
+# What sudo-rs prints after the real error if it gets no second password.
 NO_MORE_INPUT = "sudo: Authentication required but not attempted"
 PROBE = (
     'id -u; echo "$SHELL"; '
@@ -57,10 +58,12 @@ PROBE = (
 
 @dataclass(frozen=True)
 class Session:
-    """An open connection, and how commands run as root over it.
+    """An open connection, together with the means to run commands on it as root.
 
-    ``prefix`` goes before each command, and ``password`` is a line that sudo reads from
-    stdin. ``csh``: whether the login shell is csh or tcsh, which need other quotes.
+    Attributes:
+        prefix: The sudo arguments to prepend to each command, if any.
+        password: A line for sudo to read from stdin, if it needs one.
+        csh: Whether the login shell is csh or tcsh, which need different quoting.
     """
 
     link: SshConnection
@@ -77,10 +80,11 @@ class Session:
         relay: Relay | None = None,
         stall_timeout: float | None = None,
     ) -> CommandResult:
-        """Run ``sh -c SCRIPT etcdops ARGS...``.
+        """Run ``sh -c SCRIPT etcdops ARGS...`` as root.
 
-        The host ends it after ``limit`` seconds. With ``stall_timeout`` it is a transfer (see
-        ``SshConnection.execute``), which ends there when the connection does.
+        The host kills the script after ``limit`` seconds. With ``stall_timeout`` the
+        script is a transfer (see ``SshConnection.execute``), and is expected to exit
+        when the connection closes instead.
         """
         argv = [
             *self.prefix,
@@ -98,7 +102,7 @@ class Session:
         line = command_line(argv, csh=self.csh)
         if not self.csh:
             line = CSH_GUARD + line
-        command = line.encode("utf-8", "surrogateescape")  # as os.fsencode
+        command = line.encode("utf-8", "surrogateescape")  # like os.fsencode
         if b"\0" in command or len(command) > MAX_COMMAND_BYTES:
             raise ValueError(
                 f"a script and its arguments hold no NUL and take {MAX_COMMAND_BYTES} bytes; data"
@@ -119,16 +123,16 @@ class Session:
 
 
 def command_line(argv: Sequence[str], *, csh: bool = False) -> str:
-    """A command that the login shell replaces itself with: sh, bash, zsh or fish, or
-    with ``csh`` csh or tcsh.
+    """Return an ``exec`` command for ``argv``, quoted for the login shell.
 
-    fish reads a backslash in single quotes as an escape, and zsh replaces a word that
-    begins with ``=``.
+    The result works in sh, bash, zsh and fish, or in csh and tcsh if ``csh`` is set.
+    ``shlex.quote`` is not enough, because fish treats a backslash in single quotes as
+    an escape, and zsh expands a word that starts with ``=``.
     """
     quoted = " ".join(
         "'" + word.replace("'", "'\"'\"'").replace("\\", r"'\\'") + "'" for word in argv
     )
-    if csh:  # it ends a quoted word at a new line, and puts in old commands for a "!"
+    if csh:  # csh ends quotes at a newline and expands "!" from its history
         quoted = quoted.replace("!", r"\!").replace("\n", "\\\n")
     return f"exec {quoted}"
 
@@ -136,9 +140,9 @@ def command_line(argv: Sequence[str], *, csh: bool = False) -> str:
 def become_root(
     link: SshConnection, password: Callable[[str], str], limit: float
 ) -> Session:
-    """Find out how commands run as root over ``link``.
+    """Determine how to run commands as root over ``link``, and return a session.
 
-    ``HostError`` says why they cannot.
+    Raise ``HostError`` if that is not possible.
     """
     if link.user == "root":
         return Session(link)
@@ -167,8 +171,8 @@ def become_root(
     _raise_sudo_error(link.user, probe.stderr, password_sent=False)
     line = password(link.user).encode() + b"\n"
     session = Session(link, (*SUDO, "-k", "-S", "-p", "", "--"), line, csh)
-    # Try the password without any input: if it is wrong, sudo would read the next lines
-    # as further passwords.
+    # Test the password with no other input. If it were wrong, sudo would read the
+    # following lines as further password attempts.
     argv = [
         "sh",
         "-c",
@@ -191,10 +195,7 @@ def become_root(
 
 
 def _cannot_run_error(user: str, output: CommandResult) -> HostError:
-    """The error for a command that has not begun.
-
-    The output says why, if anything does.
-    """
+    """Return the error for a command that never started, quoting any output."""
     return HostError(
         f"{user} cannot run commands here{output_suffix(output.stderr or output.stdout)}",
         hint=(
@@ -205,16 +206,17 @@ def _cannot_run_error(user: str, output: CommandResult) -> HostError:
 
 
 def _raise_sudo_error(user: str, stderr: str, *, password_sent: bool) -> None:
-    """Raise an error that explains why sudo refuses.
+    """Raise an error that explains why sudo refused.
 
-    ``password_sent``: it has got a password, so that cannot be missing.
+    If ``password_sent`` is False and the cause is not recognized, return normally,
+    since sudo may only need a password.
     """
     if re.search(SUDO_DENIED_PATTERN, stderr):
         raise HostError(
             f"{user} may not use sudo for every command{output_suffix(stderr, lines=1)}",
             hint="allow it with visudo on the host, or set ssh.user to root",
         )
-    if re.search(r"\btty\b", stderr):  # not as a part of the name of a host
+    if re.search(r"\btty\b", stderr):  # not "tty" inside a host name
         raise HostError(
             f"sudo wants a terminal{output_suffix(stderr, lines=1)}",
             hint="remove 'requiretty' from /etc/sudoers on the host",

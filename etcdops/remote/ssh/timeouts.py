@@ -1,28 +1,27 @@
-"""How long a command on a host may take, so that neither much data nor a slow link
-makes it fail."""
+"""Timeouts for host commands that allow for large data and slow links."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Self
 
-# Bytes a second at which the slowest host that still works reads, writes or hashes
+# The slowest rate at which a working host reads, writes or hashes, in bytes per second.
 MIN_HOST_THROUGHPUT = 2 << 20
-# Seconds after which a host ends a command that has no limit of its own
+# The timeout on the host, in seconds, for commands that have no other limit.
 WEEK = 7 * 86400.0
 
 
 def timeout_for_size(size: int) -> int:
-    """The longest time that a host needs to work on ``size`` bytes."""
+    """Return the seconds that the slowest host needs to process ``size`` bytes."""
     return size // MIN_HOST_THROUGHPUT
 
 
 @dataclass(frozen=True)
 class TimeoutPolicy:
-    """ssh.command_timeout, and ``extra`` seconds for the work on the host.
+    """A timeout of ssh.command_timeout plus ``extra`` seconds for work on the host.
 
-    For a transfer, the time counts from the last byte that has moved in either
-    direction, and the ``extra`` is given only once all input is sent.
+    For a transfer, the timeout restarts whenever data moves in either direction, and
+    ``extra`` applies only after all input has been sent.
     """
 
     extra: float = 0.0
@@ -30,9 +29,10 @@ class TimeoutPolicy:
 
     @classmethod
     def for_transfer(cls, size: int = 0) -> Self:
-        """``size``: the bytes on which the host works without sending anything."""
+        """Return a transfer policy with extra time to process ``size`` bytes."""
         return cls(timeout_for_size(size), is_transfer=True)
 
 
-# A number is a fixed limit in seconds, which no setting changes. None is ``TimeoutPolicy()``.
+# A number is a fixed timeout in seconds, which is not configurable. None means
+# ``TimeoutPolicy()``.
 Timeout = TimeoutPolicy | float | None

@@ -1,5 +1,4 @@
-"""What is under an SSH connection: a transport of paramiko's that keeps the greeting,
-and a quicker socket."""
+"""Subclasses of paramiko's transport and of the socket beneath it."""
 
 from __future__ import annotations
 
@@ -10,10 +9,10 @@ from paramiko import Transport
 
 
 class BannerTransport(Transport):
-    """Keeps what the server says before the protocol begins.
+    """A transport that keeps the text that the server sends before the protocol starts.
 
-    paramiko only logs it, but it may say why the server hangs up. It also keeps
-    which algorithms the server offers.
+    paramiko only logs this text, but it can explain why the server disconnects. The
+    transport also records which algorithms the server offers.
     """
 
     pre_banner = ""
@@ -21,14 +20,17 @@ class BannerTransport(Transport):
 
     @property
     def offers_ed25519(self) -> bool:
-        """False in FIPS mode. An older OpenSSH announces all types of keys, also those
-        that it rejects. But then it uses this curve for nothing else."""
+        """Whether the server supports Ed25519 keys, which it does not in FIPS mode.
+
+        Older OpenSSH versions announce all key types, even those they reject. Such a
+        server does not offer Curve25519 for anything else either, so check that too.
+        """
         announced = self.server_extensions.get("server-sig-algs", b"ed25519")  # type: ignore[attr-defined]
         return b"ed25519" in announced and "25519" in self._offered_algorithms
 
     def _really_parse_kex_init(self, *args: Any, **options: Any) -> Any:
         lists = super()._really_parse_kex_init(*args, **options)  # type: ignore[misc]
-        # the first message is the server's; later, paramiko may read its own again
+        # The first message is the server's. Later, paramiko may parse its own.
         if not self._offered_algorithms:
             self._offered_algorithms = ",".join(
                 lists["kex_algo_list"] + lists["server_key_algo_list"]
@@ -42,10 +44,10 @@ class BannerTransport(Transport):
 
 
 class QuickAckSocket(socket.socket):
-    """A socket that acknowledges at once what it receives.
+    """A socket that acknowledges received data immediately.
 
-    Until a command runs, sshd uses Nagle's algorithm and waits for our acknowledgement
-    before it sends the next packet. Linux delays that by 40 ms.
+    Until a command is running, sshd uses Nagle's algorithm and waits for our ACK before
+    it sends the next packet. By default, Linux delays that ACK by 40 ms.
     """
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
