@@ -74,8 +74,8 @@ class Canary:
                 "no member was restarted: the canary cannot write"
                 f" ({self._last_error or 'no answer'})",
                 hint=(
-                    "`inv status`; or run it without the canary: leave out --canary,"
-                    " or add --no-canary"
+                    "`inv status`; or run without the canary: omit --canary, or add"
+                    " --no-canary"
                 ),
                 kind="canary-cannot-write",
             )
@@ -92,13 +92,13 @@ class Canary:
         )
         if report.gap > self._run.max_gap:
             problem = (
-                f"writes waited {report.gap:.1f} s, longer than"
+                f"writes stalled for {report.gap:.1f} s, longer than"
                 f" --max-gap={self._run.max_gap:g} ({report})"
             )
         elif report.lock.seconds > min(self._run.max_gap, LOCK_GAP):
             problem = (
-                f"{report.lock}, and Patroni would lose that of its PostgreSQL"
-                " primary, too"
+                f"{report.lock}, so Patroni would also lose the lock of its PostgreSQL"
+                " primary"
             )
         else:
             return
@@ -245,7 +245,7 @@ def running_canary(
         run.ui.line(f"canary: {canary.report()}")
     if lost := canary.report().lost:
         raise Unhealthy(
-            f"the cluster has lost at least {lost} writes that it had acknowledged",
+            f"the cluster has lost at least {lost} acknowledged writes",
             hint="`inv check-data`",
         )
 
@@ -346,13 +346,13 @@ class CanaryReport:
         why = f" ({self.why})" if self.why else ""
         lost = f", at least {self.lost} LOST" if self.lost else ""
         text = (
-            f"{self.writes} writes, {self.failed} failed{why}, {self.retried} tried"
-            f" again{lost}; longest gap {self.gap:.2f} s, p99 {self.p99:.2f} s"
+            f"{self.writes} writes, {self.failed} failed{why}, {self.retried}"
+            f" retried{lost}; longest gap {self.gap:.2f} s, p99 {self.p99:.2f} s"
         )
         if self.unwatched >= 1:
             text += (
-                f"; no writes for {self.unwatched:.1f} s, because the canary's host did"
-                " not answer"
+                f"; no writes for {self.unwatched:.1f} s, because the canary's host"
+                " did not respond"
             )
         if self.lock.seconds >= 2:
             text += f"; {self.lock}"

@@ -85,9 +85,9 @@ def _require_response(run: Run, name: str, unreachable: list[str]) -> None:
     result = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
     if result.rc and "context deadline exceeded" in result.stderr:
         raise OpsError(
-            f"no quorum: no member answers a read from {name}, and {', '.join(unreachable)}"
-            " cannot be reached",
-            hint="`inv status`; docs/night.md says what to do",
+            f"no quorum: no member responded to a read from {name}, and"
+            f" {', '.join(unreachable)} could not be reached",
+            hint="`inv status`; see docs/night.md for what to do",
         )
 
 

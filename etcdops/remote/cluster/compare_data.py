@@ -21,7 +21,7 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, timeout_for_size
 
-DIFFERS_HINT = "change nothing yet; see docs/night.md#check-data"
+DIFFERS_HINT = "do not change anything yet; see docs/night.md#check-data"
 SCRIPT = r"""
 seconds=60
 ask() { client --command-timeout=${seconds}s "$@" 2>/dev/null; }
@@ -106,8 +106,8 @@ class Comparison:
         if self.good and self.bad:
             verb = "holds" if len(self.bad) == 1 else "hold"
             return (
-                f"{', '.join(self.bad)} {verb} other data than {', '.join(self.good)},"
-                f" the majority, at revision {self.revision}"
+                f"{', '.join(self.bad)} {verb} different data from the majority"
+                f" ({', '.join(self.good)}) at revision {self.revision}"
             )
         if self.bad:
             return (
@@ -116,7 +116,7 @@ class Comparison:
             )
         if self.silent:
             return (
-                f"{', '.join(self.silent)} gave no hash of its data at revision"
+                f"{', '.join(self.silent)} reported no data hash at revision"
                 f" {self.revision}"
             )
         return ""

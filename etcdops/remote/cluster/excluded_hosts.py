@@ -32,19 +32,19 @@ def require_others(
         answers.raise_errors()
     voters = len(run.config.names)
     names = ",".join([*run.excluded, *unreachable])
-    hint = f"to leave it out until it is back: `{run.command} --without={names}`"
+    hint = f"to skip it until it is back: `{run.command} --without={names}`"
     if run.without is None:
         hint = (
-            "this needs all hosts: bring it back, or, if it is lost for good:"
-            f" `inv replace-member {names}`"
+            "this task needs every host: bring it back online or, if it is permanently"
+            f" lost: `inv replace-member {names}`"
         )
     elif restarts and not can_stop_one(voters, len(answers)):
         hint = (
-            f"{quorum(voters)} of {voters} members must always run, so none can be"
-            " restarted until it is back"
+            f"{quorum(voters)} of {voters} members must stay up, so none can be"
+            " restarted until the host is back"
         )
     elif len(answers) < quorum(voters):
-        hint = "too few hosts answer to go on without them"
+        hint = "too few hosts responded to continue without the others"
     answers.raise_errors(
         f"no host was changed; {hint}; if its address is wrong, correct {run.path}"
     )
@@ -62,16 +62,23 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
     voters = len(run.config.names)
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
-            f"a new cluster needs all of its hosts, also {excluded_names}",
-            hint=f"take {excluded_names} out of {run.path.name}, and use add-member later",
+            f"a new cluster needs all of its hosts, including {excluded_names}",
+            hint=(
+                f"remove {excluded_names} from {run.path.name}, and use add-member"
+                " later"
+            ),
             kind="all-hosts-needed",
         )
     running = sum(fact.view.has_quorum for fact in facts.values())
     if restart and not can_stop_one(voters, running):
         raise Refused(
-            f"{', '.join(restart)} must be restarted, but without {excluded_names} only"
-            f" {running} of {voters} members run, and {quorum(voters)} must always run",
-            hint=f"bring {excluded_names} back, then the same command without --without",
+            f"{', '.join(restart)} must be restarted, but without {excluded_names}"
+            f" only {running} of {voters} members are running, and {quorum(voters)}"
+            " must stay up",
+            hint=(
+                f"bring {excluded_names} back online, then run the same command"
+                " without --without"
+            ),
             kind="would-lose-quorum",
         )
 
@@ -80,5 +87,5 @@ def report_excluded(run: Run) -> None:
     """Remind the operator to deploy to the excluded hosts later."""
     if run.excluded:
         run.ui.line(
-            f"left out: {', '.join(run.excluded)}; when it is back: `inv deploy`"
+            f"skipped: {', '.join(run.excluded)}; when it is back: `inv deploy`"
         )

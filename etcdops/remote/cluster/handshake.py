@@ -206,7 +206,7 @@ class _Tls:
                 chunk = self._stream.recv(65536)
                 if not chunk:
                     raise EOFError(
-                        f"{CONNECTION_CLOSED} in the TLS handshake"
+                        f"{CONNECTION_CLOSED} during the TLS handshake"
                     ) from None
                 self._incoming.write(chunk)
             else:

@@ -148,7 +148,9 @@ def wait_healthy(
         healthy_since = healthy_since or now
         if now - healthy_since >= settle:
             return ()
-        return [Reason(f"healthy now; it must stay so for {settle:g} s")]
+        return [
+            Reason(f"the cluster is healthy but must stay healthy for {settle:g} s")
+        ]
 
     def interval() -> float:
         if healthy_since is None:

@@ -276,9 +276,12 @@ def confirm_lockout(run: Run, files: Sequence[UnmanagedFile]) -> None:
     """
     if needed := sorted({file.path for file in files if file.locks_out}):
         run.confirm(
-            f"This replaces {' and '.join(needed)}, and locks out those who need what"
-            " was put there by hand",
-            hint="keep it as shown above; or add --yes, and a copy stays beside it",
+            f"This replaces {' and '.join(needed)}, and locks out clients that depend"
+            " on the manual changes",
+            hint=(
+                "keep the changes as shown above; or add --yes, which leaves a copy"
+                " next to each file"
+            ),
         )
 
 

@@ -55,7 +55,7 @@ def install(
         timer_lines = [f"remove {path}" for path in timer.unwanted]
         timer_lines += map(str, changes[name])
         if timer_lines or not timer.runs:
-            why = "changed" if timer.runs else "does not run"
+            why = "changed" if timer.runs else "not running"
             timer_lines.append(f"{restart}  ({why})")
         lines[name] = timer_lines
 

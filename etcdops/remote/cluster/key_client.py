@@ -31,8 +31,8 @@ FIRST_PAGE = 100  # number of keys in the first page of a range read
 MAX_PAGE = 10_000  # maximum number of keys in later pages
 PAGE_SIZE = 8 << 20  # target size of the values in one page, in bytes
 TOO_LARGE_HINT = (
-    "for larger values, raise max-request-bytes under cluster.settings; above 2 MiB"
-    " this needs etcd 3.6"
+    "for larger values, raise max-request-bytes under cluster.settings; values above 2"
+    " MiB require etcd 3.6"
 )
 # Hints for known error messages from etcd and etcdctl.
 HINTS = {

@@ -28,7 +28,7 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
 
     def blockers(current: Views) -> Sequence[Reason]:
         statuses = quorum_and_leader.statuses_of(current).values()
-        wait_reason = Reason(f"{target} is to lead, and not every member follows it")
+        wait_reason = Reason(f"not every member follows {target} as the leader yet")
         return [] if {status.leader for status in statuses} == {id_} else [wait_reason]
 
     health_gate.wait_until(run, lambda: query_members(run, views), blockers)
@@ -42,7 +42,7 @@ def _request_transfer(
     A transfer can fail silently: the leader sends the target a single message and gives
     up after an election timeout, while etcdctl keeps waiting.
     """
-    failed = f"did not hand over to {target}: "
+    failed = f"could not transfer the leadership to {target}: "
     for attempts_left in reversed(range(MAX_REQUESTS)):
         responses = run.fleet.try_all(
             lambda host: etcdctl(
@@ -61,7 +61,7 @@ def _request_transfer(
         # If no leader was found, it may be on an unreachable host.
         if not (attempts_left and leader):
             responses.raise_errors()
-        run.ui.line(f"{next(iter(responses.errors.values()))}; trying again")
+        run.ui.line(f"{next(iter(responses.errors.values()))}; retrying")
 
 
 def _leader_blockers(views: Views) -> Sequence[Reason]:
@@ -73,7 +73,7 @@ def _leader_blockers(views: Views) -> Sequence[Reason]:
         return reasons
     if views.errors or quorum_and_leader.find_leader(views):
         return []
-    return [Reason("no member that can be reached leads")]
+    return [Reason("no reachable member is the leader")]
 
 
 def successor(views: Mapping[str, View], leader: str) -> str:

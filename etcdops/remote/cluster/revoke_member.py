@@ -29,7 +29,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 
 ROTATE_CA_HINT = (
-    "only new CAs end that, and every client then needs new files: `inv rotate-ca`"
+    "only new CAs can revoke that access, and every client will then need new files:"
+    " `inv rotate-ca`"
 )
 
 
@@ -173,8 +174,9 @@ def warn_of_other_copy(
     if renewed:
         run.ui.warn(
             f"another copy of {run.config.pki.dir} has renewed the certificates of"
-            f" {', '.join(renewed)}, and perhaps those of {name}, which would still"
-            f" give access: use that copy; if it is lost, go on, and then {ROTATE_CA_HINT}"
+            f" {', '.join(renewed)}, and possibly of {name}, which would still grant"
+            " access: use that copy, or continue if it is lost; in that case,"
+            f" {ROTATE_CA_HINT}"
         )
 
 
@@ -187,8 +189,8 @@ def revoke(run: Run, name: str) -> None:
     if not serials:
         if not _is_set_aside(pki, name):
             run.ui.warn(
-                f"{run.config.pki.dir}/{MEMBERS}/{name} is not here, so the"
-                f" certificates of {name} still give access; {ROTATE_CA_HINT}"
+                f"{run.config.pki.dir}/{MEMBERS}/{name} is missing, so the"
+                f" certificates of {name} still grant access; {ROTATE_CA_HINT}"
             )
         return
     shared = serials & revocation.in_use(pki, without=name)
@@ -196,8 +198,8 @@ def revoke(run: Run, name: str) -> None:
     set_aside(pki, directory, now)
     if shared:
         run.ui.warn(
-            f"{name} had a certificate that others use, too, so it still gives access;"
-            f" {ROTATE_CA_HINT}"
+            f"{name} had a certificate that is shared with others, so it still grants"
+            f" access; {ROTATE_CA_HINT}"
         )
 
 
@@ -262,14 +264,14 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     for bug in known_bugs(version, run.config.cluster.settings):
         if bug.what == ACCEPTS_REVOKED:
             run.ui.warn(
-                f"etcd {version} {bug.what}, so those of {name} still give access; to"
-                " end that, upgrade at least this far:"
+                f"etcd {version} {bug.what}, so the certificates of {name} still grant"
+                " access; to fix that, upgrade to this release or later:"
                 f" `inv upgrade --to={bug.fixed_in}`"
             )
     if setting := custom_crl_setting(run):
         run.ui.warn(
-            f"cluster.settings has a {setting} of your own: add the certificates of"
-            f" {name} to it, from {run.config.pki.dir}/revoked"
+            f"cluster.settings sets your own {setting}: add the certificates of {name}"
+            f" from {run.config.pki.dir}/revoked to that list"
         )
     old = [
         host
@@ -278,6 +280,6 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     ]
     if old:
         run.ui.warn(
-            f"the certificates of {name} still give access to {', '.join(old)}, until"
+            f"the certificates of {name} still grant access to {', '.join(old)} until"
             " the next restart; to restart them now, one at a time: `inv deploy`"
         )

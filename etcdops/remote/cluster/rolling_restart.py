@@ -117,7 +117,7 @@ def restart_member(
         prepare: Called just before the restart to install the member's new files.
     """
     wait_until_safe(run, name)
-    failure_phrase = "could not be given"
+    failure_phrase = "could not be prepared for"
     try:
         prepare()
         failure_phrase = "did not come back with"
@@ -145,7 +145,7 @@ def restart_member(
 def restart_error(run: Run, name: str, error: OpsError) -> OpsError:
     """Return the error for a restart that failed or left the cluster unhealthy."""
     if isinstance(error, Unhealthy):
-        message = f"not healthy after the restart of {name}: {error.message}"
+        message = f"the cluster is not healthy after restarting {name}: {error.message}"
         return Unhealthy(message, hint=health_gate.resume_hint(run))
     hint = f"{_hint(error)}; once that is fixed: `{run.command}`"
     return HostError(cause(error).message, host=name, hint=hint)
@@ -160,23 +160,23 @@ def roll_back(
     """
     if why := rollback.rollback_blocker():
         return HostError(
-            f"{message}; {why}: {rollback.old} is not put back",
+            f"{message}; {why}: not rolling back to {rollback.old}",
             host=name,
-            hint=f"{hint}; `systemctl start etcd`; once it runs: `{run.command}`",
+            hint=f"{hint}; `systemctl start etcd`; once it is running: `{run.command}`",
         )
     try:
-        run.ui.step(f"Put {name} back to {rollback.old}")
+        run.ui.step(f"Roll {name} back to {rollback.old}")
         rollback.undo()
     except OpsError as error:
         return HostError(
-            f"{message}; and putting it back to {rollback.old} failed:"
+            f"{message}; the rollback to {rollback.old} also failed:"
             f" {cause(error).message}",
             host=name,
             hint=f"`inv status`; {_hint(error)}; then `{run.command}`",
         )
     cancel = f"; {rollback.cancel_hint}" if rollback.cancel_hint else ""
     return HostError(
-        f"{message}; it is back to {rollback.old}",
+        f"{message}; rolled back to {rollback.old}",
         host=name,
         hint=f"{hint}; once that is fixed: `{run.command}`{cancel}",
     )
@@ -213,12 +213,14 @@ def _require_quorum_without(run: Run, views: Views, name: str) -> None:
         return
     # All members are healthy at this point, so the cluster must have only two.
     task = run.command.split()
-    next_step = "the same command again"
+    next_step = "run the same command again"
     if "restart" in task:
         next_step = "`inv start`"
     elif "reboot" in task:
         next_step = "reboot both hosts, which starts it again"
-    hint = f"a cluster of two members must be stopped for this: `inv stop`; then {next_step}"
+    hint = (
+        f"a two-member cluster must be stopped for this: `inv stop`; then {next_step}"
+    )
     raise Refused(unsafe, host=name, hint=hint, kind="would-lose-quorum")
 
 

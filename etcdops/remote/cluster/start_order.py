@@ -47,7 +47,7 @@ def start_members(
             ),
         )
     seconds = run.timeout + timeout_for_size(size)
-    wait_message = f"waiting: etcd is not ready yet; it gets up to {seconds} s"
+    wait_message = f"waiting: etcd is not ready yet; the timeout is {seconds} s"
     try:
         with run.ui.line_after(MESSAGE_DELAY, wait_message):
             run.fleet.all(
@@ -72,7 +72,7 @@ def restart_unresponsive(run: Run, names: Collection[str]) -> None:
     the quorum.
     """
     for name in names:
-        run.ui.step(f"Restart {name}, where etcd does not answer")
+        run.ui.step(f"Restart {name}, where etcd is not responding")
         start_members(run, {name: "restart"}, [name])
 
 

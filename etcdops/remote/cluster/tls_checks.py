@@ -117,30 +117,32 @@ def certificate_errors(run: Run, host: Host) -> Iterator[str]:
         if result.unseen:
             yield f"{port} cannot be tested: {result.unseen}; {NoForwarding.HINT}"
         elif result.trouble:
-            yield f"{port} shows no valid certificate: {result.trouble}"
+            yield f"{port} presents no valid certificate: {result.trouble}"
         elif result.refusal:
             yield f"{port} rejects our certificate: {result.refusal}"
         elif not expected or (
             inspect(result.certificate.encode()).serial
             != inspect(expected.certificate_pem).serial
         ):
-            yield f"{port} does not show the certificate that pki.dir has for it"
+            yield f"{port} does not present its certificate from pki.dir"
 
 
 def new_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
     """Yield an error for each port that does not accept certificates from ``cas``."""
     for port, result in _connect_with(run, host, cas):
         if reason := result.trouble or result.unseen or result.refusal:
-            yield f"{port} does not accept a certificate of the new CA: {reason}"
+            yield f"{port} does not accept a certificate from the new CA: {reason}"
 
 
 def old_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
     """Yield an error for each port that may still accept certificates from ``cas``."""
     for port, result in _connect_with(run, host, cas):
         if unknown := result.trouble or result.unseen:
-            yield f"{port} cannot be tested with a certificate of the old CA: {unknown}"
+            yield (
+                f"{port} cannot be tested with a certificate from the old CA: {unknown}"
+            )
         elif not result.refusal:
-            yield f"{port} still accepts a certificate of the old CA"
+            yield f"{port} still accepts a certificate from the old CA"
 
 
 def _connect_with(

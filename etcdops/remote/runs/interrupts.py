@@ -152,7 +152,7 @@ class Interrupts:
             return f"interrupted{progress}", hint
         return (
             f"interrupted in the middle of a step{progress}",
-            f"commands that still run on a host finish there; {hint}",
+            f"commands that are still running on a host will finish there; {hint}",
         )
 
     def _handle(self, signum: int, frame: FrameType | None) -> None:

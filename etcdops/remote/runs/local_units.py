@@ -64,8 +64,8 @@ class LocalUnits:
         process = subprocess.run(argv, capture_output=True, text=True, check=False)
         if check and process.returncode != 0:
             hint = (
-                "log in as this user by ssh or at the console, not by su; or run it as"
-                " root"
+                "log in as this user over SSH or at the console, not with su; or run"
+                " it as root"
                 if self.options
                 else ""
             )
@@ -107,7 +107,9 @@ class LocalUnits:
         if state != "ActiveState=active":
             lines.append(f"here  start {unit.name}")
         elif not is_working:
-            lines.append(f"here  restart {unit.name}, which is not seen to store")
+            lines.append(
+                f"here  restart {unit.name}, which does not appear to be archiving"
+            )
         return [Step(lines, lambda: self._install(unit, files))] if lines else []
 
     def removal_steps(self, unit: Path, *others: Path) -> list[Step]:

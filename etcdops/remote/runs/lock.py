@@ -159,7 +159,8 @@ class Lock:
             self._has_reported_wait = True
             who = confirmed_holders[0].owner.text
             self._report(
-                f"waiting: {who} seems to have been killed, and its lock will end soon"
+                f"waiting: {who} seems to have been killed, and its lock will expire"
+                " soon"
             )
 
     def hold(self, host: Host, session: Session) -> None:
@@ -185,7 +186,7 @@ class Lock:
         """Record that ``owner`` took the lock on ``host``, and return the error."""
         self._lost = LockLost(
             f"stopped: {owner.text} has taken the lock on {host.name}, with"
-            " --break-lock or while this run was cut off",
+            " --break-lock or while this run was disconnected",
             hint=(
                 "to see what that run did: `inv status`; then run the same command"
                 " again"
@@ -217,7 +218,8 @@ class Lock:
         )
         if answer == ["busy"]:
             self._report(
-                f"waiting: a command of an earlier run is still running on {host.name}"
+                "waiting: a command from an earlier run is still running on"
+                f" {host.name}"
             )
             answer = lock.answer(PREVIOUS_COMMAND_TIMEOUT + self._response_timeout)
         match answer:
@@ -235,7 +237,7 @@ class Lock:
             case _:
                 lock.end("")
                 raise HostError(
-                    lock.error or "the host does not say whether it is locked",
+                    lock.error or "the host did not report whether it is locked",
                     host=host.name,
                 )
 
@@ -250,7 +252,7 @@ class Lock:
             raise self.lost(host, held.owner)
         if is_reacquiring:  # the lock may be free on the next attempt
             who = "an older connection of this" if is_ours else "another"
-            message = f"{who} run has the lock and does not release it"
+            message = f"{who} run holds the lock and has not released it"
             raise HostError(message, host=host.name)
         if is_ours:
             # check-lock.sh still verifies the machine's lock before each command.

@@ -104,7 +104,7 @@ def refusal(held: Mapping[str, HeldLock], command: str) -> Locked:
     silence_note = ""
     if winner.silence > SILENCE_REPORT_THRESHOLD:
         silence = format_duration(timedelta(seconds=winner.silence))
-        silence_note = f", last sign of life {silence} ago"
+        silence_note = f", last heartbeat {silence} ago"
     age = format_duration(timedelta(seconds=winner.age))
     hosts = [name for name, other in held.items() if other.owner.run == owner.run]
     names = ", ".join(sorted(hosts))
@@ -112,7 +112,7 @@ def refusal(held: Mapping[str, HeldLock], command: str) -> Locked:
     return Locked(
         f"another run has locked {names}: {owner.task} by {owner.who} (process"
         f" {owner.pid}), for {age}{silence_note}",
-        hint=f"wait until it ends; if it hangs: {takeover}",
+        hint=f"wait for it to finish; if it hangs: {takeover}",
         kind="locked",
     )
 
@@ -131,6 +131,6 @@ def minority_warning(names: Sequence[str], failed: Mapping[str, OpsError]) -> st
         Reason(error.message, host=name) for name, error in failed.items()
     )
     return (
-        f"the lock could be taken on {held} of {len(names)} hosts only ({reasons}): make"
-        " sure that nobody else changes this cluster"
+        f"could lock only {held} of {len(names)} hosts ({reasons}): make sure that"
+        " nobody else is changing this cluster"
     )

@@ -51,7 +51,7 @@ def notify(
         except TimeoutError:
             failure = f"no answer within {HTTP_TIMEOUT:.0f} s"
         if failure:
-            run.ui.warn(f"notify.url was not reached: {failure}")
+            run.ui.warn(f"could not reach notify.url: {failure}")
     if settings.command and event == "fail":
         try:
             subprocess.run(
@@ -62,9 +62,9 @@ def notify(
                 timeout=COMMAND_TIMEOUT,
             )
         except subprocess.TimeoutExpired:
-            run.ui.warn(f"notify.command was stopped after {COMMAND_TIMEOUT:.0f} s")
+            run.ui.warn(f"notify.command timed out after {COMMAND_TIMEOUT:.0f} s")
         except subprocess.CalledProcessError as error:
-            run.ui.warn(f"notify.command ended with exit code {error.returncode}")
+            run.ui.warn(f"notify.command failed with exit code {error.returncode}")
 
 
 def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:

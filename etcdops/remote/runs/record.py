@@ -80,7 +80,7 @@ class RunRecord:
                 self._ended = True
                 reason = getattr(error, "strerror", None) or error
                 self._warn(
-                    "this run continues, but its record cannot be written to"
+                    "this run continues, but its record could not be written to"
                     f" {self._path.parent}: {reason}"
                 )
 

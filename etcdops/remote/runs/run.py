@@ -200,7 +200,9 @@ class Run:
         """The members that this run skips because of ``--without``."""
         excluded = self.config.selected_names(self.without or "")
         if excluded and set(excluded) == set(self.config.names):
-            raise UsageError("--without names every member, so nothing is left to do")
+            raise UsageError(
+                "--without excludes every member, so there is nothing to do"
+            )
         return excluded
 
     @property
@@ -254,7 +256,7 @@ class Run:
                 kind="no-terminal",
             )
         question = (
-            "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
+            "Continue? [yes/no]" if answer == "yes" else f"Type '{answer}' to continue:"
         )
         # A marked command must be the last thing on its line.
         separator = "\n" if what.endswith("`") else ". "
@@ -263,7 +265,7 @@ class Run:
         accepted = {"y", "yes"} if answer == "yes" else {answer.lower()}
         if reply.strip().lower() not in accepted:
             raise Refused(f"not confirmed; {otherwise}", kind="not-confirmed")
-        self._refuse_changed_config("was changed since you were asked")
+        self._refuse_changed_config("has changed since you were asked")
         if facts is None:
             return
         current = self.fleet.try_all(read_facts)
@@ -285,7 +287,7 @@ class Run:
     def set_canary(self, wanted: bool, max_gap: float) -> None:
         """Enable the canary if ``wanted``, allowing stalls of ``max_gap`` seconds."""
         if max_gap <= 0:
-            raise UsageError("--max-gap must be a number of seconds above 0")
+            raise UsageError("--max-gap must be a positive number of seconds")
         self.max_gap = max_gap if wanted else 0.0
 
     @contextmanager
@@ -329,7 +331,7 @@ class Run:
 
     def announce_inspection(self) -> None:
         """Report that the hosts are being inspected, which takes a moment."""
-        self.ui.step(f"Look at {', '.join(self.names)}")
+        self.ui.step(f"Inspect {', '.join(self.names)}")
 
     def announce(self, *effects: Effect) -> None:
         """Warn the operator, once per effect, about the impact on clients.

@@ -43,7 +43,7 @@ class SyncState:
         """Raise ``Refused`` if a removed key could read what we would store."""
         if self.stale and self.has_removed_recipient:
             raise Refused(
-                "nothing is stored, because backup.age.recipients has changed:"
+                "cannot store anything, because backup.age.recipients has changed:"
                 f" {self.stale.message}",
                 hint=self.stale.hint,
                 kind="stale-directory",

@@ -25,8 +25,8 @@ FORMAT_HINTS = {
     r"\d:\d\d ?(-|to) ?\d\d?:\d\d$": "write one time, not a range",
 }
 FORMATS = (
-    "such as 14:31, '2026-12-20 14:31', '2026-12-20 14:31 UTC', or 10m for ten minutes"
-    " ago"
+    "use a format such as 14:31, '2026-12-20 14:31', '2026-12-20 14:31 UTC', or 10m"
+    " for ten minutes ago"
 )
 # How far in the future a time may be. `status` shows the end of the recovery window
 # rounded up, and according to a single host's clock.
@@ -48,7 +48,7 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
             hint for pattern, hint in FORMAT_HINTS.items() if re.search(pattern, text)
         )
         raise UsageError(
-            f"{flag} is a time, not {text!r}", hint=next(advice, FORMATS)
+            f"{flag} must be a time, not {text!r}", hint=next(advice, FORMATS)
         ) from None
     if now and parsed > now + ROUNDING:
         raise UsageError(

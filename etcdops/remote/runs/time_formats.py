@@ -190,7 +190,7 @@ def _wall_time(parts: Parts, zone: Zone, now: datetime) -> datetime:
     ):
         raise UsageError(
             f"{day} is a {WEEKDAYS[day.weekday()].title()}, not {parts['weekday']!r}",
-            hint="correct the date, or leave out the day of the week",
+            hint="correct the date, or omit the day of the week",
         )
     return datetime.combine(day, clock)
 
@@ -245,6 +245,7 @@ def _refuse_range(parts: Parts, wall: datetime) -> None:
     is_hint = any(len(zone.moments(wall)) > 1 for zone in zones)
     if (wall.time() < end or is_over_midnight) and not is_hint:
         raise UsageError(
-            f"{wall:%H:%M}{parts['offset']} may be two times, or one with its zone",
+            f"{wall:%H:%M}{parts['offset']} could be a time range or a time with a UTC"
+            " offset",
             hint=f"write {wall:%H:%M}, or '{wall:%H:%M} UTC{parts['offset']}'",
         )

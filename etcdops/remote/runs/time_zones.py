@@ -34,7 +34,7 @@ ZONE_ABBREVIATIONS = {
     "America/New_York": "EST EDT",
 }
 AMBIGUOUS_ABBREVIATIONS = {"AST", "CST", "IST"}  # IST: India, Ireland or Israel
-OFFSET_HINT = "write how far it is from UTC, as in UTC+2, or a place: Europe/Berlin"
+OFFSET_HINT = "use a UTC offset such as UTC+2, or a zone name such as Europe/Berlin"
 
 
 @dataclass(frozen=True)
@@ -67,9 +67,9 @@ class Zone:
             for moment in moments
         ]
         raise UsageError(
-            f"the clocks were changed at {wall:%Y-%m-%d %H:%M}, so it is unknown which"
-            " time that is",
-            hint=f"add how far it is from UTC: {' or '.join(spellings)}",
+            f"{wall:%Y-%m-%d %H:%M} is ambiguous, because the clocks changed at that"
+            " time",
+            hint=f"add the UTC offset: {' or '.join(spellings)}",
         )
 
     def moments(self, wall: datetime) -> list[datetime]:
@@ -85,8 +85,8 @@ class Zone:
                 return moment
         # Most people who write EST in July mean EDT, but not all of them.
         raise UsageError(
-            f"{self.abbreviation} is not in force at {wall:%Y-%m-%d %H:%M}, so it is"
-            " unknown which time that is",
+            f"{self.abbreviation} is not in effect at {wall:%Y-%m-%d %H:%M}, so the"
+            " time is ambiguous",
             hint=OFFSET_HINT,
         )
 
@@ -102,7 +102,9 @@ def zone_by_name(name: str) -> Zone:
     if abbreviation in map(str.upper, time.tzname):
         return Zone(None, abbreviation)
     if abbreviation in AMBIGUOUS_ABBREVIATIONS:
-        raise UsageError(f"several zones are called {abbreviation}", hint=OFFSET_HINT)
+        raise UsageError(
+            f"several time zones are called {abbreviation}", hint=OFFSET_HINT
+        )
     try:
         for zone_name, abbreviations in ZONE_ABBREVIATIONS.items():
             if abbreviation in abbreviations.split():

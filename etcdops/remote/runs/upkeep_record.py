@@ -87,7 +87,7 @@ class UpkeepRecord(LocalRecord):
         if self.next_by and now > self.next_by:
             age = format_duration(now - self.ended)
             yield Reason(
-                f"upkeep has not run by itself for {age}",
+                f"upkeep has not run automatically for {age}",
                 "to repair its timer: `inv upkeep.schedule`",
             )
 

@@ -290,7 +290,7 @@ def _address_errors(address: str, keys: str) -> Iterator[None]:
     except (ValueError, RecursionError) as error:
         reason = f"is not a valid address for SSH: {error}"
         if isinstance(error, RecursionError):
-            reason = "its jump hosts lead to each other"
+            reason = "its jump hosts form a loop"
         raise UsageError(
             f"{address}: {reason}", hint=f"check {keys} and ~/.ssh/config"
         ) from None
@@ -371,15 +371,17 @@ def explain(
         return error
     if "MaxStartups" in pre_banner:
         return SshdBusy(
-            f"{endpoint}: its sshd has too many logins at the same time",
+            f"{endpoint}: its sshd has too many concurrent logins",
             hint="try again in a minute, or raise MaxStartups in its sshd_config",
         )
     if "Not allowed at this time" in pre_banner:  # OpenSSH 9.8+, for either cause
         return SshdBusy(
-            f"{endpoint}: its sshd has too many logins at the same time, or has banned"
-            " this machine after failed logins",
-            hint="try again in a minute: a ban ends by itself, usually within 10 min;"
-            " see MaxStartups and PerSourcePenalties in its sshd_config",
+            f"{endpoint}: its sshd has too many concurrent logins, or has banned this"
+            " machine after failed logins",
+            hint=(
+                "try again in a minute: a ban usually expires within 10 min; see"
+                " MaxStartups and PerSourcePenalties in its sshd_config"
+            ),
         )
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))
@@ -398,12 +400,13 @@ def _reason(
         case ConnectionRefusedError():
             return (
                 "connection refused",
-                "check that sshd runs there, and that ssh.port in config.yaml is right",
+                "check that sshd is running there, and that ssh.port in config.yaml is"
+                " correct",
             )
         # UnicodeError means that a DNS label is empty or longer than 63 characters.
         case socket.gaierror() | UnicodeError():
             return (
-                "the name cannot be resolved"
+                "could not resolve the name"
                 f" ({getattr(error, 'strerror', None) or error})",
                 "check the name in config.yaml ('ssh' and 'address' of a member), and"
                 " ~/.ssh/config",
@@ -431,23 +434,24 @@ def _reason(
             elif "banner" in reason and not pre_banner:
                 # Podman and Docker accept a connection before contacting the container.
                 return (
-                    "the connection was closed before any SSH server answered",
-                    "if this port is forwarded, as to a container, check that the host"
-                    " behind it is up and has its network; otherwise check the port",
+                    "the connection was closed before any SSH server responded",
+                    "if this port is forwarded, for example to a container, check that"
+                    " the host behind it is up and has a network connection; otherwise"
+                    " check the port",
                 )
             elif "banner" in reason or "protocol version" in reason:
-                reason = "the program that answers there is not an SSH server"
-            return reason, "'ssh -v' to this host shows more"
+                reason = "the service on that port is not an SSH server"
+            return reason, "'ssh -v' to this host shows more details"
         case OSError():
             hint = (
                 "check that the host is up, and that its address in config.yaml is"
-                " right"
+                " correct"
             )
             if sys.platform == "darwin" and error.errno == errno.EHOSTUNREACH:
                 hint += (
-                    "; macOS says this, too, if the terminal may not use the local"
-                    " network: allow it in System Settings > Privacy & Security > Local"
-                    " Network"
+                    "; macOS also reports this if the terminal is not permitted to use"
+                    " the local network: allow it in System Settings > Privacy &"
+                    " Security > Local Network"
                 )
             return error.strerror or str(error), hint
     return None

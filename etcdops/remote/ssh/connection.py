@@ -207,7 +207,7 @@ class SshConnection:
             return self._open_session_on(transport, limit)
         except ChannelException as error:
             raise HostError(
-                f"sshd allows no session ({error.text})",
+                f"sshd refused to open a session ({error.text})",
                 hint="set MaxSessions in its sshd_config to 1 or more",
             ) from None
 
@@ -259,7 +259,7 @@ def _seconds_until(deadline: float) -> float:
 
 def _connection_lost_error() -> ConnectionLost:
     return ConnectionLost(
-        "the connection was lost while a command ran",
+        "the connection was lost while a command was running",
         hint=(
             "it is unknown whether that command finished: `inv status`; then run the"
             " same command again"
@@ -271,18 +271,18 @@ def _timeout_error(limit: float) -> HostError:
     return CommandTimeout(
         f"no answer within {limit:g} s",
         hint=(
-            "the login has worked, so the host hangs, or its processor or disk is too"
-            " busy; raise ssh.command_timeout, or see docs/hosts.md#slow-hosts"
+            "the login succeeded, so the host is hung, or its CPU or disk is too busy;"
+            " raise ssh.command_timeout, or see docs/hosts.md#slow-hosts"
         ),
     )
 
 
 def _stall_error(seconds: float) -> HostError:
     return CommandTimeout(
-        f"no byte has moved for {seconds:g} s",
+        f"no data was transferred for {seconds:g} s",
         hint=(
             "check the network and the host's disk, then run the same command again;"
-            " ssh.command_timeout sets how long a transfer may stand still"
+            " ssh.command_timeout sets how long a transfer may stall"
         ),
     )
 

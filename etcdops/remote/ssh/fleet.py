@@ -231,7 +231,7 @@ class SudoPasswords:
                 self._values[user] = os.environ.get(PASSWORD) or self._prompt(prompt)
             if not self._values[user]:
                 raise HostError(
-                    f"sudo wants a password for {user}",
+                    f"sudo requires a password for {user}",
                     hint=(
                         f"run this in a terminal, or set {PASSWORD}, or allow sudo"
                         " without a password (NOPASSWD)"

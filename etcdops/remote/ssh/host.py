@@ -30,7 +30,7 @@ T = TypeVar("T")
 COMMAND_TIMEOUT_HINT = "ssh.command_timeout in config.yaml sets the limit for a command"
 # The hint for timeouts that are not configurable.
 SLOW_HOST_HINT = (
-    "the host hangs, or its processor or disk is too busy; see docs/hosts.md#slow-hosts"
+    "the host is hung, or its CPU or disk is too busy; see docs/hosts.md#slow-hosts"
 )
 
 
@@ -184,7 +184,7 @@ class Host:
             if check and output.rc != 0:
                 message = last_lines(output.stderr) or last_lines(output.stdout)
                 fallback = (
-                    f"a command ended with exit status {output.rc} and no message"
+                    f"a command failed with exit status {output.rc} and no message"
                 )
                 raise HostError(message or fallback)
             return output

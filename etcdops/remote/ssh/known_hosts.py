@@ -152,7 +152,7 @@ class KnownHosts:
             self._add(name, key)
         except OSError as error:
             raise HostError(
-                f"the host key of {name} cannot be added to {self._path}:"
+                f"could not add the host key of {name} to {self._path}:"
                 f" {error.strerror}",
                 hint=(
                     "make the file writable, or set ssh.known_hosts in config.yaml to"
@@ -194,20 +194,21 @@ class KnownHosts:
                 raise HostError(
                     f"the host key {key.fingerprint} of {name} is revoked ({entry})",
                     hint=(
-                        "the key may be stolen: make new host keys on that host before"
-                        " you go on"
+                        "the key may have been stolen: generate new host keys on that"
+                        " host before you continue"
                     ),
                 )
         conflicting = [entry for entry in host_entries if not entry.revoked]
         if matching or not conflicting:
             return bool(matching)
         raise HostError(
-            f"the host key of {name} has changed: it shows {key.fingerprint}, but"
-            f" {', '.join(map(str, conflicting))} has another key",
+            f"the host key of {name} has changed: it presents {key.fingerprint}, but"
+            f" {', '.join(map(str, conflicting))} has a different key",
             hint=(
-                "another machine may pretend to be this host. If the host was"
-                " installed again, compare the key on its console, then remove the old"
-                f" one: `ssh-keygen -f {shlex.quote(str(conflicting[0].path))} -R '{name}'`"
+                "another machine may be impersonating this host. If the host was"
+                " reinstalled, compare the key on its console, then remove the old"
+                f" one: `ssh-keygen -f {shlex.quote(str(conflicting[0].path))}"
+                f" -R '{name}'`"
             ),
         )
 

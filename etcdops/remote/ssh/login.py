@@ -43,7 +43,7 @@ AGENT_SIGN_TIMEOUT = 60.0
 _DEFAULT_KEY_FILES = ("id_ed25519", "id_ecdsa", "id_rsa")
 NO_ED25519_HINT = (
     "the host does not offer Ed25519, as in FIPS mode: set ssh.key to an ECDSA or RSA"
-    " key that it knows; to create one: `ssh-keygen -t ecdsa`"
+    " key that it accepts; to create one: `ssh-keygen -t ecdsa`"
 )
 
 
@@ -109,7 +109,8 @@ class KeyAuthStrategy:
                 if not further_methods:
                     return
                 tried.append(
-                    f"{label} (accepted, but the host also wants: {', '.join(further_methods)})"
+                    f"{label} (accepted, but the host also requires:"
+                    f" {', '.join(further_methods)})"
                 )
         finally:
             agent.close()
@@ -163,16 +164,16 @@ class KeyAuthStrategy:
                 f"login as {self._user} with {label}: the agent at {agent.path} did"
                 f" not sign within {AGENT_SIGN_TIMEOUT:g} s",
                 hint=(
-                    "confirm the login where the agent asks (a window, a fingerprint, a"
-                    " touch of the key)"
+                    "approve the login when the agent prompts you (in a dialog, by"
+                    " fingerprint, or by touching the key)"
                 ),
             )
         return HostError(
             f"login as {self._user} with {label}: no answer within"
             f" {login.transport.auth_timeout:g} s",
             hint=(
-                "the host takes too long to check the user; ssh.connect_timeout sets"
-                " the limit"
+                "the host took too long to authenticate the user; ssh.connect_timeout"
+                " sets the limit"
             ),
         )
 
@@ -249,7 +250,7 @@ class KeyAgent(AgentSSH):
         except (OSError, SSHException) as error:
             connection.close()
             self.reason = (
-                f"the agent at {path} does not answer"
+                f"the agent at {path} does not respond"
                 f" ({getattr(error, 'strerror', '') or error})"
             )
 
@@ -353,7 +354,7 @@ def load_key(path: Path) -> PKey:
         raise InvalidKey(error.strerror or str(error)) from None
     if text.startswith(b"PuTTY-User-Key-File"):
         raise InvalidKey(
-            f"is a key of PuTTY; convert it: puttygen {path} -O private-openssh -o FILE"
+            f"is a PuTTY key; convert it: puttygen {path} -O private-openssh -o FILE"
         )
     text = re.sub(
         rb"-----BEGIN EC PARAMETERS-----.*?-----END EC PARAMETERS-----\s*",
@@ -371,7 +372,8 @@ def load_key(path: Path) -> PKey:
             raise EncryptedKeyError from None
         except UnsupportedAlgorithm:
             raise InvalidKey(
-                "is of a type that etcdops cannot read; it reads Ed25519, ECDSA and RSA"
+                "is of a type that etcdops cannot read; it supports Ed25519, ECDSA and"
+                " RSA"
             ) from None
         except (ValueError, SSHException):
             continue

@@ -63,8 +63,8 @@ def query_ssh(host: str, *options: str) -> Settings | None:
         # Drop the last line, which only counts the errors.
         reasons = re.sub(r".*: terminating, .*", "", process.stderr)
         raise UsageError(
-            f"ssh refuses its settings: {last_lines(reasons)}",
-            hint="correct them; 'ssh -G HOST' checks them",
+            f"ssh rejected its configuration: {last_lines(reasons)}",
+            hint="correct it; 'ssh -G HOST' checks it",
         )
     return parse(process.stdout) if process.returncode == 0 else None
 

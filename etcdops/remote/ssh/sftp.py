@@ -85,8 +85,8 @@ class Sftp:
                 f"the server does not allow SFTP for {self._connection.user}",
                 hint=(
                     "its sshd_config needs a line such as 'Subsystem sftp"
-                    " internal-sftp'; the start-up files of the user's shell must print"
-                    " nothing"
+                    " internal-sftp'; the startup files of the user's shell must not"
+                    " print anything"
                 ),
             ) from None
 
@@ -325,17 +325,22 @@ class Sftp:
             self.close()  # a late response would confuse the next request
             raise HostError(
                 f"{path}: no answer within {self._timeout:g} s",
-                hint="check whether the host hangs; ssh.command_timeout sets the limit",
+                hint=(
+                    "check whether the host is hung; ssh.command_timeout sets the limit"
+                ),
             ) from None
         except FileNotFoundError:
             raise OpsError(
                 f"{path}: does not exist",
-                hint="somebody may have deleted it; run the same command again",
+                hint=(
+                    "it may have been deleted in the meantime; run the same command"
+                    " again"
+                ),
             ) from None
         except PermissionError:
             raise NoPermission(
-                f"{path}: {self._connection.user} has no permission",
-                hint="check the owner of the folder there",
+                f"{path}: permission denied for {self._connection.user}",
+                hint="check the owner of the directory on the server",
             ) from None
         except (EOFError, OSError, SFTPError, SSHException) as error:
             if not self._connection.is_alive or isinstance(
@@ -358,12 +363,12 @@ class Sftp:
         free = self._free_space(str(PurePosixPath(path).parent))
         if free is not None and free < DISK_FULL_THRESHOLD:
             return HostError(
-                f"{path}: the disk there is full",
+                f"{path}: the server's disk is full",
                 hint="free some space there, then run the same command again",
             )
         return HostError(
-            f"{path}: the server says '{error}'",
-            hint="check there for a quota and for a read-only file system",
+            f"{path}: the server reported '{error}'",
+            hint="check the server for an exceeded quota or a read-only file system",
         )
 
     def _free_space(self, directory: str) -> int | None:

@@ -200,8 +200,8 @@ def proxy_command(value: str, tokens: Mapping[str, str]) -> str:
     for name in "hnr":
         if re.search(r"""[\s'"`$\\;&<>|(){}]""", tokens[name]):
             raise UsageError(
-                f"{tokens[name]}: has a character that means something to a shell, and"
-                " a shell runs ProxyCommand",
+                f"{tokens[name]}: contains a shell metacharacter, which is unsafe in"
+                " ProxyCommand",
                 hint="check the host's name and the user in config.yaml",
             )
     return ignore_ctrl_c(expand(value, tokens))

@@ -105,8 +105,8 @@ class Session:
         command = line.encode("utf-8", "surrogateescape")  # like os.fsencode
         if b"\0" in command or len(command) > MAX_COMMAND_BYTES:
             raise ValueError(
-                f"a script and its arguments hold no NUL and take {MAX_COMMAND_BYTES} bytes; data"
-                " goes to stdin"
+                "a script and its arguments must not contain NUL or exceed"
+                f" {MAX_COMMAND_BYTES} bytes; send data on stdin"
             )
         output = self.link.execute(
             command,
@@ -162,7 +162,7 @@ def become_root(
         return Session(link, (*SUDO, "-n", "--"), csh=csh)
     if probe.rc == 127:
         raise HostError(
-            f"{link.user} is not root, and there is no sudo",
+            f"{link.user} is not root, and sudo is not installed",
             hint=(
                 "install sudo on the host and allow it for this user, or set ssh.user"
                 " to root"
@@ -197,7 +197,8 @@ def become_root(
 def _cannot_run_error(user: str, output: CommandResult) -> HostError:
     """Return the error for a command that never started, quoting any output."""
     return HostError(
-        f"{user} cannot run commands here{output_suffix(output.stderr or output.stdout)}",
+        f"{user} cannot run commands here"
+        f"{output_suffix(output.stderr or output.stdout)}",
         hint=(
             "give the user a shell such as /bin/sh, or set ssh.user in config.yaml to"
             " another user"
@@ -213,21 +214,22 @@ def _raise_sudo_error(user: str, stderr: str, *, password_sent: bool) -> None:
     """
     if re.search(SUDO_DENIED_PATTERN, stderr):
         raise HostError(
-            f"{user} may not use sudo for every command{output_suffix(stderr, lines=1)}",
+            f"{user} may not use sudo for every command"
+            f"{output_suffix(stderr, lines=1)}",
             hint="allow it with visudo on the host, or set ssh.user to root",
         )
     if re.search(r"\btty\b", stderr):  # not "tty" inside a host name
         raise HostError(
-            f"sudo wants a terminal{output_suffix(stderr, lines=1)}",
+            f"sudo requires a terminal{output_suffix(stderr, lines=1)}",
             hint="remove 'requiretty' from /etc/sudoers on the host",
         )
     if password_sent:
         stderr = stderr.replace(NO_MORE_INPUT, "")
         raise HostError(
-            f"sudo does not accept the password of {user}{output_suffix(stderr, lines=1)}",
+            f"sudo rejected the password of {user}{output_suffix(stderr, lines=1)}",
             hint=(
-                "run the same command again with the right one; if"
-                " ETCDOPS_SUDO_PASSWORD is set, correct it; with targetpw in its"
-                " sudoers, sudo wants the password of root"
+                "run the same command again with the correct password; if"
+                " ETCDOPS_SUDO_PASSWORD is set, correct it; if sudoers sets targetpw,"
+                " sudo requires root's password"
             ),
         )
