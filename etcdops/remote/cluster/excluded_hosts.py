@@ -21,9 +21,9 @@ def require_others(
 ) -> None:
     """Raise ``HostsFailed`` if any host that is not excluded has failed.
 
-    If hosts are unreachable, the hint explains whether the task can continue without
-    them. It also states that no host was changed, so call this before the first change.
-    Pass ``restarts`` if the task restarts every member.
+    If some hosts responded and the rest are unreachable, the hint explains whether the
+    task can continue without them. It also states that no host was changed, so call
+    this before the first change. Pass ``restarts`` if the task restarts every member.
     """
     unreachable = [
         name for name, error in answers.errors.items() if isinstance(error, Unreachable)

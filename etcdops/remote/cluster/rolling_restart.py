@@ -1,7 +1,8 @@
 """Restart the members of a live cluster one at a time, behind the health gate.
 
 The run stops at the first member that fails. If the caller supplies a ``Rollback``,
-that member is first returned to its old release or configuration.
+that member is first returned to its old release or configuration, provided that this
+is safe.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The effects that a plan can have on the cluster's clients.
 
-Tasks announce these effects before changing anything, and ``tasks.applications`` works
-out what they mean for each known application.
+Tasks announce these effects before they happen, and ``tasks.applications`` works out
+what they mean for each known application.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from enum import Enum, auto
 
 class ClientImpact(Enum):
     START = auto()  # members that were down are started
-    INTERRUPTION = auto()  # one member changes while the others keep serving
+    INTERRUPTION = auto()  # a member joins, leaves or changes; the others keep serving
     RESTARTS = auto()  # a rolling restart
     OUTAGE = auto()  # the cluster is down until it is started again
     COMPACTION = auto()  # old revisions can no longer be read or watched
@@ -33,7 +33,7 @@ class NewLogin:
 
 @dataclass(frozen=True)
 class Revoked:
-    """The client ``name``, which uses the keys under ``prefix``, loses its access."""
+    """The client ``name``, whose keys are under ``prefix``, is revoked permanently."""
 
     name: str
     prefix: str

@@ -38,8 +38,8 @@ from etcdops.remote.ssh.clock import boot_time_seconds
 
 HEARTBEAT_INTERVAL = 5.0  # seconds
 HEARTBEAT_TIMEOUT = 20.0  # seconds without a heartbeat until a host unlocks
-# After this many seconds without a heartbeat, the holder has probably died, so it is
-# worth waiting for its lock to expire.
+# After this many seconds without a heartbeat, the holder may have died, so it is worth
+# waiting for its lock to expire.
 HEARTBEAT_OVERDUE = 2.5 * HEARTBEAT_INTERVAL
 # Seconds for a host to respond to a lock request. A larger ssh.connect_timeout takes
 # precedence.

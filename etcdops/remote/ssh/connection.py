@@ -92,7 +92,7 @@ class SshConnection:
 
         Args:
             limit: The timeout in seconds.
-            relay: Receives the output as it arrives, instead of the result.
+            relay: Receives the output as it arrives. The result omits relayed output.
             marker: What the command prints first on both streams. Anything before it
                 comes from the shell's startup files and is discarded.
             password: A line for sudo to read before the command starts.

@@ -107,9 +107,9 @@ class Fleet:
         Return each host's result or ``OpsError``, in the order of config.yaml. As soon
         as ``stop_when`` is true for a result, return without the unfinished hosts.
 
-        ``CLUSTER_WIDE_ERRORS`` are raised instead of returned. So is any exception
-        other than ``OpsError``, which indicates a bug, but only after all work has
-        finished. Ctrl-C closes every connection and propagates immediately.
+        ``CLUSTER_WIDE_ERRORS`` are raised instead of returned, as is any exception
+        other than ``OpsError`` (a bug). Both are raised only after waiting for the
+        other hosts, whereas Ctrl-C closes every connection and propagates immediately.
         """
         if self.hooks:
             self.hooks.stop_if_interrupted()
@@ -211,7 +211,8 @@ class CallQueue(threading.local):
 class SudoPasswords:
     """A cache of sudo passwords.
 
-    The operator is prompted once per user, and the password is reused on every host.
+    The operator is prompted once per user, and the password is reused on every host
+    where sudo requires one.
     """
 
     def __init__(self, ask: Callable[[str], str] | None) -> None:

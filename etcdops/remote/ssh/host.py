@@ -143,7 +143,7 @@ class Host:
                 output closes.
             check: Also raise for a nonzero exit status, with the script's last lines of
                 output as the message.
-            relay: Receives the output as it arrives, instead of the result.
+            relay: Receives the output as it arrives. The result omits relayed output.
         """
         timeout = timeout or TimeoutPolicy()
         limit, stall_timeout = self._resolve_timeouts(timeout)

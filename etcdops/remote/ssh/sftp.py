@@ -306,7 +306,7 @@ class Sftp:
 
     @contextmanager
     def _extend_timeout_for_sync(self, size: int) -> Iterator[None]:
-        """Extend the timeout while the server flushes ``size`` bytes to disk."""
+        """Extend the timeout, as the server is silent while it syncs ``size`` bytes."""
         channel = self._client.get_channel()
         channel.settimeout(self._timeout + timeout_for_size(size))
         try:
@@ -346,7 +346,7 @@ class Sftp:
             if not self._connection.is_alive or isinstance(
                 error, EOFError | SSHException
             ):
-                # Only the channel may be lost, so close the connection too. The caller
+                # The connection may have outlived the channel, so close it. The caller
                 # then sees that it must reconnect.
                 self.close()
                 raise HostError(

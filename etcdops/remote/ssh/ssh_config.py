@@ -81,13 +81,13 @@ class UserConfig(SSHConfig):
 
 
 class FileConfig(SSHConfig):
-    """An ``SSHConfig`` that resolves the proxy settings in the same way as ``ssh``."""
+    """An ``SSHConfig`` that corrects paramiko's handling of ProxyJump."""
 
     def lookup(self, hostname: str) -> Settings:  # type: ignore[override]
         """Return the settings for a host.
 
-        Whichever of ProxyJump and ProxyCommand comes first takes effect, and "ProxyJump
-        none" disables the jump host.
+        ProxyJump is dropped if it is "none" or if a ProxyCommand comes before it, since
+        ``ssh`` uses whichever of the two comes first.
         """
         options: Settings = dict(super().lookup(hostname))
         proxies = (key for key in options if key in {"proxyjump", "proxycommand"})

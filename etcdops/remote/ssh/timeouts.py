@@ -29,7 +29,10 @@ class TimeoutPolicy:
 
     @classmethod
     def for_transfer(cls, size: int = 0) -> Self:
-        """Return a transfer policy with extra time to process ``size`` bytes."""
+        """Return a transfer policy with extra time to process ``size`` bytes.
+
+        ``size`` counts only the bytes that the host processes without sending anything.
+        """
         return cls(timeout_for_size(size), is_transfer=True)
 
 

@@ -22,8 +22,8 @@ class BannerTransport(Transport):
     def offers_ed25519(self) -> bool:
         """Whether the server supports Ed25519 keys, which it does not in FIPS mode.
 
-        Older OpenSSH versions announce all key types, even those they reject. Such a
-        server does not offer Curve25519 for anything else either, so check that too.
+        Older OpenSSH versions announce all key types, even those they reject. In FIPS
+        mode they do not offer Curve25519 for anything else either, so check that too.
         """
         announced = self.server_extensions.get("server-sig-algs", b"ed25519")  # type: ignore[attr-defined]
         return b"ed25519" in announced and "25519" in self._offered_algorithms
