@@ -17,7 +17,7 @@ from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.running_restore import refuse_during_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.timeline_record import TIMELINES_DIR as TIMELINES
+from etcdops.recovery.plan.timeline_record import TIMELINES_DIR
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.freshness_metric import recovery_point_objective
 from etcdops.recovery.repository.repository import Repository
@@ -237,7 +237,7 @@ class Archiver:
         self._next_listing = time.monotonic() + LISTING_INTERVAL
         self._split_checked_for = None  # another host may have started since
         before = self._listed
-        self._listed = {*self._store.files(TIMELINES), *self._store.files()}
+        self._listed = {*self._store.files(TIMELINES_DIR), *self._store.files()}
         if self._listed != before:
             self._repository.forget_listing()
         send_records(self._repository)
