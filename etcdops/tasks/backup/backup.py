@@ -32,6 +32,7 @@ from etcdops.recovery.snapshots.record_metrics import exporting_members, record
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.output_file import require_new_file
 from etcdops.tasks.backup.save import StoreAttempt, save
 
 
@@ -197,9 +198,5 @@ def _resolve_output_path(run: Run, name: str) -> Path:
             if run.config.backup.compress and not stem.endswith(".gz"):
                 stem += ".gz"
             path = path.with_name(f"{stem}.age")
-        if path.exists():
-            raise UsageError(f"{name} exists already", hint="name a new file")
-        if not path.parent.is_dir():
-            hint = "make this folder first"
-            raise UsageError(f"{path.parent} does not exist", hint=hint)
+        require_new_file(path, "name a new file")
     return path

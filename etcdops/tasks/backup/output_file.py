@@ -18,13 +18,20 @@ from etcdops.recovery.snapshots.snapshot_file import temporary_dir
 def new_snapshot_path(to: str) -> Path:
     """``UsageError`` if the file exists, or has no folder."""
     target = parse_path_argument(to, "--to")
-    if os.path.lexists(target):
-        raise UsageError(f"{target} exists already", hint="name a new file with --to")
+    hint = "name a new file with --to"
+    require_new_file(target, hint)
     if to == "-" or to.endswith("/"):
-        raise UsageError(f"{to} is no file", hint="name a new file with --to")
-    if not target.parent.is_dir():
-        raise UsageError(f"there is no folder {target.parent} for --to")
+        raise UsageError(f"{to} is no file", hint=hint)
     return target
+
+
+def require_new_file(path: Path, hint_if_exists: str) -> None:
+    """Raise ``UsageError`` if ``path`` exists or its parent directory does not."""
+    if os.path.lexists(path):
+        raise UsageError(f"{path} exists already", hint=hint_if_exists)
+    if not path.parent.is_dir():
+        hint = "make this folder first"
+        raise UsageError(f"{path.parent} does not exist", hint=hint)
 
 
 def write_copy(snapshot: Snapshot, target: Path) -> None:
