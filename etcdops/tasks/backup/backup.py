@@ -20,6 +20,7 @@ from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository.expire import effective_retention, expire
 from etcdops.recovery.repository.freshness_metric import record_recovery_point
+from etcdops.recovery.repository.last_seen import MOUNT_HINT
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import unchosen_reason
 from etcdops.recovery.repository.timeline_switch import (
@@ -72,9 +73,12 @@ def backup(
         if missing := rollback.find(repository, views):
             run.ui.warn(missing.reason.text)
         with attempt.trying():
-            repository.listing()  # before the snapshot, which must not be older
-            if not new_store:
-                repository.refuse_other_store()
+            listing = repository.listing()  # the snapshot must not be older
+            if listing.missing_backup_reason and not new_store:
+                if attempt.is_required:
+                    repository.refuse_other_store()
+                # Not a refusal, because the backup is still saved locally.
+                raise OpsError(listing.missing_backup_reason, hint=MOUNT_HINT)
         if id_ and attempt.is_required and not new_timeline:
             if not repository.catalog().history.accepts(id_):
                 refuse_during_restore(views)
@@ -98,10 +102,9 @@ def backup(
 
 
 def _not_stored_error(error: OpsError, local: Path) -> NotStored:
-    cause = str(error).removeprefix("no backup was made: ")
     retry = "when the store works again: `inv backup`"
     return NotStored(
-        f"the backup is only in {local}, because the store failed: {cause}",
+        f"the backup is only in {local}, because the store failed: {error}",
         hint="; ".join(filter(None, [error.hint, retry])),
     )
 

@@ -26,7 +26,7 @@ from etcdops.recovery.repository.unreadable_files import (
     undecryptable_backups,
 )
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.recovery.store.manifest import describe_age
+from etcdops.recovery.store.manifest import describe_age, is_future_dated
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.time_args import show
@@ -124,12 +124,13 @@ def _show(
             is_here = manifest.addresses & run.config.peer_hosts
             other = "on another timeline" if is_here else "of another cluster"
             member += f" {other}, {manifest.cluster_id}"
-        age = describe_age(now - manifest.taken).removesuffix(" old")
+        age = now - manifest.taken
+        is_ahead = is_future_dated(manifest, now)
         history = manifest.since and format_duration(manifest.taken - manifest.since)
         rows.append(
             [
                 manifest.name,
-                age,
+                describe_age(age) if is_ahead else format_duration(age),
                 history or "",
                 str(manifest.revision),
                 "" if manifest.keys is None else str(manifest.keys),

@@ -68,6 +68,10 @@ MANUAL_RENEWAL_HINT = (
     "to replace a CA, after which every client needs new files: `inv rotate-ca`; else"
     " docs/upkeep.md#jobs"
 )
+DELETE_KEYS_HINT = (
+    "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
+    " run: `inv space`; see docs/upkeep.md#space"
+)
 
 
 @dataclass(frozen=True)
@@ -258,13 +262,10 @@ def space_due(state: UpkeepState) -> str:
     if kinds:
         last = state.last_upkeep
         last_error = last.failed.get("space", "") if last else ""
-        is_full_of_keys = (
-            STILL_FULL in last_error
-            and members_near_quota(sizes)
-            and not defrag_due(state)
-        )
-        if was_tried and is_full_of_keys:
-            raise Unhealthy(last_error.removeprefix("error: "))
+        full = members_near_quota(sizes)
+        if was_tried and STILL_FULL in last_error and full and not defrag_due(state):
+            usage = "; ".join(f"{name} {text}" for name, text in full.items())
+            raise Unhealthy(f"{STILL_FULL}: {usage}", hint=DELETE_KEYS_HINT)
         return f"the alarm {' and '.join(sorted(kinds))} is raised"
     if was_tried:
         return ""

@@ -6,8 +6,8 @@ import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
-from etcdops.errors import OpsError
-from etcdops.output import error_lines
+from etcdops.errors import HostsFailed, OpsError, reason_lines
+from etcdops.output import printable
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.notify import notify, title
@@ -104,4 +104,7 @@ class Notifications:
 
 
 def _one_line(error: OpsError) -> str:
-    return "; ".join(line.removeprefix("error: ") for line in error_lines(error))
+    errors = [*error.reasons, error]
+    if isinstance(error, HostsFailed) and not error.hint:
+        errors.pop()  # "N hosts failed" adds nothing
+    return "; ".join(printable("\n".join(reason_lines(errors))).split("\n"))

@@ -254,7 +254,8 @@ def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_f
 ):
     with pytest.raises(Unhealthy) as caught:
         due_jobs.space_due(full(2047, 2040, HOUR, KEYS_FILL_IT))
-    assert str(caught.value) == KEYS_FILL_IT
+    assert str(caught.value).startswith(f"{STILL_FULL}: etcd01 ")
+    assert "`inv snapshot.sizes latest`" in caught.value.hint
 
 
 @pytest.mark.parametrize(
