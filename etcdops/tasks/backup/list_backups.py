@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
@@ -19,6 +20,8 @@ from etcdops.recovery.plan.recovery_window import (
     stored_window,
     window_document,
 )
+from etcdops.recovery.plan.timeline_record import TIMELINES_DIR
+from etcdops.recovery.project_dir.records import RECORDS_DIR
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.unreadable_files import (
@@ -26,7 +29,9 @@ from etcdops.recovery.repository.unreadable_files import (
     undecryptable_backups,
 )
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.archive.file_names import ARCHIVE_DIR
 from etcdops.recovery.store.manifest import describe_age, is_future_dated
+from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.time_args import show
@@ -39,8 +44,10 @@ def list_(run: Run) -> None:
         store = repository.store
         catalog = repository.catalog()
         damage = repository.damage(catalog)
+        # Measuring lists more directories, whose cold files do not affect a restore.
+        cold = [describe_cold_file(path, store.archived) for path in store.archived]
+        total_size, wal_size = _measure_store(store)
     manifests = catalog.listing.backups
-    cold = [describe_cold_file(path, store.archived) for path in store.archived]
     for warning in (*store.damaged, *undecryptable_backups(catalog).values(), *cold):
         run.ui.warn(warning)
     own_names = {
@@ -57,6 +64,9 @@ def list_(run: Run) -> None:
     ]
     if not run.json:  # before the hosts are asked, which may be down
         _show(run, catalog, own_names, now)
+        if total_size:
+            wal = f", including {format_size(wal_size)} of WAL" if wal_size else ""
+            run.ui.result(f"store size: {format_size(total_size)}{wal}")
         for line in describe_timelines(catalog):
             run.ui.result(line)
         if window or run.config.backup.continuous:
@@ -64,6 +74,8 @@ def list_(run: Run) -> None:
     back_to = _earliest_restore_time(run, catalog, damage)
     document = {
         "store": store.where,
+        "store_size": total_size,
+        "wal_size": wal_size,
         "backups": backups,
         "damaged": store.damaged,
         "back_to": back_to and back_to.isoformat(),
@@ -78,6 +90,23 @@ def list_(run: Run) -> None:
             run.ui.line(describe_earliest_time(back_to))
 
     run.emit(plain_document(document), show_earliest_time)
+
+
+def _measure_store(store: Store) -> tuple[int, int]:
+    """Return the total size of the store and the size of its WAL archive, in bytes.
+
+    This counts every file, including damaged ones and those of other clusters.
+    """
+
+    def size_of(directory: str) -> int:
+        return sum(store.files(directory).values())
+
+    wal_size = size_of(ARCHIVE_DIR)
+    total = size_of("") + size_of(TIMELINES_DIR) + wal_size
+    # Listing backups must not require access to the copies of the project directory.
+    with suppress(OpsError):
+        total += size_of(RECORDS_DIR)
+    return total, wal_size
 
 
 def _earliest_restore_time(

@@ -15,6 +15,7 @@ import pytest
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.output import MIB, format_size
 from etcdops.output.markup import plain
 from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
 from etcdops.recovery.repository import new_backup
@@ -93,6 +94,28 @@ def test_list_shows_newest_first_and_warns_of_damaged(
         [old.name, "2", "d", "36", "20", "56", "KiB", "3.6.16", "etcd01", "no"],
     ]
     assert err.startswith("warning: prod-20260101T000000Z-r1.db: has no manifest")
+
+
+def test_list_shows_the_store_size_including_the_wal(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run, 1)
+    directory = run.config.resolve("store")
+    backup_size = sum(path.stat().st_size for path in directory.iterdir())
+    list_(run)
+    assert f"store size: {format_size(backup_size)}" in printed(capsys)
+
+    for name, size in {"log": 2 * MIB, "timelines": 100, "folder": MIB}.items():
+        (directory / name).mkdir()
+        (directory / name / "file").write_bytes(bytes(size))
+    list_(run)
+    assert "store size: 3.1 MiB, including 2.0 MiB of WAL" in printed(capsys)
+
+    run.json = True
+    list_(run)
+    listed = json.loads(capsys.readouterr().out)
+    assert listed["store_size"] == backup_size + 3 * MIB + 100
+    assert listed["wal_size"] == 2 * MIB
 
 
 def test_list_of_an_empty_store(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
