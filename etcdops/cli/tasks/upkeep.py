@@ -6,8 +6,18 @@ from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 
 
-@task("dry_run", "json", sync=Sync.REPORTS_STALE | Sync.OBSERVES)
-def upkeep(run: Run) -> None:
+@task(
+    "dry_run",
+    "json",
+    sync=Sync.REPORTS_STALE | Sync.OBSERVES,
+    help={
+        "test_notification": (
+            "Run no jobs; send a test failure to notify.url and notify.command. A"
+            " monitoring service shows upkeep as failed until its next successful run."
+        )
+    },
+)
+def upkeep(run: Run, test_notification: bool = False) -> None:
     """Run due maintenance: certificates, backups, database space.
 
         inv upkeep --dry-run
@@ -22,9 +32,13 @@ def upkeep(run: Run) -> None:
     To run it automatically, use inv upkeep.schedule, whose --help also explains
     failure notifications.
     """
+    from etcdops.tasks.upkeep.notification_check import send_test_notification
     from etcdops.tasks.upkeep.upkeep import upkeep
 
-    upkeep(run)
+    if test_notification:
+        send_test_notification(run)
+    else:
+        upkeep(run)
 
 
 @task("dry_run")
