@@ -1,5 +1,9 @@
-"""The applications that etcdops knows: Patroni and Kubernetes.
+"""Protect the applications that etcdops recognizes: Patroni and Kubernetes.
 
-Nobody runs etcd for its own sake, so a task is done when they work again. base.py has
-the three questions that each of them answers, and watch.py asks them for every plan.
+etcd exists to serve its clients, so a task is finished only when they work again. Each
+application is detected from its keys. Before a change, it assesses the plan's *effects*
+on clients, such as an outage or a new CA, and warns or refuses. Afterward, etcdops
+waits for it to recover.
+
+``base.py`` defines this interface, and ``hooks.py`` calls it for every plan.
 """

@@ -1,4 +1,4 @@
-"""How an API server of Kubernetes on the host of a member logs in to etcd."""
+"""Inspect the etcd credentials of a Kubernetes API server on a member's host."""
 
 from __future__ import annotations
 
@@ -22,8 +22,13 @@ RENEW_HINT = (
 
 @dataclass(frozen=True)
 class ApiServer:
-    """``pid``: '' if it does not run. ``has_read_ca``: it reads that file only when it
-    starts, but its own certificate at each connection."""
+    """The client certificate and the CAs with which an API server connects to etcd.
+
+    Attributes:
+        pid: The process ID, or '' if the server is not running.
+        has_read_ca: False if the CA file has changed since the server started. It reads
+            that file only at startup, but its certificate on every connection.
+    """
 
     certificate_file: str
     certificate: bytes
@@ -47,7 +52,7 @@ def _load_certificates(pem: bytes) -> list[x509.Certificate]:
 
 
 def parse(report: Report) -> ApiServer | None:
-    """None if the host has no API server."""
+    """Return the API server in ``report``, or None if the host has none."""
     if not report.of_kind("api_certificate"):
         return None
     [(certificate_file, certificate)] = report.of_kind("api_certificate")
@@ -67,7 +72,7 @@ API_SERVER = Probe(parse, host_scripts.API_SERVER_LOGIN)
 
 
 def find_on_hosts(run: Run) -> dict[str, ApiServer]:
-    """Those on the hosts that answer; a warning names the other hosts."""
+    """Return the API servers by host, and warn about hosts that do not respond."""
     responses = run.fleet.try_all(
         lambda host: parse(Report(host.run(host_scripts.API_SERVER_LOGIN).stdout))
     )

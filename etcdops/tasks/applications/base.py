@@ -1,4 +1,4 @@
-"""The three questions that each known application answers."""
+"""The interface that each known application implements."""
 
 from __future__ import annotations
 
@@ -19,7 +19,13 @@ POLL_INTERVAL = 1.0  # seconds
 
 @dataclass(frozen=True)
 class RecoveryStatus:
-    """How an application is after a change. ``to_do`` is for the operator, in order."""
+    """The state of an application after a change.
+
+    Attributes:
+        works: Whether the application has recovered.
+        words: A summary to show to the operator.
+        to_do: The steps that remain for the operator, in order.
+    """
 
     works: bool
     words: str
@@ -29,14 +35,16 @@ class RecoveryStatus:
 class KnownApplication(Protocol):
     @classmethod
     def find(cls, keys: KeysByName) -> Self | None:
-        """Are you in this cluster, or in this backup?"""
+        """Return the application if ``keys`` show that it uses etcd, or else None."""
 
     def assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
-        """What would this do to you? Each ``Reason`` is a warning."""
+        """Yield warnings (``Reason``) and refusals for a planned ``effect``."""
 
     def wait(self, run: Run, seconds: float | None = None) -> Iterator[RecoveryStatus]:
-        """Do you work again? It waits for so many ``seconds``, or else for as long as
-        the application may need."""
+        """Wait for the application to recover, and yield its status.
+
+        ``seconds`` overrides the application's default timeout.
+        """
 
 
 def wait_at_most(
@@ -45,8 +53,11 @@ def wait_at_most(
     missing: Callable[[T], Sequence[Reason]],
     seconds: float,
 ) -> T:
-    """Call ``look`` until nothing is ``missing`` or the time is up, and return its last
-    result. An application that does not come is no failure of the task."""
+    """Poll ``look`` until ``missing`` reports nothing or the timeout expires.
+
+    Return the last result either way: an application that does not recover does not
+    make the task fail.
+    """
     return health_gate.wait_until(
         run,
         look,

@@ -1,5 +1,8 @@
-"""Asks the known applications before each plan that affects clients, and when the task
-has ended. cli/task.py gives every run a ``ApplicationHooks``."""
+"""Consult the known applications before a plan affects clients, and after the task.
+
+cli/task.py creates an ``ApplicationHooks`` when a run first announces a relevant
+effect.
+"""
 
 from __future__ import annotations
 
@@ -27,17 +30,23 @@ LOCKED_OUT_CLIENTS: dict[Effect, str] = {
 
 @dataclass
 class ApplicationHooks:
-    """``applications``: as they were before the change; None while that is unknown."""
+    """The application checks of one run.
+
+    Attributes:
+        applications: Their state before the change, or None if it is not yet known.
+        announced: The effects that have already been assessed.
+    """
 
     applications: list[KnownApplication] | None = None
     announced: set[Effect] = field(default_factory=set)
 
     def announce(self, run: Run, effects: set[Effect]) -> None:
-        """Say once what these effects do, or refuse them."""
+        """Warn about or refuse each of ``effects`` that has not been announced yet."""
         new = sorted(effects - self.announced, key=str)
         if not new:
             return
-        # Nothing can be said of it yet, and a cluster that is down would take long.
+        # Skip detection for a plain start: there is nothing to warn about, and querying
+        # a stopped cluster would be slow.
         if self.applications is None and new != [ClientImpact.START]:
             self.applications = _detect_applications(run)
         self.announced |= effects
@@ -61,7 +70,7 @@ class ApplicationHooks:
             yield from application.assess_impact(run, effect)
 
     def report(self, run: Run) -> None:
-        """Wait until the applications work again, and say whether they do."""
+        """Wait for the applications to recover, and report whether they have."""
         if run.dry_run or ClientImpact.OUTAGE in self.announced:
             return
         if not any(map(_interrupts_clients, self.announced)):
@@ -74,7 +83,7 @@ class ApplicationHooks:
 
 
 def _confirm_harmful_effects(run: Run, harmful: set[Effect]) -> None:
-    """For the tasks that have no question of their own."""
+    """Ask for confirmation on behalf of tasks that have no prompt of their own."""
     if harmful & {ClientImpact.RESTARTS, ClientImpact.CLOSED_PORT}:
         run.confirm("The members restart now", otherwise="no member was restarted")
     if any(isinstance(effect, KeyEdit) and not effect.is_prefix for effect in harmful):
@@ -82,8 +91,11 @@ def _confirm_harmful_effects(run: Run, harmful: set[Effect]) -> None:
 
 
 def _interrupts_clients(effect: Effect) -> bool:
-    """Whether there is something to wait for. After the others, the operator has yet to
-    pass on a password, or no client was interrupted."""
+    """Return whether to wait for the applications to recover from ``effect``.
+
+    The other effects either interrupt no client, or last until the operator acts, for
+    example by passing on a new password.
+    """
     if isinstance(effect, ClientImpact):
         return effect is not ClientImpact.COMPACTION
     return effect == NewLogin()
@@ -101,7 +113,7 @@ def _detect_applications(run: Run) -> list[KnownApplication] | None:
 
 
 def report_recovery(run: Run, outcomes: Iterable[RecoveryStatus]) -> list[Reason]:
-    """Returns what is left to do."""
+    """Print each status, and return the steps that remain for the operator."""
     to_do: list[Reason] = []
     for outcome in outcomes:
         if not outcome.works:

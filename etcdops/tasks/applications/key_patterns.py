@@ -1,7 +1,7 @@
-"""Tells by its name whether a key may be one of a known application.
+"""Guess from a key's name whether it belongs to a known application.
 
-Scripts run put and del in loops. For all other keys they neither load the applications
-nor ask the cluster for them, which would take longer than the write.
+Scripts call ``put`` and ``del`` in loops. Loading and detecting the applications would
+take longer than the write itself, so it is skipped for unrelated keys.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from etcdops.remote.runs.client_impact import Effect, KeyEdit
 
 KNOWN_PREFIXES = (b"/service/", b"/registry/")
-LEADER_KEY_SUFFIX = b"/leader"  # of Patroni, in whatever folder
+LEADER_KEY_SUFFIX = b"/leader"  # Patroni's lock, in any namespace
 
 
 def may_concern_application(effect: Effect) -> bool:

@@ -1,8 +1,8 @@
-"""Kubernetes' answers to the three questions.
+"""Detect Kubernetes, assess how a change affects it, and wait for it to recover.
 
-Each API server writes the key masterleases/ADDRESS every ten seconds, and begins with
-that when its /readyz has said that it is ready. So etcd itself shows which of them
-work, also of those on hosts that etcdops cannot reach.
+Once its /readyz check passes, each API server writes the key masterleases/ADDRESS every
+ten seconds. These keys therefore show which API servers work, even on hosts that
+etcdops cannot reach.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from etcdops.tasks.applications import api_server, state_keys
 from etcdops.tasks.applications.api_server import ApiServer
 from etcdops.tasks.applications.base import KeysByName, RecoveryStatus, wait_at_most
 
-MAX_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
+MAX_WAIT = 180  # seconds; the kubelet backs off after each failure of a pod
 SYSTEM_NAMESPACE_KEY = "namespaces/kube-system"
-# It comes into a command for the shell, so only a plain path counts.
+# The value ends up in a shell command, so accept only a plain path.
 CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
 NEW_FILES_HINT = (
     "`inv client.add kubernetes`; copy its three files as its kubeadm.yaml says, and"
@@ -40,17 +40,22 @@ NEW_FILES_HINT = (
 
 @dataclass(frozen=True)
 class Kubernetes:
-    """``prefix``: such as /registry/. ``servers``: the addresses of the API servers.
-    ``kubeadm_manages_etcd``: its configuration says that it runs etcd itself.
-    ``pki``: the certificatesDir of that configuration."""
+    """A Kubernetes cluster, as described by its keys.
+
+    Attributes:
+        prefix: The prefix of its keys, such as /registry/.
+        servers: The addresses of its API servers.
+        kubeadm_manages_etcd: Whether kubeadm is configured to run etcd itself.
+        pki: The ``certificatesDir`` in kubeadm's configuration.
+        accepts_any_server: One ready API server is enough, because ``servers`` comes
+            from a snapshot and may be out of date.
+    """
 
     prefix: str
     servers: Collection[str]
     kubeadm_manages_etcd: bool = False
     pki: str = DEFAULT_KUBEADM_PKI
-    accepts_any_server: bool = (
-        False  # the servers are those of a snapshot, and may be gone
-    )
+    accepts_any_server: bool = False
 
     @classmethod
     def find(cls, keys: KeysByName) -> Self | None:
@@ -68,7 +73,7 @@ class Kubernetes:
 
     @classmethod
     def after_restore_of(cls, restored: KeysByName, current: KeysByName) -> Self | None:
-        """As a snapshot has it, but with the API servers that run now."""
+        """Return the cluster in the ``restored`` keys, with its current API servers."""
         from_snapshot = cls.find(restored)
         running = cls.find(current)
         if from_snapshot and running and running.servers:
@@ -150,8 +155,11 @@ class Kubernetes:
         yield RecoveryStatus(True, f"Kubernetes: the API servers are ready: {names}")
 
     def left_to_do(self, run: Run, *, in_pods: bool) -> Iterator[Reason]:
-        """After a restore. ``in_pods``: kubeadm runs the members, and the API servers
-        have restarted with them."""
+        """Yield the operator's remaining steps after a restore.
+
+        ``in_pods`` means that kubeadm runs the members, so the API servers have
+        restarted with them.
+        """
         nodes = "every other node" if in_pods else "every node"
         yield Reason(
             f"Kubernetes: pods may run that the snapshot does not have; on {nodes}",
@@ -165,7 +173,11 @@ class Kubernetes:
 
 
 def _new_endpoints(run: Run, effect: Effect) -> list[str]:
-    """If one run goes the whole way to TLS or back, config.yaml has the old scheme."""
+    """Return the client URLs that will be valid after ``effect``.
+
+    If a single run enables or disables TLS completely, config.yaml still has the old
+    scheme, so derive the new one from the effect.
+    """
     if effect is ClientImpact.CLOSED_PORT:
         return run.config.client_urls
     scheme = HTTPS if effect is ClientImpact.CLOSED_HTTP else HTTP
@@ -173,7 +185,7 @@ def _new_endpoints(run: Run, effect: Effect) -> list[str]:
 
 
 def _servers_renewed_since(revision: int, prefix: str, keys: KeysByName) -> list[str]:
-    """The API servers that have written their key since then."""
+    """Return the API servers that have renewed their lease key after ``revision``."""
     directory = f"{prefix}masterleases/"
     return sorted(
         name.removeprefix(directory)
@@ -185,7 +197,7 @@ def _servers_renewed_since(revision: int, prefix: str, keys: KeysByName) -> list
 def ca_rotation_refusals(
     servers: Mapping[str, ApiServer], new_ca: x509.Certificate, stage: Effect
 ) -> Iterator[Refused]:
-    """The API servers, by their hosts, that this stage of rotate-ca would shut out."""
+    """Yield a refusal for each API server that this rotation stage would lock out."""
     for host, server in servers.items():
         hint = NEW_FILES_HINT
         if not server.trusts(new_ca):

@@ -1,5 +1,4 @@
-"""Reads the keys in which the known applications describe themselves, from the cluster
-or from a snapshot."""
+"""Read the keys in which applications store their state, from etcd or a snapshot."""
 
 from __future__ import annotations
 
@@ -22,14 +21,15 @@ from etcdops.tasks.applications.base import KeysByName
 from etcdops.tasks.clients import application
 
 T = TypeVar("T")
-# The last parts of these keys. A snapshot may have millions of others.
+# Matches the endings of the state keys. A snapshot may have millions of other keys.
 STATE_KEY_PATTERN = re.compile(
     rb"/(initialize|config|leader|members/[^/]+"
     rb"|masterleases/[^/]+|namespaces/kube-system|kube-system/kubeadm-config)\Z"
 )
 KUBERNETES_KEYS = ("masterleases/", "namespaces/kube-system")
-# Patroni may use any namespace, and a cluster that is only for it has few keys. So this
-# looks at the first keys of all, and at those below $1, one on each line.
+# Find Patroni's scopes, and append them to the arguments. Patroni can use any
+# namespace, but a dedicated cluster has few keys. So search the first 2,000 keys
+# overall, and the first 2,000 under each prefix in $1 (one per line).
 FIND_SCOPES = r"""
 names() { client --command-timeout=5s get --keys-only --limit=2000 "$@" </dev/null; }
 listed=$(names --from-key '') || exit
@@ -55,15 +55,18 @@ done
 
 @dataclass(frozen=True)
 class KeyReading:
-    """Keys of the cluster, and the revision that it had then."""
+    """Keys read from the cluster, and its revision at that time."""
 
     keys: KeysByName
     revision: int
 
 
 def read_from_cluster(run: Run, *directories: str) -> KeyReading | None:
-    """Those of all applications, and those below ``directories``. None if no member
-    answers: without a quorum, none knows whether its keys are the newest."""
+    """Read the state keys of all applications, and the keys under ``directories``.
+
+    Return None if no member responds. That includes a loss of quorum, because the reads
+    are linearizable.
+    """
     namespaces = "\n".join(prefixes_of(run, "patroni"))
     kubernetes_prefixes = [
         f"{prefix}{rest}"
@@ -76,7 +79,7 @@ def read_from_cluster(run: Run, *directories: str) -> KeyReading | None:
 
 
 def read_prefixes(run: Run, directories: Iterable[str]) -> KeyReading | None:
-    """Only the keys below these folders, as with ``read_from_cluster``."""
+    """Read the keys under ``directories``; return None if no member responds."""
     return _read(run, READ_PREFIXES, *directories)
 
 
@@ -85,8 +88,8 @@ def _read(run: Run, script: str, *args: str) -> KeyReading | None:
 
 
 def query_any_member(run: Run, query: Callable[[Host], T]) -> T | None:
-    """The first answer of any member."""
-    with suppress(OpsError):  # whoever changes something finds that out again
+    """Run ``query`` on all hosts; return the first successful result, or None."""
+    with suppress(OpsError):  # the task itself will report the same error
         responses = run.fleet.try_all(
             query, stop_when=lambda result: not isinstance(result, BaseException)
         )
@@ -121,7 +124,7 @@ def decode_key(key: bytes) -> str:
 
 
 def prefixes_of(run: Run, program: str) -> list[str]:
-    """How its keys usually begin, and how client.add was told that they do."""
+    """Return a program's default key prefix, and any recorded by ``client.add``."""
     default_prefix = application.PROGRAMS[program].prefix
     recorded = [
         client.prefix

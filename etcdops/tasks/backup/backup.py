@@ -1,4 +1,4 @@
-"""backup: stores a snapshot of the chosen timeline, and deletes old backups."""
+"""The ``backup`` task: store a snapshot, and delete expired backups."""
 
 from __future__ import annotations
 
@@ -52,11 +52,11 @@ def backup(
     """Store a snapshot of the cluster, and delete the backups that have expired.
 
     Args:
-        file: Also write the snapshot there, even if the store fails.
-        new_store: The store need not have the last backup any more.
-        new_timeline: The running cluster replaces the stored one.
-        for_repair: A repair needs the backup, even if it does not become the latest,
-            or can only be kept locally.
+        file: Also write the snapshot to this path, even if the store fails.
+        new_store: Accept a store that is missing the last backup from this machine.
+        new_timeline: Make the running cluster's timeline the chosen one.
+        for_repair: The backup precedes a repair, so take it even if it will not become
+            the latest or can only be saved locally.
 
     Raises:
         NotStored: The store failed, and the backup was saved locally.
@@ -69,11 +69,13 @@ def backup(
     id_ = quorum_and_leader.cluster_id_of(views)
     attempt = StoreAttempt(is_required=not (copy or for_repair))
     with open_repository(run, id_) as repository:
-        # before the new backup replaces the last one, which may be all that shows it
+        # Check for lost writes first: the previous backup may be the only evidence of
+        # them, and the new one may replace it.
         if missing := rollback.find(repository, views):
             run.ui.warn(missing.reason.text)
         with attempt.trying():
-            listing = repository.listing()  # the snapshot must not be older
+            # List the store first, so that the snapshot is newer than the listing.
+            listing = repository.listing()
             if listing.missing_backup_reason and not new_store:
                 if attempt.is_required:
                     repository.refuse_other_store()
@@ -116,7 +118,7 @@ def _finish(
     copy: Path | None,
     started: float,
 ) -> None:
-    """Delete expired backups, and report the new one, which is stored."""
+    """Delete expired backups, and report the backup that was just stored."""
     run = repository.run
     send_records(repository)
     health = repository.health({manifest.member: manifest.cluster_id})
@@ -137,7 +139,7 @@ def _finish(
         try:
             retention = effective_retention(run.config, health, run.config.backup.keep)
             for name in expire(repository, retention, manifest.name):
-                # one by one, to report what was deleted before an error
+                # Append one at a time, so that an error keeps the names so far.
                 deleted.append(name)
                 run.ui.line(f"{name} deleted, as backup.keep says")
         except OpsError as error:
@@ -183,8 +185,12 @@ def _report(
 
 
 def _resolve_output_path(run: Run, name: str) -> Path:
-    """The path of a file to write, in a folder if ``name`` is one; ``UsageError`` if it
-    exists, or has no folder."""
+    """Return the path to write for ``backup FILE``.
+
+    If ``name`` is a directory, generate a file name in it. A name that ends with a
+    slash or has no suffix is treated as a directory, and created if necessary. Raise
+    ``UsageError`` if the file exists or its parent directory does not.
+    """
     if "://" in name:
         raise UsageError(
             f"{name} is no file",
@@ -196,7 +202,7 @@ def _resolve_output_path(run: Run, name: str) -> Path:
             path.mkdir(mode=0o700, exist_ok=True)
         if path.is_dir():
             path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
-        if run.config.backup.age:  # the copy is the stored file, and is named like it
+        if run.config.backup.age:  # use the suffixes of the encrypted file in the store
             stem = path.name.removesuffix(".age")
             if run.config.backup.compress and not stem.endswith(".gz"):
                 stem += ".gz"

@@ -1,5 +1,4 @@
-"""Copies backups that the members made by themselves from their hosts into the
-store."""
+"""Copy scheduled backups from the hosts into the store."""
 
 from __future__ import annotations
 
@@ -21,10 +20,11 @@ from etcdops.remote.runs.run import Run
 
 
 def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
-    """Copy these backups, each from the host that has it, verify them, and store them.
+    """Fetch, verify and store each of the ``wanted`` (host name, manifest) pairs.
 
-    One that is damaged or gone does not stop the others. ``HostsFailed`` names each of
-    these at the end. A full disk of the control machine does.
+    A damaged or missing backup does not stop the others; all such failures are raised
+    at the end as ``HostsFailed``. A local error, such as a full disk on the control
+    machine, is raised immediately.
     """
     failed: list[OpsError] = []
     with open_repository(run) as repository, run.ui.transfer("store") as progress:
@@ -38,7 +38,7 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                     failed += error.reasons
                     continue
                 added = {
-                    "entry": last_entry_in(path),  # which a host cannot read
+                    "entry": last_entry_in(path),  # a host cannot determine this
                     "retention": RetentionSettings.of(run.config),
                     "trust": read_trust(run, [name]),
                 }

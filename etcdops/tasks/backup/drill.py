@@ -1,5 +1,8 @@
-"""snapshot.verify --drill: starts a temporary etcd with a snapshot, and compares what
-it holds."""
+"""Test restores (``snapshot.verify --drill``).
+
+The snapshot is loaded into a temporary etcd, whose data is then compared with the
+manifest and, if possible, with the running cluster.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,11 @@ from etcdops.remote.runs.run import Run
 
 
 def drill(locator: EtcdLocator, snapshot: Snapshot, keys: int) -> dict[str, Any]:
-    """Restore the snapshot, which has so many ``keys``, and compare it. Returns the
-    findings for --json; ``OpsError`` if anything differs."""
+    """Run a test restore of ``snapshot``, and return the findings for --json.
+
+    ``keys`` is the number of keys in the snapshot. Raise ``OpsError`` if the restored
+    data differs from the manifest or the cluster.
+    """
     run = locator.run
     manifest = snapshot.manifest
     run.ui.step("Restore it into a temporary etcd")
@@ -60,8 +66,12 @@ def drill(locator: EtcdLocator, snapshot: Snapshot, keys: int) -> dict[str, Any]
 
 
 def release_for(snapshot: Snapshot, configured: str) -> str:
-    """The release that has written the snapshot. Without a manifest only its minor
-    release is known: then the ``configured`` one, unless it is '' or too old."""
+    """Return the etcd release to restore ``snapshot`` with.
+
+    Prefer the release that wrote the snapshot. Without a manifest, at most its minor
+    version is known, so use the ``configured`` release. If that is empty or too old,
+    use the latest patch release of the snapshot's minor version.
+    """
     version = etcd_version(snapshot.info, snapshot.manifest)
     if snapshot.manifest and RELEASE.fullmatch(version):
         return version
@@ -73,15 +83,21 @@ def release_for(snapshot: Snapshot, configured: str) -> str:
 def _normalize_compact_revision(
     data: MemberData, other: Manifest | MemberData | None
 ) -> MemberData:
-    """Before the first compaction, the metrics say 0 where a HashKV says -1."""
+    """Return ``data`` with "never compacted" encoded the same way as in ``other``.
+
+    Before the first compaction, etcd's metrics report 0, but HashKV reports -1.
+    """
     if other and other.compact_revision == -1 and data.compact_revision == 0:
         return replace(data, compact_revision=-1)
     return data
 
 
 def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
-    """``Unhealthy`` if the running cluster holds other data at that revision; False if
-    it cannot be compared."""
+    """Compare the restored data with one running member, at the same revision.
+
+    Return True if the hashes match and False if they cannot be compared. Raise
+    ``Unhealthy`` if they differ.
+    """
     names = [
         name
         for name, view in query_members(run).items()

@@ -22,11 +22,15 @@ from etcdops.recovery.store.archive.file_names import STOP, ranges_of
 
 
 def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None:
-    """Read every segment of the snapshot's timeline. Replay the WAL from one backup to
-    the next, and compare all keys; after the newest backup, also replay it to its end.
+    """Test the WAL archive of the snapshot's timeline.
 
-    The second backup is ``snapshot``, or the last before it that the archive covers.
-    Returns how far it has come, for --json; None if there is no such backup.
+    First read every segment. Then replay the WAL between two consecutive backups, and
+    compare the resulting keys with the later one. That is ``snapshot`` itself, or else
+    the last backup before it that the archive covers. If ``snapshot`` is the newest
+    backup, also replay to the end of the archive.
+
+    Return how far the replay got, for --json, or None if the snapshot has no manifest
+    or the archive covers no suitable backup.
     """
     manifest = snapshot.manifest
     if not manifest:
@@ -36,7 +40,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     segments = [file for file in timeline.archive if file.kind != STOP]
     damaged = check_files(backups.repository, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
-    # Status names the backups for an earlier key. Only the present key is tested.
+    # Test only backups for the current age key; ``status`` reports the others.
     bases = bases_for_current_key(executor.catalog, timeline.id)
     eligible_bases = [base for base in bases if base.taken <= manifest.taken]
     ranges = [wal for wal in ranges_of(segments, eligible_bases) if wal.bases]
@@ -83,7 +87,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
 
 
 def _refuse_skipped_files(executor: Executor) -> None:
-    """A restore goes on without a file that it cannot read. A test restore must not."""
+    """Fail if a file was unreadable, although a real restore would work around it."""
     if executor.damage.reasons and executor.no_access:
         raise executor.no_access
     _refuse_damage(executor.damage.reasons)

@@ -1,5 +1,8 @@
-"""The first scheduled backup of a cluster, which is not left to the timer: the WAL of a
-member leads back only as far as a backup."""
+"""Take a cluster's first scheduled backup without waiting for the timer.
+
+A member's WAL can only be replayed on top of a backup, so point-in-time recovery is not
+possible until the first one exists.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from etcdops.remote.hosts.facts import Facts, views_of
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 
-# Waits for the end of the service, and prints why it has failed.
+# Run the backup service to completion, and print the reason if it fails.
 START = r"""
 systemctl start etcdops-backup.service 2>/dev/null && exit
 timeout 5 journalctl --sync # on a busy host the journal is written late
@@ -23,8 +26,11 @@ CHANGE = "systemctl start etcdops-backup  (the first backup, if it has the turn)
 
 
 def first_backup(run: Run, facts: Facts) -> Step:
-    """The step that has the members make a backup now, unless a host has one with the
-    present id of the cluster."""
+    """Return the step that takes the first backup.
+
+    The step is empty if there is no quorum, or if a host already has a backup with the
+    current cluster ID.
+    """
     serving = {name: view for name, view in views_of(facts).items() if view.has_quorum}
     id_ = cluster_id_of(serving)
     if not id_:

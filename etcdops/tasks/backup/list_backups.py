@@ -1,4 +1,4 @@
-"""snapshot.list: shows the backups in the store."""
+"""The ``snapshot.list`` task: show the backups in the store."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from etcdops.remote.runs.time_args import show
 
 
 def list_(run: Run) -> None:
-    """Show every backup in the store, newest first, and warn of damaged ones."""
+    """List the stored backups, newest first, and warn about damaged ones."""
     now = datetime.now(UTC)
     with open_repository(run) as repository:
         store = repository.store
@@ -62,7 +62,7 @@ def list_(run: Run) -> None:
         }
         for manifest in manifests
     ]
-    if not run.json:  # before the hosts are asked, which may be down
+    if not run.json:  # print before querying the hosts, which may be down
         _show(run, catalog, own_names, now)
         if total_size:
             wal = f", including {format_size(wal_size)} of WAL" if wal_size else ""
@@ -112,10 +112,10 @@ def _measure_store(store: Store) -> tuple[int, int]:
 def _earliest_restore_time(
     run: Run, catalog: Catalog, damage: Damage
 ) -> datetime | None:
-    """How far back a restore can go; None if no host answers."""
+    """Return the earliest time to which the cluster can be restored, if known."""
     try:
         views = query_members(run, queries="status", also=(SCHEDULE, WALS))
-    except OpsError:  # such as a password that is wrong: it was not needed for the list
+    except OpsError:  # e.g. a wrong password, which must not fail the listing
         return None
     catalog = with_hosts(catalog, views, [], known_loss(run.config), run.now())
     return earliest_restore_time(catalog, views, damage)
@@ -149,7 +149,7 @@ def _show(
         member = manifest.member
         is_own = manifest.name in own_names
         if manifest.cluster == run.config.cluster.name and not is_own:
-            # such as that of a restore which was undone, or whose data was lost
+            # For example, a backup from a restore that was later undone or lost.
             is_here = manifest.addresses & run.config.peer_hosts
             other = "on another timeline" if is_here else "of another cluster"
             member += f" {other}, {manifest.cluster_id}"
@@ -177,7 +177,7 @@ def _show(
 
 
 def describe_timelines(catalog: Catalog) -> Iterator[str]:
-    """One line for each timeline of this cluster, the newest first."""
+    """Yield a line for each timeline of this cluster, newest first."""
     history = catalog.history
     followed = [timeline.id for timeline in catalog.followed]
     for id_ in filter(None, dict.fromkeys([*followed, *catalog.timelines])):

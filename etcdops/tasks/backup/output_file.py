@@ -1,5 +1,7 @@
-"""The new snapshot file that --to names. Only its owner can read it, and it is
-complete or not there at all."""
+"""Validate and write a snapshot file that the user has requested, as with --to.
+
+The file is created atomically, and only its owner can read it.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ from etcdops.recovery.snapshots.snapshot_file import temporary_dir
 
 
 def new_snapshot_path(to: str) -> Path:
-    """``UsageError`` if the file exists, or has no folder."""
+    """Return the --to path, or raise ``UsageError`` if it cannot be a new file."""
     target = parse_path_argument(to, "--to")
     hint = "name a new file with --to"
     require_new_file(target, hint)
@@ -43,7 +45,10 @@ def write_copy(snapshot: Snapshot, target: Path) -> None:
 
 
 def verify_and_move(path: Path, target: Path, *, raw: bool = False) -> None:
-    """Verify the snapshot in ``path``, and rename it. ``raw``: it has no SHA-256."""
+    """Verify the snapshot at ``path``, and move it to ``target``.
+
+    Pass ``raw`` for a database file that has no trailing SHA-256.
+    """
     verify_snapshot(path, raw=raw)
     atomic_file.make_private(path)
     with atomic_file.file_errors(target), path.open("rb") as file:

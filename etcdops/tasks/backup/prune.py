@@ -1,5 +1,7 @@
-"""snapshot.prune: deletes the backups that ``backup.keep`` does not keep, and the WAL
-that is older than ``backup.continuous.keep``."""
+"""The ``snapshot.prune`` task: apply the retention settings to the store.
+
+``backup.keep`` controls the backups, and ``backup.continuous.keep`` the WAL archive.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,12 @@ from etcdops.remote.runs.run import Run
 
 
 def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
-    """Delete the backups of this cluster that ``backup.keep`` does not keep, and say
-    why the others stay.
+    """Delete this cluster's expired backups, and report why the others are kept.
 
-    ``id_`` is the id of this cluster, if known. ``keep``: so many of the newest stay,
-    whatever ``backup.keep`` says.
+    Args:
+        id_: The cluster ID, if known.
+        keep: If nonzero, keep this many of the newest backups instead of applying
+            ``backup.keep``.
     """
     if keep < 0:
         raise UsageError("--keep must be a number of backups")

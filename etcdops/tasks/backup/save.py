@@ -1,7 +1,7 @@
-"""Takes the snapshot of a backup, and saves it to the store, locally, or both.
+"""Take a snapshot for a backup, and save it to the store, locally, or both.
 
-A plain backup needs the store. One that is also written to a file, or that precedes a
-repair, is saved on the control machine if the store fails.
+A plain backup requires the store. A backup that is also written to a file, or that
+precedes a repair, is saved on the control machine if the store fails.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ WITHOUT_STORE_HINT = "to back up without the store: `inv backup FILE`"
 
 @dataclass
 class StoreAttempt:
-    """Whether a backup needs the store, and the error with which the store failed."""
+    """Whether a backup requires the store, and the store's error if it failed."""
 
     is_required: bool
     error: OpsError | None = None
 
     @contextmanager
     def trying(self) -> Iterator[None]:
-        """Record an error of the block, and raise it only if the store is required."""
+        """Record an error from the block; re-raise it only if the store is required."""
         try:
             yield
         except OpsError as error:
@@ -47,10 +47,10 @@ class StoreAttempt:
 def save(
     repository: Repository, views: Views, attempt: StoreAttempt, copy: Path | None
 ) -> tuple[Manifest, Path | None]:
-    """Take a snapshot, store it, and write it to ``copy``.
+    """Take a snapshot, store it, and write it to ``copy`` if that is given.
 
     Returns:
-        Its manifest, and its local path if the store did not get it.
+        The manifest, and the snapshot's local path if it could not be stored.
     """
     run = repository.run
     rescues = run.config.resolve(RESCUE_DIR)
@@ -87,7 +87,11 @@ def _fallback_workspace(
 
 
 def _download_copy(repository: Repository, stored: Manifest, target: Path) -> bool:
-    """Try to copy an encrypted backup from the store, so that its SHA-256 matches."""
+    """Try to download an encrypted backup to ``target``; return whether that worked.
+
+    age produces different bytes each time, so only a download matches the SHA-256 in
+    the manifest. If it fails, the caller encrypts the snapshot again.
+    """
     if stored.encrypted:
         with suppress(OpsError):
             _write(repository.store.read(stored.file), target)
@@ -106,7 +110,7 @@ def _write_copy(run: Run, snapshot: Path, manifest: Manifest, target: Path) -> M
 
 
 def _write(content: Iterable[bytes], target: Path) -> None:
-    """Write the user's copy completely or not at all."""
+    """Write ``content`` to ``target`` atomically."""
     part = part_path(target)
     with file_errors(target):
         part.unlink(missing_ok=True)  # left by a killed run

@@ -1,8 +1,7 @@
-"""snapshot.schedule, snapshot.unschedule: backups that the members make themselves, by
-a systemd timer on each host.
+"""The ``snapshot.schedule`` and ``snapshot.unschedule`` tasks.
 
-Every timer fires at the same times. backup.sh decides on the hosts which member
-makes the backup.
+Scheduled backups are taken on the hosts, by a systemd timer. All timers fire at the
+same times, and backup.sh decides which member takes the backup.
 """
 
 from __future__ import annotations
@@ -29,21 +28,23 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines
 from etcdops.tasks.backup.first_backup import first_backup
 
-# An empty one, as /srv often is, must not be given to the user etcd either.
+# Directories that must never be handed to the etcd user, even if they are empty, as
+# /srv often is.
 SYSTEM_DIRS = re.compile(
     "/(bin|boot|dev|etc|lib[0-9]*|proc|run|sbin|sys|tmp|usr)(/.*)?|/(home|media|mnt|opt|root|srv|var)|/var/[a-z]+"
 )
 
-# That of busybox has no --version, nor a way to read the URL from its input, as
-# notify.sh wants it.
+# BusyBox wget cannot read the URL from stdin, as notify.sh requires. It has no
+# --version either, which tells it apart from GNU wget.
 FIND_HTTP_CLIENT = "command -v curl || wget --version 2>/dev/null || :"
 
 
 def schedule(run: Run, given: Mapping[str, object]) -> None:
-    """Install and start the timer on every host, and have the first backup made.
+    """Install and start the timer on every host, and take the first backup.
 
-    A host where it runs as configured is left alone. ``given``: settings to change in
-    config.yaml before that; those that are empty stay.
+    Hosts that are already up to date are left alone. ``given`` holds
+    ``backup.schedule`` settings to write to config.yaml first; empty values are
+    ignored.
     """
     changes = {
         f"backup.schedule.{name}": value for name, value in given.items() if value
@@ -82,9 +83,9 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
 
 
 def update(run: Run, hosts: Sequence[str]) -> Step:
-    """For deploy: the step that applies config.yaml to the timers on these hosts.
+    """Return the ``deploy`` step that applies config.yaml to the timers on ``hosts``.
 
-    A machine that cannot read notify.url leaves the script with the URL as it is.
+    If this machine cannot read notify.url, the hosts keep their notification files.
     """
     facts = _read_hosts(run, hosts)
     preflight.refuse(_foreign_dir_refusals(run, facts))
@@ -114,10 +115,7 @@ def _install(
 
 
 def unschedule(run: Run) -> None:
-    """Stop the timer on every host, and remove what makes the backups.
-
-    The backups stay.
-    """
+    """Stop the timer on every host and remove its files, but keep the backups."""
     installed = {
         name: backup_units.installed_paths(fact)
         for name, fact in _read_hosts(run).items()
@@ -143,7 +141,7 @@ def unschedule(run: Run) -> None:
 
 
 def remaining_writers_warning(config: Config) -> str:
-    """What writes to the store without the timers of the hosts, and how to stop it."""
+    """Return a warning if upkeep or the archiver still writes to the store, or ''."""
     units = LocalUnits.of(config)
     if config.backup.continuous or is_installed(units.archiver):
         return (
@@ -157,10 +155,7 @@ def remaining_writers_warning(config: Config) -> str:
 
 
 def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostFacts]:
-    """Read every host before the first is changed.
-
-    ``Refused`` if one belongs to another cluster.
-    """
+    """Read the facts of the hosts; refuse if one belongs to a different cluster."""
     directory = run.config.backup.schedule.dir
     facts = run.fleet.all(
         lambda host: read_facts(host, directory, also=(SCHEDULE,)), names
@@ -192,8 +187,10 @@ def _readiness_refusals(config: Config, facts: HostFacts) -> Iterator[Refused]:
 def _foreign_dir_refusals(
     run: Run, facts: Mapping[str, HostFacts]
 ) -> Iterator[Refused]:
-    """The folder for the backups is given to the user etcd and closed to others, so it
-    must not have their files."""
+    """Refuse a backup directory that is a system directory or holds others' files.
+
+    The directory is handed over to the etcd user, and other users lose access to it.
+    """
     directory = run.config.backup.schedule.dir
     owners = {
         name: fact.paths[directory].owner

@@ -1,4 +1,4 @@
-"""snapshot.sizes: which keys take the space in the database, from a snapshot."""
+"""The ``snapshot.sizes`` task: show which keys use the space in a snapshot."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.remote.runs.run import Run
 
 MAX_ROWS = 20
-# by what Kubernetes' objects can be counted, and the field of a ``Place`` that has it
+# Maps each value of --by to the attribute of a parsed Kubernetes key to group by.
 GROUP_BY_FIELDS = {"namespace": "namespace", "kind": "resource"}
 
 
@@ -40,8 +40,11 @@ def sizes(
     in_hex: bool = False,
     raw: bool = False,
 ) -> None:
-    """Show what the keys that begin with ``prefix`` take, by the next part of their
-    names or ``by`` one of ``GROUP_BY_FIELDS``, the largest first."""
+    """Show the space used by the keys under ``prefix``, largest group first.
+
+    Keys are grouped by their next path component, or by Kubernetes namespace or kind if
+    ``by`` is given.
+    """
     if by is not None and by not in GROUP_BY_FIELDS:
         raise UsageError(f"--by is namespace or kind, not {by!r}")
     start = parse_key(prefix, in_hex)
@@ -58,7 +61,7 @@ def sizes(
         if by:
             groups = table.usage(partial(_kubernetes_group, by))
         else:
-            # One row would say nothing, so look into the folder that has all keys.
+            # A single row is useless, so group below the path that all keys share.
             depth = max(len(start), common.rfind(b"/") + 1)
             groups = table.usage(partial(_up_to_slash, depth))
         in_hex = in_hex and not by
@@ -99,7 +102,7 @@ def _rows(groups: Iterator[Usage], in_hex: bool) -> Iterator[tuple[str, ...]]:
 
 
 def _totals(groups: Iterable[Usage]) -> tuple[list[str], int]:
-    """The cells for what these groups take together, and how many they are."""
+    """Return the table cells for the sum of ``groups``, and the number of groups."""
     size = keys = revisions = number = 0
     for group in groups:
         size += group.size

@@ -1,4 +1,4 @@
-"""snapshot.verify: verifies a backup, or any snapshot in a file."""
+"""The ``snapshot.verify`` task: verify a stored backup or any snapshot file."""
 
 from __future__ import annotations
 
@@ -37,11 +37,14 @@ def verify(
     raw: bool = False,
     to: str | None = None,
 ) -> None:
-    """Verify the snapshot ``which``, as ``parse_snapshot_ref`` reads it; ``with_drill`` also
-    by a restore.
+    """Verify a snapshot, and report what it contains.
 
-    ``id_`` is the id of this cluster, if known. ``to``: a new file for the plain
-    snapshot.
+    Args:
+        which: The snapshot, in any form that ``parse_snapshot_ref`` accepts.
+        id_: The cluster ID, if known.
+        with_drill: Also run a test restore.
+        raw: Accept a database file that has no trailing SHA-256.
+        to: Write the decrypted, uncompressed snapshot to this new file.
     """
     stored = parse_snapshot_ref(which, raw=raw)
     target = None if to is None else new_snapshot_path(to)

@@ -1,1 +1,1 @@
-"""destroy: removes a whole cluster from its hosts."""
+"""The ``destroy`` task, which removes an entire cluster from its hosts."""

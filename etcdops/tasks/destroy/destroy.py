@@ -1,7 +1,8 @@
-"""destroy: removes a whole cluster from its hosts, after a last backup.
+"""Remove a cluster from its hosts, after taking a final backup.
 
-The plan follows from what the hosts have, so the same command completes a run that was
-interrupted. config.yaml and pki.dir stay, and nothing is deleted from the store.
+The plan is derived from the current state of the hosts, so repeating the command
+completes an interrupted run. config.yaml and pki.dir are kept, and nothing is deleted
+from the store.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ LOST_HOSTS_HINT = (
 
 @dataclass(frozen=True)
 class DestroyPlan:
-    """The plan by which the cluster ``old`` ends."""
+    """The plan for removing the cluster ``old`` from its hosts."""
 
     run: Run
     old: OldCluster
@@ -116,8 +117,7 @@ class DestroyPlan:
 
 
 def destroy(run: Run, *, delete_data: bool = False) -> None:
-    """``delete_data``: also delete the data on the hosts, which is otherwise set
-    aside."""
+    """Remove the cluster, and set its data aside unless ``delete_data`` is set."""
     run.announce_inspection()
     destroy_plan = DestroyPlan.plan(run, delete_data)
     old = destroy_plan.old
@@ -153,15 +153,14 @@ def _refusals(run: Run, fact: HostFacts) -> Iterator[Refused]:
             " config.yaml",
             kind="foreign-etcd",
         )
-    # A recovery that has only saved the data has not changed it.
+    # Allow an interrupted recovery that has only saved the data, as it changed nothing.
     if fact.view.restore.unfinished != paths.RECOVERY:
         yield from preflight.host.interrupted_restore(fact)
-    clean_host.leftovers(fact)  # refuses data that cannot be set aside
+    clean_host.leftovers(fact)  # raises if the data cannot be set aside
 
 
 def belongs_to_other_tool(fact: HostFacts) -> bool:
-    """Whether somebody else's etcd runs on the host, or has files where we have
-    ours."""
+    """Return whether the host has an etcd process or files that are not ours."""
     listens = any(listener.program == "etcd" for listener in fact.listeners)
     if fact.runs_foreign_etcd or (listens and not fact.is_running):
         return True
@@ -172,7 +171,10 @@ def belongs_to_other_tool(fact: HostFacts) -> bool:
 
 
 def _remove_upkeep_step(run: Run) -> Step:
-    """The timers on this machine would report the cluster as down for ever."""
+    """Return the step that removes upkeep and the archiver from this machine.
+
+    Otherwise they would keep reporting the cluster as down.
+    """
     steps = LocalUnits.of(run.config).all_removal_steps()
 
     def remove() -> None:
@@ -195,7 +197,7 @@ def _deletions(fact: HostFacts, remains: Leftovers) -> Iterator[str]:
 
 
 def _require_nothing_left(run: Run, delete_data: bool) -> Mapping[str, Leftovers]:
-    """Look at the hosts again. Returns what stays there on purpose."""
+    """Verify that the removal is complete; return what was intentionally kept."""
     new_plan = DestroyPlan.plan(run, delete_data)
     if remaining := plan_lines(new_plan.steps()):
         raise OpsError(

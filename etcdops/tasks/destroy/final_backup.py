@@ -1,6 +1,6 @@
-"""The final backup of a cluster that is destroyed.
+"""Take the final backup of a cluster that is being destroyed.
 
-It is stored before any data is set aside, so a run that is interrupted at any point
+The backup is stored before any data is set aside, so an interruption at any point
 leaves either the backup or the members' data in place.
 """
 
@@ -31,11 +31,12 @@ KEEP_DATA_HINT = "omit --delete-data to leave the data on the hosts"
 
 @dataclass
 class FinalBackup:
-    """Stores the cluster while it serves, and again after it has stopped.
+    """A backup of the running cluster, followed if needed by one after it stops.
 
     Attributes:
-        restore_by: What to pass to `inv restore`. Data that the store does not follow,
-            such as that of a rehearsal, must not change what `latest` means.
+        restore_target: The argument for ``inv restore`` that restores this cluster.
+            Data that is not on the chosen timeline, such as that of a rehearsal, must
+            not become ``latest``, so it is identified by name or path.
     """
 
     run: Run
@@ -45,7 +46,7 @@ class FinalBackup:
     _live_backup: Manifest | None = None
 
     def store_running(self) -> None:
-        """Back up the serving cluster, so that a failing store changes nothing."""
+        """Back up the running cluster, so that a store failure aborts early."""
         try:
             with open_backups(self.run) as backups:
                 self._live_backup = self._store_snapshot(backups)
@@ -76,7 +77,7 @@ class FinalBackup:
         return manifest
 
     def store_stopped(self) -> None:
-        """Store whatever the stopped members have that the store does not."""
+        """Back up any writes on the stopped members that the store is missing."""
         if self._is_complete():
             return
         with open_backups(self.run) as backups:
@@ -85,7 +86,7 @@ class FinalBackup:
                     self._store(backups, snapshot, names)
 
     def _is_complete(self) -> bool:
-        """Return whether no write came after the backup of the serving cluster."""
+        """Return whether the backup of the running cluster includes every write."""
         if not self._live_backup:
             return False
         reached = self.run.fleet.try_all(rollback.read_data_mark, self.old.survivors)
@@ -98,7 +99,10 @@ class FinalBackup:
         return later <= 0
 
     def _clusters(self) -> list[list[str]]:
-        """Group the members with readable data, whose WALs compare only in a group."""
+        """Group the members that have readable data by cluster.
+
+        WALs can be compared only within a group.
+        """
         old = self.old
         if old.damaged and len(old.survivors) < quorum(len(old.facts)):
             self._warn_or_abort(
@@ -107,7 +111,7 @@ class FinalBackup:
             )
         groups: dict[object, list[str]] = {}
         for name in old.survivors:
-            # After a restore by hand, separate clusters record the same id.
+            # After a manual restore, separate clusters can record the same ID.
             id_ = name if old.split else old.facts[name].identity.get("cluster_id")
             groups.setdefault(id_, []).append(name)
         return list(groups.values())
@@ -117,7 +121,7 @@ class FinalBackup:
             return save_stopped(self.run, names, backups, stores_rescues=False)[1]
         except HostsFailed as error:
             if any(type(failure) is not HostError for failure in error.failures):
-                raise  # such as a lost connection, which the next try may not have
+                raise  # for example a lost connection, which a retry may fix
             self._warn_or_abort(error.summary, "correct that")
             return None
 
@@ -129,7 +133,7 @@ class FinalBackup:
         manifest = self._with_members(snapshot.manifest)
         id_ = manifest.cluster_id
         catalog = repository.catalog(id_)
-        # After an interrupted run, the members that are left may be behind the store.
+        # After an interrupted run, the remaining members may be behind the store.
         is_behind = manifest.revision < catalog.timeline(id_).stored_revision
         if catalog.history.accepts(id_) and not (is_behind or self.old.split):
             try:
@@ -152,7 +156,10 @@ class FinalBackup:
         )
 
     def _with_members(self, manifest: Manifest) -> Manifest:
-        """Describe the real cluster: a stopped member is read as a cluster of one."""
+        """Return ``manifest`` with the real member list and backup schedule.
+
+        A stopped member's data is read as a single-member cluster.
+        """
         config = self.run.config
         scheme = "https" if config.cluster.tls else "http"
         facts = self.old.facts
@@ -169,7 +176,7 @@ class FinalBackup:
         return manifest.model_copy(update={"members": members, "scheduled": scheduled})
 
     def _warn_or_abort(self, why: str, repair: str) -> None:
-        """Continue without a complete backup only if the data stays on the hosts."""
+        """Warn about an incomplete backup, or abort if the data would be deleted."""
         message = f"the final backup may be missing writes: {why}"
         if self.deletes_data:
             raise OpsError(

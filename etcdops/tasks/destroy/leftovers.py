@@ -1,4 +1,4 @@
-"""What etcdops has on a host besides the member: releases, a mount, and old data."""
+"""Find and remove what a member leaves on its host: releases, a mount and old data."""
 
 from __future__ import annotations
 
@@ -12,18 +12,27 @@ from etcdops.remote.ssh import Host
 
 @dataclass(frozen=True)
 class Leftovers:
-    """The paths that host-remains.sh has found."""
+    """The paths and the account that host-remains.sh has found.
+
+    Attributes:
+        installed: The paths that uninstalling removes.
+        data: Data that was set aside.
+        backups: The backup directory, if it has scheduled backups of this cluster.
+        of_others: Paths that contain a store or another cluster's data.
+        other: /etc/etcd, which is kept if it contains unmanaged files.
+        account: The name of the system account, if etcdops created it.
+    """
 
     installed: tuple[str, ...] = ()
-    data: tuple[str, ...] = ()  # that was set aside
-    backups: str = ""  # the folder, if it has scheduled backups of this cluster
-    of_others: tuple[str, ...] = ()  # with data of a store or of another cluster
-    other: str = ""  # /etc/etcd; it stays if it has files of others
-    account: str = ""  # its name, if etcdops has made it
+    data: tuple[str, ...] = ()
+    backups: str = ""
+    of_others: tuple[str, ...] = ()
+    other: str = ""
+    account: str = ""
 
     @property
     def with_data(self) -> list[str]:
-        """The folders that have keys and values of the cluster."""
+        """The directories that contain the cluster's keys and values."""
         return [*self.data, *filter(None, [self.backups])]
 
 

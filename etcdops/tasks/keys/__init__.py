@@ -1,1 +1,6 @@
-"""Read and write keys: in the cluster, in a snapshot, or as they were earlier."""
+"""Tasks that read and write keys.
+
+``key_tasks.py`` works on the running cluster, and ``etcdctl_task.py`` passes commands
+through to etcdctl. The ``snapshot_*`` modules read keys from a snapshot without
+starting etcd, and ``history`` reads earlier values and changes.
+"""

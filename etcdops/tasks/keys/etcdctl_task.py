@@ -1,4 +1,4 @@
-"""etcdctl and watch: pass a command on to etcdctl on a host, and its output back."""
+"""The ``etcdctl`` and ``watch`` tasks: run etcdctl on a host and relay its output."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from etcdops.remote.ssh import keepalive_input
 from etcdops.remote.ssh.echo import HiddenArgument
 
 INTERACTIVE = {"-i", "--interactive"}
-# commands of etcdctl that read what their arguments do not have
+# etcdctl commands and flags that may read from stdin.
 STDIN_COMMANDS = {"put", "txn", "user", *INTERACTIVE}
 KEEP_ALIVE = ["lease", "keep-alive"]
 DAY = 86400.0  # seconds
@@ -46,8 +46,7 @@ DATA_COMMANDS = {"put", "elect", "lock", "--"}
 
 
 def etcdctl(run: Run) -> int:
-    """Run any etcdctl command; its output is passed on as it comes, and its exit code
-    is returned."""
+    """Run an etcdctl command, stream its output, and return its exit code."""
     if not run.words:
         raise UsageError("no command for etcdctl", hint="`inv etcdctl member list`")
     return _forward(run, mark_secrets(run.words))
@@ -62,7 +61,7 @@ def mark_secrets(argv: Sequence[str]) -> list[str]:
             has_value and flag in PASSWORD_FLAGS
         )
         is_login = "user" in marked and ":" in arg  # user add NAME:PASSWORD
-        # Flags may stand anywhere, so the key cannot be told from the value.
+        # Flags can appear anywhere, so the key cannot be distinguished from the value.
         is_data = not DATA_COMMANDS.isdisjoint(marked)
         marked.append(
             HiddenArgument(arg) if is_password or is_login or is_data else arg
@@ -71,10 +70,10 @@ def mark_secrets(argv: Sequence[str]) -> list[str]:
 
 
 def watch(run: Run, prefix: str) -> int:
-    """Print each change of the keys that begin with ``prefix``, until Ctrl-C."""
+    """Print each change to the keys under ``prefix``, until Ctrl-C."""
     argv = ["watch", "--prefix", prefix]
     script = LONG_RUNNING
-    # etcdctl takes it for a flag, and after -- for a command that it is to run
+    # etcdctl would parse such a prefix as a flag, or after -- as a command to run.
     if prefix.startswith("-"):
         script = LONG_RUNNING.after(
             f"export ETCDCTL_WATCH_KEY={shlex.quote(argv.pop())}"
@@ -82,7 +81,7 @@ def watch(run: Run, prefix: str) -> int:
     show = _writer(sys.stdout.buffer)
     if sys.stdout.isatty():
         show = _escaping_writer(show)
-    with suppress(KeyboardInterrupt):
+    with suppress(KeyboardInterrupt):  # the normal way to stop watching
         return _relay(run, argv, keepalive_input(), script, show)
     return 0
 
@@ -99,7 +98,7 @@ def _forward(run: Run, argv: list[str]) -> int:
     elif not sys.stdin.isatty():
         stdin = _read_chunks(sys.stdin.buffer)
     elif argv[:2] == ["user", "passwd"]:
-        # etcdctl has no terminal there, and this one would show what is typed
+        # The remote etcdctl has no terminal and cannot turn off echo, so prompt here.
         stdin = _prompt_new_password(argv[2:3])
         argv.append("--interactive=false")
     return _relay(run, argv, stdin, script, _writer(sys.stdout.buffer))
@@ -122,7 +121,7 @@ def _relay(
 
 @spinner.paused()
 def _prompt_new_password(user: Sequence[str]) -> bytes:
-    """A line with the password that the user has typed twice."""
+    """Prompt twice for a new password, and return it as a line for stdin."""
     password = getpass(f"New password of {' '.join(user)}: ")
     if not password or password != getpass("Again: "):
         raise UsageError("the passwords differ, or are empty", hint="nothing changed")
@@ -130,7 +129,7 @@ def _prompt_new_password(user: Sequence[str]) -> bytes:
 
 
 def _read_chunks(stream: BinaryIO) -> Iterator[bytes]:
-    """Read without waiting for the end: the writer may wait for an answer first."""
+    """Yield input as it arrives, because the writer may be waiting for a response."""
     while chunk := os.read(stream.fileno(), CHUNK_SIZE):
         yield chunk
 
@@ -144,8 +143,8 @@ def _writer(stream: BinaryIO) -> Callable[[bytes], None]:
 
 
 def _escaping_writer(write: Callable[[bytes], None]) -> Callable[[bytes], None]:
-    """``write`` for a terminal, which would obey the control characters in a key."""
-    # a chunk may end in the middle of a character
+    """Wrap ``write`` to escape control characters, which a terminal would interpret."""
+    # A chunk may end in the middle of a character.
     decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
 
     def write_escaped(chunk: bytes) -> None:

@@ -1,4 +1,4 @@
-"""keys, get, put and del."""
+"""The ``keys``, ``get``, ``put`` and ``del`` tasks, for a running cluster."""
 
 from __future__ import annotations
 
@@ -41,17 +41,15 @@ from etcdops.remote.runs.client_impact import KeyEdit
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import yaml_hint
 
-# Errors of etcdctl or of our own SSH connection after which a write may have happened
-# or not.
+# Matches the etcdctl and SSH errors that leave the outcome of a write unknown.
 UNCERTAIN = f"{messages.UNCERTAIN}|connection was lost|took longer than|no answer"
-PAGE_SIZE = 50_000  # names of keys in one answer of etcd
+PAGE_SIZE = 50_000  # keys per request
 
 
 def keys(
     run: Run, prefix: str, limit: int, after: str = "", *, in_hex: bool = False
 ) -> None:
-    """List the keys that begin with ``prefix``, from the first one that follows
-    ``after``."""
+    """List up to ``limit`` keys under ``prefix`` that sort after ``after``."""
     validate_limit(limit)
     first, end = _key_range(parse_key(prefix, in_hex), parse_key(after, in_hex))
     listed: list[str] = []
@@ -78,20 +76,20 @@ def validate_limit(limit: int) -> None:
 def warn_truncated(
     run: Run, more: int, last: bytes, prefix: str, *, in_hex: bool
 ) -> None:
-    """Say that ``more`` keys follow after the ``last`` one that was listed."""
+    """Warn that ``more`` keys follow ``last``, and explain how to list them."""
     next_flags = _next_page_flags(last, prefix, in_hex=in_hex)
     run.ui.warn(f"{more} more; --limit=0 shows all, {next_flags} shows the next ones")
 
 
 def count_keys(run: Run, prefix: str, *, in_hex: bool = False) -> None:
-    """Print how many keys begin with ``prefix``."""
+    """Print the number of keys under ``prefix``."""
     first, end = _key_range(parse_key(prefix, in_hex))
     number = KeyClient(run).send("get --count-only", first, end).get("count", 0)
     run.emit({"count": number}, str(number))
 
 
 def _next_page_flags(key: bytes, prefix: str, *, in_hex: bool) -> str:
-    """The flags for the next keys: in hexadecimal if ``key`` cannot be typed."""
+    """Return the flags that list the next page, using hex if ``key`` needs it."""
     text = to_text(key, in_hex)
     if text.isprintable() and parse_key(text, in_hex) == key:
         return shlex.quote(f"--after={text}")
@@ -102,8 +100,10 @@ def _next_page_flags(key: bytes, prefix: str, *, in_hex: bool) -> str:
 def _pages(
     client: KeyClient, first: bytes, end: bytes, limit: int
 ) -> Iterator[tuple[list[bytes], int]]:
-    """Up to ``limit`` keys (0: all) in pages, which need little memory, and how many
-    keys follow after each page."""
+    """Yield each page of key names, with the number of keys that follow it.
+
+    Paging bounds the memory use. Stop after ``limit`` keys, unless it is 0.
+    """
     left = limit or sys.maxsize
     while True:
         response = client.send(
@@ -119,10 +119,7 @@ def _pages(
 
 
 def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
-    """Print the value of one key, as it was at ``revision``; 0: as it is now.
-
-    Byte for byte, but on a terminal control characters as text.
-    """
+    """Print the value of one key at ``revision``, or its current value if that is 0."""
     name = parse_name(key, in_hex)
     validate_revision(revision)
     entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
@@ -145,10 +142,11 @@ def show_value(
     in_hex: bool,
     source: str = "",
 ) -> None:
-    """Print a value byte for byte, or its document with its ``revisions``. Of an object
-    of Kubernetes, it also says what it is, and how to get its YAML.
+    """Print a value, or with --json a document that includes its ``revisions``.
 
-    ``source``: the flags for the snapshot that it is from.
+    A pipe receives the exact bytes; a terminal gets control characters escaped. For a
+    Kubernetes object, also describe it and explain how to get its YAML. ``source``
+    holds the flags that select the snapshot, or '' for the running cluster.
     """
     if run.json:
         run.ui.json({"key": key, "value": to_text(value, in_hex), **revisions})
@@ -176,7 +174,7 @@ def write_bytes(data: bytes) -> None:
 
 
 def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
-    """Print the keys that begin with ``prefix``, with their values."""
+    """Print the keys under ``prefix``, with their values."""
     first, end = _key_range(parse_key(prefix, in_hex))
     validate_revision(revision)
     show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
@@ -185,10 +183,10 @@ def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -
 def show_all(
     run: Run, entries: Iterable[KeyValue], *, in_hex: bool, source: str = ""
 ) -> None:
-    """Print keys with their values. ``source`` is as for ``show_value``."""
+    """Print keys with their values; see ``show_value`` for ``source``."""
     as_object = sys.stdout.isatty() and not (run.json or in_hex)
     document = []
-    hint = ""  # for the first object of Kubernetes
+    hint = ""  # for the first Kubernetes object
     for entry in entries:
         document.append(
             _fields(_with_object_summary(entry) if as_object else entry, in_hex)
@@ -210,14 +208,17 @@ def show_all(
 
 
 def _with_object_summary(entry: KeyValue) -> KeyValue:
-    """With what it is in the place of a binary object of Kubernetes."""
+    """Return ``entry`` with a binary Kubernetes value replaced by a description."""
     k8s_object = entry.value.startswith(BINARY) and read_object(entry.key, entry.value)
     return entry._replace(value=describe(k8s_object).encode()) if k8s_object else entry
 
 
 def _fields(entry: KeyValue, in_hex: bool) -> dict[str, Any]:
-    r"""A key in the document, with what restore-keys must know: it must not write one
-    that had a lease, and the \x86 in C:\x86 is text."""
+    r"""Return the JSON object for a key, with the markers that restore-keys needs.
+
+    ``lease`` marks a key that must not be restored. ``text`` marks one whose apparent
+    escapes are literal, such as the \x86 in C:\x86.
+    """
     key = to_text(entry.key, in_hex)
     value = to_text(entry.value, in_hex)
     fields: dict[str, Any] = {"key": key, "value": value}
@@ -230,14 +231,13 @@ def _fields(entry: KeyValue, in_hex: bool) -> dict[str, Any]:
 
 
 def may_be_binary(fields: Mapping[str, Any]) -> bool:
-    r"""Whether a key in the document may have bytes that were written as \x80 to
-    \xff."""
+    r"""Return whether a key's JSON object may contain bytes escaped as \x80 to \xff."""
     escape = re.search(r"\\x[89a-f][0-9a-f]", fields["key"] + " " + fields["value"])
     return bool(escape) and not fields.get("text")
 
 
 def validate_revision(revision: int) -> None:
-    """etcd would answer with the present value, as if nothing had changed."""
+    """Reject a negative revision, for which etcd would return the current value."""
     if revision < 0:
         raise UsageError(
             f"--revision is the number of a revision, such as 4711, not {revision}"
@@ -245,7 +245,7 @@ def validate_revision(revision: int) -> None:
 
 
 def parse_name(key: str, in_hex: bool) -> bytes:
-    """The name of one key: etcd has none without a name."""
+    """Parse the name of a single key, which etcd does not allow to be empty."""
     if not key:
         raise UsageError("the key is empty", hint="to list the keys: `inv keys`")
     return parse_key(key, in_hex)
@@ -259,25 +259,30 @@ def put(
     *,
     in_hex: bool = False,
 ) -> None:
-    """Set a key; ``-`` reads the value from standard input, None only if that is a
-    file. ``ttl``: etcd deletes the key after this time, such as 1h."""
+    """Set a key.
+
+    Args:
+        value: The value, or ``-`` to read it from stdin. None also reads stdin, but
+            only if that is redirected from a file.
+        ttl: A duration such as 1h, after which etcd deletes the key.
+    """
     if value is None:
         if not _is_unread_file(sys.stdin.buffer):
             raise UsageError(
                 "missing: 'value'", hint=f"`inv put {shlex.quote(key)} - < FILE`"
             )
         value = "-"
-    with spinner.paused():  # the value may be typed
+    with spinner.paused():  # the user may be typing the value
         content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
     name = parse_name(key, in_hex)
-    # an empty time is that of a script whose variable is not set
+    # Reject an empty TTL, which usually comes from an unset shell variable.
     seconds = None if ttl is None else _parse_ttl(ttl)
     run.announce(KeyEdit(name))
     command = "put" if seconds is None else f"put --lease={_grant_lease(run, seconds)}"
     revision = _write(run, command, name, content)["header"]["revision"]
     text = f"{to_single_line(name, in_hex)} set at revision {revision}"
     run.emit({"key": key, "revision": revision}, lambda: run.ui.data(text))
-    # In a text of one line, such as a password, the line break is rarely meant.
+    # In a single-line value, such as a password, a trailing newline is rarely intended.
     if value == "-" and re.fullmatch(rb"[^\n]+\n", content):
         run.ui.warn(
             "the value ends with a line break; without it:"
@@ -286,8 +291,11 @@ def put(
 
 
 def _is_unread_file(stream: BinaryIO) -> bool:
-    """Whether this is a file from which nothing was read yet: `put KEY < FILE`, but not
-    the list of keys in a loop of the shell."""
+    """Return whether ``stream`` is a regular file that has not been read from.
+
+    That is true for ``put KEY < FILE``, but not for a list of keys that a shell loop is
+    reading.
+    """
     with suppress(OSError, ValueError):  # it may be closed
         is_file = stat.S_ISREG(os.fstat(stream.fileno()).st_mode)
         return is_file and os.lseek(stream.fileno(), 0, os.SEEK_CUR) == 0
@@ -310,7 +318,7 @@ def _grant_lease(run: Run, seconds: float) -> str:
 
 
 def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) -> None:
-    """Delete one key; with ``prefix`` all that begin with it, after a question."""
+    """Delete one key, or with ``prefix`` all keys under it after confirmation."""
     if prefix and not key:
         raise UsageError(
             "the prefix is empty, and every key begins so",
@@ -349,7 +357,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
 
 
 def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
-    """Send a change; the error says so if it may have happened in spite of it."""
+    """Send a write; if it fails with an unknown outcome, say so in the error."""
     try:
         return KeyClient(run).send(command, key, *value)
     except OpsError as error:
@@ -368,6 +376,6 @@ def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
 
 
 def _key_range(prefix: bytes, after: bytes = b"") -> tuple[bytes, bytes]:
-    """The first key to list, and the first one beyond ``prefix``."""
-    # No key is empty, and a zero byte behind a key makes the next possible one.
+    """Return the half-open range of keys under ``prefix`` that follow ``after``."""
+    # Appending a zero byte gives the next possible key. No key is empty.
     return max(prefix, after + b"\0"), range_end(prefix)

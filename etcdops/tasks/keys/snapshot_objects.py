@@ -1,4 +1,4 @@
-"""get with --object or --namespace: Kubernetes' objects from a snapshot, as YAML."""
+"""Print Kubernetes objects in a snapshot as YAML, for --object and --namespace."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import key_tasks
 from etcdops.tasks.keys.snapshot_reader import SnapshotReader, Source, open_reader
 
-# The API server takes the bytes that it has stored, and answers a dry run with YAML.
+# The API server accepts its own storage format, and responds to a dry run with YAML.
 CURL = (
     "curl -sS -H 'Content-Type: application/vnd.kubernetes.protobuf'"
     " -H 'Accept: application/yaml' --data-binary @-"
@@ -38,7 +38,7 @@ KUBECTL_PROXY = "http://127.0.0.1:8001"
 
 
 class UnknownSchemaError(OpsError):
-    """The object is stored as protobuf, and we do not know the fields of its kind."""
+    """The object is stored as protobuf, and etcdops has no schema for its kind."""
 
 
 class DecodedObject(NamedTuple):
@@ -47,7 +47,7 @@ class DecodedObject(NamedTuple):
 
 
 def get_object(run: Run, source: Source, namespace: str, object_spec: str) -> None:
-    """Print the object ``object_spec``, such as secret/db, for `kubectl apply`."""
+    """Print one object, such as secret/db, in a form that kubectl can apply."""
     target = parse_selector(namespace or None, object_spec)
     with open_reader(run, source) as reader:
         stored = _find_object(reader, source, target)
@@ -56,7 +56,7 @@ def get_object(run: Run, source: Source, namespace: str, object_spec: str) -> No
 
 
 def get_namespace(run: Run, source: Source, namespace: str) -> None:
-    """Print all objects of a namespace that can be decoded, and name the others."""
+    """Print the decodable objects of a namespace, and warn about the others."""
     with open_reader(run, source) as reader:
         changes = reader.last_changes(namespace_filter(namespace, with_events=False))
         entries = [change for change in changes if change.version]
@@ -113,7 +113,10 @@ def no_objects_message(reader: SnapshotReader, namespace: str) -> str:
 def _decode(
     run: Run, reader: SnapshotReader, source: Source, stored: KeyValue, name: str
 ) -> DecodedObject:
-    """``OpsError`` if it cannot be printed. Warns of the owners that it loses."""
+    """Decrypt and decode an object, or raise ``OpsError`` if that is not possible.
+
+    Owner references are dropped, with a warning for each.
+    """
     entry = decrypt(stored, reader.encryption_keys)
     k8s_object = read_any_object(entry)
     raw_command = f"inv get {as_argument(entry.key)} {source.flags}"
@@ -173,7 +176,7 @@ def _find_object(
 ) -> KeyValue:
     kind, namespace, name = target
     suffix = os.fsencode(f"/{name}")
-    existing = {}  # by their whole names
+    existing = {}  # by fully qualified name
     deletion = None
     other_namespaces = []
     for entry in reader.last_changes(lambda key: key.endswith(suffix)):
@@ -181,7 +184,7 @@ def _find_object(
         k8s_object = read_any_object(entry)
         if not ref or not target.has_type(ref, k8s_object.kind if k8s_object else ""):
             continue
-        # kubectl also ignores the namespace for an object of the whole cluster
+        # Like kubectl, ignore the namespace for a cluster-scoped object.
         if ref.namespace not in (namespace, ""):
             other_namespaces.append(ref.namespace)
         elif entry.version:

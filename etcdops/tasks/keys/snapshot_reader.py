@@ -1,4 +1,4 @@
-"""Reads the keys of a snapshot as they were at a revision, and decrypts values."""
+"""Read the keys of a snapshot as of a given revision, and load decryption keys."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from etcdops.tasks.keys.key_tasks import validate_revision
 
 @dataclass(frozen=True)
 class Source:
-    """The flags that say what to read. ``revision`` 0 is the newest."""
+    """The flags that select what to read; ``revision`` 0 means the newest."""
 
     snapshot: str
     revision: int = 0
@@ -38,7 +38,7 @@ class Source:
 
     @property
     def flags(self) -> str:
-        """Those with which another command reads the same."""
+        """The shell-quoted flags that make another command read the same source."""
         values = {
             "--snapshot": self.snapshot,
             "--revision": self.revision,
@@ -61,16 +61,16 @@ class SnapshotReader:
 
     @property
     def revision_range(self) -> str:
-        """In words, which revisions can be read."""
+        """A description of the readable revisions, for messages."""
         return f"the revisions {self.oldest_revision} to {self.snapshot.info.revision}"
 
     def last_changes(self, is_wanted: Callable[[bytes], bool]) -> list[KeyValue]:
-        """The last change of each wanted key, in order. It may be a deletion."""
+        """Return the last change to each wanted key, sorted and including deletions."""
         last = {change.key: change for change in self.changes(is_wanted)}
         return sorted(last.values())
 
     def last_change_of(self, key: bytes) -> tuple[KeyValue | None, int]:
-        """With the revision that has created the key."""
+        """Return the last change to ``key``, and the revision that created the key."""
         return read_key(self.snapshot.path, key, self.revision, self.database)
 
     def changes(self, is_wanted: Callable[[bytes], bool]) -> Iterator[KeyValue]:
@@ -83,7 +83,7 @@ class SnapshotReader:
     def not_found_error(
         self, what: str, deletion: KeyValue | None, hint: str
     ) -> OpsError:
-        """The error for a key or an object that is not there."""
+        """Return the error for a missing key or object."""
         message = f"{self.snapshot.name} has no {what} at revision {self.revision}"
         if deletion and deletion.changed > self.oldest_revision:
             hint = f"it was deleted; --revision={deletion.changed - 1} still has it"
@@ -92,7 +92,11 @@ class SnapshotReader:
 
 @contextmanager
 def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
-    """Print results after the block: its end checks that the file has not changed."""
+    """Open the snapshot that ``source`` selects.
+
+    Print results only after the block, because its exit verifies that the file has not
+    changed.
+    """
     validate_revision(source.revision)
     file = source.encryption_config
     keys = None if file is None else _read_encryption_keys(file)
@@ -133,7 +137,7 @@ def _read_encryption_keys(file: str) -> list[EncryptionKey]:
     with file_errors(path, "read"), path.open("rb") as stream:
         content = stream.read(MAX_SIZE)
     text = file_encoding.decode(content)
-    # parse_keys says what else is wrong, and does not quote the file
+    # Leave other errors to parse_keys, which reports them without quoting the file.
     with suppress(YAMLError, ValueError, OverflowError):
         try:
             next(new_reader().compose_all(text.expandtabs()), None)

@@ -1,4 +1,4 @@
-"""keys and get with --snapshot."""
+"""The ``keys`` and ``get`` tasks with --snapshot."""
 
 from __future__ import annotations
 
@@ -36,8 +36,10 @@ def keys(
     only_count: bool,
     in_hex: bool,
 ) -> None:
-    """List the keys that begin with ``prefix`` and follow ``after``; with ``namespace``
-    the objects in them."""
+    """List the keys under ``prefix`` that sort after ``after``.
+
+    With ``namespace``, list the Kubernetes objects in that namespace instead.
+    """
     key_tasks.validate_limit(limit)
     start = parse_key(prefix, in_hex)
     last_seen = parse_key(after, in_hex)
@@ -69,7 +71,7 @@ def keys(
 def _object_name(change: KeyValue) -> str:
     ref = parse_any_object_key(change.key)
     assert ref
-    # JSON can have half of a surrogate pair, which SQLite does not take
+    # JSON can contain a lone surrogate, which SQLite rejects.
     return kubectl_name(ref, change).encode(errors="backslashreplace").decode()
 
 
@@ -120,7 +122,7 @@ def get(run: Run, source: Source, key: str, *, in_hex: bool) -> None:
 
 
 def get_all(run: Run, source: Source, prefix: str, *, in_hex: bool) -> None:
-    """Print the keys that begin with ``prefix``, with their values."""
+    """Print the keys under ``prefix``, with their values."""
     start = parse_key(prefix, in_hex)
     with open_reader(run, source) as reader:
         changes = reader.last_changes(lambda key: key.startswith(start))
@@ -132,10 +134,11 @@ def get_all(run: Run, source: Source, prefix: str, *, in_hex: bool) -> None:
 def _decrypt_for_output(
     run: Run, reader: SnapshotReader, entries: list[KeyValue]
 ) -> list[KeyValue]:
-    """The entries, decrypted where that is possible. The others stay as they are
-    stored, as with a cluster, and a warning names the first of them.
+    """Return the entries, decrypted where possible.
 
-    With --encryption-config, it is an error if that leaves nothing to read.
+    The others stay encrypted, as they would when read from a cluster, and a warning
+    names the first one. If --encryption-config was passed and every entry fails, raise
+    the first error.
     """
     output = []
     first_error = None

@@ -1,5 +1,4 @@
-"""What get says to somebody who has asked for a key, and wants the object of
-Kubernetes in it."""
+"""Hints that show a user of ``get`` how to print a Kubernetes object as YAML."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from etcdops.formats.kubernetes.keys import DATA_ONLY_RESOURCES, is_plural
 from etcdops.formats.kubernetes.object_names import kubectl_name, read_any_object
 from etcdops.formats.kubernetes.object_selector import SHORT_NAMES
 
-# Keys of other programs may have the form KIND/NAME, too.
+# Other programs also use keys of the form KIND/NAME, so match only well-known kinds.
 COMMON_RESOURCES = {
     *SHORT_NAMES.values(),
     *DATA_ONLY_RESOURCES,
@@ -23,9 +22,9 @@ COMMON_RESOURCES = {
 
 
 def for_value(entry: KeyValue, source: str) -> str:
-    """The command that prints this object as YAML; '' if it is no object.
+    """Return a hint for printing ``entry`` as YAML, or '' if it is not an object.
 
-    ``source``: the flags for the snapshot that it is from, '' for the cluster.
+    ``source`` holds the flags that select the snapshot, or '' for the running cluster.
     """
     k8s_object = read_any_object(entry)
     if not k8s_object:
@@ -38,12 +37,11 @@ def for_value(entry: KeyValue, source: str) -> str:
         BINARY
     ):
         return f"to get {what} as YAML: {command}"
-    return f"this says how to get {what} as YAML: {command}"  # with other programs
+    return f"this says how to get {what} as YAML: {command}"  # using other tools
 
 
 def for_missing_key(key: str, source: str) -> str:
-    """The command for a ``key`` that was typed as for kubectl, such as secret/db; ''
-    for other keys."""
+    """Return a hint if ``key`` looks like a kubectl name, such as secret/db, or ''."""
     match = re.fullmatch(r"([a-z]+)/[\w.-]+", key)
     kind = SHORT_NAMES.get(match[1], match[1]) if match else ""
     if not any(is_plural(resource, kind) for resource in COMMON_RESOURCES):
@@ -52,7 +50,7 @@ def for_missing_key(key: str, source: str) -> str:
 
 
 def _command(source: str, namespace: str, name: str) -> str:
-    """--object reads only snapshots."""
+    """Return the ``get`` command; --object needs a snapshot, so back up if needed."""
     flags = [f"--namespace={namespace}"] if namespace else []
     arguments = shlex.join([*flags, f"--object={name}"])
     if source:

@@ -1,1 +1,5 @@
-"""What Prometheus and Grafana need to watch a cluster."""
+"""Monitoring with Prometheus and Grafana.
+
+``prometheus_files.py`` generates their configuration. ``export_metrics.py`` installs a
+timer on the hosts that exports additional metrics through node-exporter.
+"""

@@ -1,8 +1,8 @@
-"""export-metrics: a timer on each host writes what etcd does not know about itself, for
-node-exporter.
+"""The ``export-metrics`` task: export metrics that etcd does not provide itself.
 
-metrics.sh is the program. It finds out by itself how to reach etcd, so that it
-need not follow later changes.
+A timer on each host runs metrics.sh, which writes a file for node-exporter's textfile
+collector. The script discovers how to reach etcd on each run, so it needs no update
+when the cluster's configuration changes.
 """
 
 from __future__ import annotations
@@ -39,9 +39,11 @@ TEXTFILE_FLAG = "--collector.textfile.directory"
 
 @dataclass(frozen=True)
 class HostMetrics(HostFacts):
-    """The facts of a host, with what metrics-state.sh reports.
+    """Host facts, extended with the output of metrics-state.sh.
 
-    ``textfiles``: the folder that node-exporter reads, or ''.
+    Attributes:
+        textfiles: The directory that node-exporter reads, or ''.
+        exists: Whether that directory exists.
     """
 
     textfiles: str
@@ -50,10 +52,7 @@ class HostMetrics(HostFacts):
 
 
 def install(run: Run) -> None:
-    """Install and start the timer on every host.
-
-    A host where it runs as configured is left alone.
-    """
+    """Install and start the timer on every host that is not already up to date."""
     hosts = _read_hosts(run)
     preflight.refuse(
         reason
@@ -71,10 +70,11 @@ def install(run: Run) -> None:
 
 
 def update(run: Run, names: Sequence[str]) -> Step:
-    """For deploy: the step that applies config.yaml to the timers on these hosts.
+    """Return the ``deploy`` step that applies config.yaml to these hosts' timers.
 
-    Where neither that nor a running node-exporter names a folder, nothing changes.
-    A timer that stays as it is never stops deploy, which may be repairing the member.
+    Skip hosts where neither config.yaml nor a running node-exporter specifies a
+    directory. Check the directory only if the timer would change, so that it does not
+    block a ``deploy`` that may be repairing the member.
     """
     all_hosts = _read_hosts(run, names)
     hosts = {name: host for name, host in all_hosts.items() if host.textfiles}
@@ -96,13 +96,13 @@ def _install_step(run: Run, hosts: Mapping[str, HostMetrics]) -> Step:
         "Export metrics on",
         "etcdops-metrics",
         timers,
-        # once now, so that a mistake shows here and not in a journal
+        # Run it once now, so that errors appear here and not only in the journal.
         "systemctl start etcdops-metrics.service",
     )
 
 
 def remove(run: Run) -> None:
-    """Stop the timer on every host, and remove all that it needs and has written."""
+    """Stop the timer on every host, and remove its files and its output."""
     lines = {
         name: [f"remove {path}" for path in INSTALLED if path in host.paths]
         for name, host in _read_hosts(run).items()
@@ -122,7 +122,7 @@ def remove(run: Run) -> None:
 
 
 def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostMetrics]:
-    """Look at every host. ``Refused`` if one belongs to another cluster."""
+    """Read the facts of the hosts; refuse if one belongs to a different cluster."""
     state = host_scripts.METRICS_STATE.with_variables(
         TEXTFILES=run.config.monitoring.textfiles
     )
@@ -134,7 +134,7 @@ def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostM
 
 
 def parse(report: Report, facts: HostFacts) -> HostMetrics:
-    """The lines of metrics-state.sh in the output of all scripts."""
+    """Combine ``facts`` with the lines from metrics-state.sh in ``report``."""
     return HostMetrics(
         **vars(facts),
         textfiles=report.get("textfiles", ""),
@@ -173,8 +173,7 @@ def _textfile_dir_refusals(host: HostMetrics) -> Iterator[Refused]:
 
 
 def resources(config: Config, member: str, textfiles: str) -> list[Resource]:
-    """The files on the host of ``member`` that write the metrics into the folder
-    ``textfiles``."""
+    """Return the files that a host needs in order to write metrics to ``textfiles``."""
     cluster = config.cluster.name
     service = render(
         "etcdops-metrics.service.j2",

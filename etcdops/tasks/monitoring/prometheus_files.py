@@ -1,5 +1,7 @@
-"""monitoring: writes a folder with the files for Prometheus and Grafana. It asks no
-host."""
+"""The ``monitoring`` task: generate configuration for Prometheus and Grafana.
+
+The files are written to a local directory. No host is contacted.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +23,12 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients import application, certificate
 from etcdops.tasks.clients.application import Application
 
-DEFAULT_DIR = "monitoring"  # the folder, beside config.yaml
-EXPORTER_PORT = 9100  # of node-exporter, unless somebody has changed it
+DEFAULT_DIR = "monitoring"  # relative to the project directory
+EXPORTER_PORT = 9100  # node-exporter's default
 README = "README.md"
-# Prometheus has a certificate as an application has, and no user or role.
+# Prometheus gets a client certificate like any application, but no etcd user or role.
 CLIENT = Application(name=PROMETHEUS, prefix="/")
-# the files of that certificate: name here, name in pki.dir, mode
+# The certificate's files, as (name in the output directory, name in pki.dir, mode).
 CERTIFICATE_FILES = (
     ("ca.pem", "ca.pem", 0o644),
     (f"{PROMETHEUS}.pem", "client.pem", 0o644),
@@ -43,8 +45,7 @@ TEMPLATES = (
 
 
 def write_monitoring(run: Run, directory: str) -> None:
-    """Write the files that are missing or different, with a certificate for Prometheus
-    if the cluster uses TLS."""
+    """Write missing or outdated files, including a client certificate if needed."""
     config = run.config
     path = Path(directory).absolute() if directory else config.resolve(DEFAULT_DIR)
     copies: list[NewFile] = []
@@ -66,7 +67,7 @@ def write_monitoring(run: Run, directory: str) -> None:
 
 
 def _issue(run: Run, directory: Path) -> tuple[list[NewFile], datetime]:
-    """The files of a good certificate for ``directory``, and when to renew it."""
+    """Ensure a valid certificate; return its copies and when it is due for renewal."""
     _import_legacy_certificate(directory, run.keystore)
     certificate.issue(run.keystore, CLIENT, run.now())
     source = application.client_dir(run.keystore, PROMETHEUS)
@@ -78,10 +79,10 @@ def _issue(run: Run, directory: Path) -> tuple[list[NewFile], datetime]:
 
 
 def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
-    """Put a certificate that an older release made only in ``directory`` into pki.dir,
-    too.
+    """Copy a certificate into pki.dir if it exists only in ``directory``.
 
-    If the key of the CA is elsewhere, there would be no new one.
+    Older releases kept it only there, and it cannot be reissued if the CA key is on
+    another machine.
     """
     certificate_dir = application.client_dir(keystore, PROMETHEUS)
     if (certificate_dir / "client.pem").exists() or not keystore.directory.exists():
@@ -99,15 +100,14 @@ def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
 
 
 def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
-    """``Refused`` if ``path`` has files, but not those of an earlier run for this
-    cluster.
+    """Refuse a non-empty directory that was not generated for this cluster.
 
-    Otherwise --dir=/etc/prometheus would replace the configuration there.
+    Otherwise --dir=/etc/prometheus would overwrite the configuration there.
     """
     if not path.exists():
         return
     with atomic_file.file_errors(path, "read"):
-        # a killed run leaves some
+        # Ignore hidden files, which a killed run may leave behind.
         names = [file.name for file in path.iterdir() if not file.name.startswith(".")]
     title = readme.partition(b"\n")[0]
     existing_readme = path / README
@@ -124,8 +124,11 @@ def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
 
 
 def targets(config: Config) -> dict[str, str]:
-    """``HOST:PORT`` of each member: the client port, or one that serves only
-    metrics, also to other hosts."""
+    """Return the ``HOST:PORT`` to scrape for each member.
+
+    Use the dedicated metrics port if other hosts can reach it, and otherwise the client
+    port.
+    """
     port = _metrics_port(config)
     return {
         member.name: str(HostPort(member.address, port or member.client_endpoint.port))
@@ -138,8 +141,7 @@ def needs_certificate(config: Config) -> bool:
 
 
 def _metrics_port(config: Config) -> int:
-    """The port of a URL with plain http that every host listens on at its
-    address; 0 if there is none."""
+    """Return the port of an externally reachable HTTP metrics listener, or 0."""
     urls = str(config.cluster.settings.get("listen-metrics-urls", ""))
     match = re.search(r"http://(0\.0\.0\.0|\[::\]|\{address\}):(\d+)", urls)
     return int(match[2]) if match else 0
@@ -148,14 +150,14 @@ def _metrics_port(config: Config) -> int:
 def render_files(
     config: Config, renew_from: datetime | None = None
 ) -> dict[str, bytes]:
-    """All files but the certificate, by their names.
+    """Return the content of each file by name, except for the certificate's files.
 
-    ``renew_from``: when the certificate is to be renewed.
+    ``renew_from`` is the time at which the certificate is due for renewal.
     """
     name = config.cluster.name
     values = {
         "cluster": name,
-        "etcd": f'job="etcd", cluster="{name}"',  # selects the series of the members
+        "etcd": f'job="etcd", cluster="{name}"',  # the members' label selector
         "folder": f"/etc/prometheus/etcd-{name}",
         "targets": targets(config),
         "exporters": [
@@ -166,7 +168,7 @@ def render_files(
         "runbook_url": config.monitoring.runbook_url,
         "renew_from": int(renew_from.timestamp()) if renew_from else None,
     }
-    # Tags with [[ ]], because Prometheus has templates with {{ }} in the same files.
+    # Use [[ ]] for Jinja, because these files contain Prometheus's own {{ }} templates.
     jinja = templates().overlay(
         variable_start_string="[[",
         variable_end_string="]]",
@@ -182,8 +184,7 @@ def render_files(
 
 
 def renewal_reason(config: Config, now: datetime) -> str:
-    """Why the certificate of Prometheus must be renewed; '' if it need not be, or is
-    not used any more."""
+    """Return why the Prometheus certificate needs renewal; '' if valid or unused."""
     keystore = Keystore(config.resolve(config.pki.dir), config.pki)
     if not (
         needs_certificate(config)
@@ -196,8 +197,10 @@ def renewal_reason(config: Config, now: datetime) -> str:
 
 
 def _is_used(config: Config, keystore: Keystore) -> bool:
-    """Whether Prometheus has a certificate that was not revoked. Older releases kept it
-    only in the folder for Prometheus."""
+    """Return whether Prometheus has a certificate that has not been revoked.
+
+    Older releases kept the certificate only in the monitoring directory.
+    """
     if (application.client_dir(keystore, PROMETHEUS) / "client.pem").exists():
         return True
     copy = keystore.read(config.resolve(f"{DEFAULT_DIR}/{PROMETHEUS}.pem"))

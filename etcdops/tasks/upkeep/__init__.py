@@ -1,2 +1,7 @@
-"""A cluster that looks after itself: the jobs that are due, in one run or by a
-timer."""
+"""Upkeep: routine, unattended maintenance of a cluster.
+
+Each run inspects the cluster and the store, and runs only the jobs that are due, such
+as renewing certificates, taking and testing backups, and reclaiming space.
+``due_jobs.py`` defines the jobs, ``upkeep.py`` runs them, and ``schedule.py`` installs
+a timer on the control machine.
+"""

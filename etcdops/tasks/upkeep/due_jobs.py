@@ -1,7 +1,8 @@
-"""The jobs of upkeep, in their order: when each is due, and how it is done.
+"""The upkeep jobs: when each one is due, and what it does.
 
-The functions ``*_due`` say why a job is due, and '' if it is not. An ``OpsError`` says
-why one that may be due must wait for somebody.
+Each ``*_due`` function returns the reason why its job is due, or '' if it is not. It
+raises ``OpsError`` if the job needs the operator. Some jobs are only such checks, and
+have no action. ``JOBS`` lists all of them in the order in which they run.
 """
 
 from __future__ import annotations
@@ -60,9 +61,10 @@ from etcdops.tasks.space.defrag import databases, defrag
 from etcdops.tasks.space.space import STILL_FULL, space
 from etcdops.tasks.upkeep.schedule import needs_archiver
 
-# until space is made again, if the keys themselves fill the quota
+# How long to wait before repeating the space job if live keys fill the quota.
 DAY = timedelta(days=1)
-# Why a job is due that every run does. It is reported only if it fails.
+# The reason given for a job that is part of every run. Such a job is reported only if
+# it fails.
 ROUTINE = "read and check the stored files"
 MANUAL_RENEWAL_HINT = (
     "to replace a CA, after which every client needs new files: `inv rotate-ca`; else"
@@ -76,15 +78,19 @@ DELETE_KEYS_HINT = (
 
 @dataclass(frozen=True)
 class UpkeepState(Inspection):
-    """``backups``: those of the timelines that are or were chosen, in the store and on
-    the hosts, newest first."""
+    """Everything that the jobs need in order to decide whether they are due.
+
+    Attributes:
+        backups: The backups of the current and earlier chosen timelines, from the store
+            and the hosts, newest first.
+        on_hosts: The scheduled backups on each host.
+        old_data: When restores set data aside, by the name of that data.
+        done: When each job was last done.
+    """
 
     backups: Sequence[Manifest] = ()
-    # of each host
     on_hosts: Mapping[str, Sequence[Manifest]] = field(default_factory=dict)
-    # that restores have set aside, by name
     old_data: Mapping[str, datetime] = field(default_factory=dict)
-    # when each job was last done
     done: Mapping[str, datetime] = field(default_factory=dict)
 
     @property
@@ -93,7 +99,7 @@ class UpkeepState(Inspection):
 
     @property
     def timeline(self) -> Timeline | None:
-        """The one that is backed up; None if the store was not read."""
+        """The timeline to back up, or None if none is chosen or the store failed."""
         return self.store_health.timeline if self.store_health else None
 
     @property
@@ -102,14 +108,17 @@ class UpkeepState(Inspection):
         return self.store_health is not None and self.timeline is None
 
     def was_done(self, job: str, within: timedelta) -> bool:
-        """A date far in the future does not count: the clocks were wrong then."""
+        """Return whether ``job`` was done recently.
+
+        A time far in the future comes from a wrong clock, and does not count.
+        """
         return job in self.done and abs(self.now - self.done[job]) < within
 
 
 def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
-    """Look at everything.
+    """Inspect the cluster and the store.
 
-    Without ``backups_on_hosts``, only those in the store count.
+    If ``backups_on_hosts`` is False, consider only the backups in the store.
     """
     cluster = inspection.collect(run, SCHEDULE, WALS, RECORD, REJECTIONS)
     with open_repository(run) as repository:
@@ -122,8 +131,8 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
     if not state.store_health:
         return state
     manifests = manifests_by_host(run) if backups_on_hosts else {}
-    # By name, because two members may have made a backup in the same second. One of
-    # them is enough.
+    # Deduplicate by name: two members may have taken a backup in the same second, and
+    # one of them is enough.
     followed = state.store_health.catalog.followed
     ids = {timeline.id for timeline in filter(None, [state.timeline])}
     by_name = {
@@ -164,7 +173,7 @@ def _send_records(run: Run, state: UpkeepState) -> None:
 
 
 def certificates_due(state: UpkeepState) -> str:
-    """Those of the members and of the operator, in pki.dir or on a host."""
+    """Check the member and operator certificates, in pki.dir and on the hosts."""
     if state.is_managed:
         return ""
     if state.pki_error:
@@ -174,7 +183,7 @@ def certificates_due(state: UpkeepState) -> str:
         for item in state.pki_items
         if item.action not in {"keep", "make"}
     ]
-    # it sends the files itself, and may wait for clients for weeks
+    # A CA rotation distributes the files itself, and may wait weeks for clients.
     if rotation := state.ca_rotation:
         if items:
             raise Refused(
@@ -203,17 +212,20 @@ def _is_outdated(host_state: desired.DesiredHost, now: datetime) -> bool:
 
 
 def unmanaged_files_due(state: UpkeepState) -> str:
-    """Never: only a person can decide about files that somebody has changed."""
+    """Fail if files were changed by hand, which only the operator can resolve."""
     if reasons := unmanaged_files.reasons(state.by_hand):
         raise Unhealthy(f"left as it is: {join_reasons(reasons)}")
     return ""
 
 
 def expiring_due(state: UpkeepState) -> str:
-    """What no job can renew: a CA, or a certificate whose CA's key is elsewhere."""
+    """Fail if a certificate that upkeep cannot renew is about to expire.
+
+    That is either a CA, or a certificate whose CA key is not on this machine.
+    """
     if not state.config.cluster.tls:
         return ""
-    # `certificates` has failed, and said why
+    # The "certificates" job has failed, and has already reported why.
     if any(item.action == "renew" for item in state.pki_items):
         return ""
     expiring = []
@@ -228,8 +240,11 @@ def expiring_due(state: UpkeepState) -> str:
 
 
 def clients_due(state: UpkeepState) -> str:
-    """Only a person can copy a new certificate to its application. To renew it here
-    would end the warning, and the application would still have the old one."""
+    """Fail if an application's certificate needs attention.
+
+    Upkeep does not renew it: that would clear the warning while the application still
+    uses the old one, because only the operator can install the new certificate.
+    """
     locked_out = [
         finding.reason
         for finding in rejected.rejection_findings(state)
@@ -243,18 +258,18 @@ def prometheus_due(state: UpkeepState) -> str:
 
 
 def _require_operator(reasons: Iterable[Reason]) -> str:
-    """Such a job is never due. It fails at each run while there are ``reasons``."""
+    """Raise ``Unhealthy`` if there are any ``reasons``; otherwise return ''."""
     if text := join_reasons(reasons):
         raise Unhealthy(text)
     return ""
 
 
 def space_due(state: UpkeepState) -> str:
-    """Whether the quota is full or soon will be, and not only because of free pages,
-    which `defrag` gives back.
+    """Check for an alarm, or for data that nearly fills the quota.
 
-    ``Unhealthy`` if the last try has shown that the keys themselves fill it, and since
-    then nothing was freed, and the quota was not raised.
+    Free pages do not count as data, because the defrag job reclaims them. Raise
+    ``Unhealthy`` if an attempt within the last day showed that live keys fill the
+    quota, and since then no space was freed and the quota was not raised.
     """
     was_tried = state.was_done("space", within=DAY)
     sizes = databases(state.hosts)
@@ -298,8 +313,11 @@ def collect_due(state: UpkeepState) -> str:
 
 
 def backups_to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
-    """The backups that ``backup.keep`` would keep in the store, each with its host; the
-    newest if nothing is set."""
+    """Return the (host name, manifest) pairs to copy into the store.
+
+    These are the backups that ``backup.keep`` would retain, or only the newest if it is
+    not set, plus any that contain writes which the cluster has lost.
+    """
     keep = state.config.backup.keep
     if not keep.deletes_backups:
         keep = KeepSection(last=1)
@@ -316,8 +334,11 @@ def backups_to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
 
 
 def backup_due(state: UpkeepState) -> str:
-    """The run that is the nearest to that time makes it: the next one might be hours
-    late."""
+    """Check whether a new backup is needed.
+
+    A backup falls due up to half an upkeep interval early, because the next run might
+    be hours too late.
+    """
     if state.store_error:
         raise state.store_error
     if state.needs_timeline_choice:
@@ -338,7 +359,11 @@ def backup_due(state: UpkeepState) -> str:
 
 
 def archiving_due(state: UpkeepState) -> str:
-    """Also beside backup --follow, which may hang or stop at any time."""
+    """Check whether the WAL archive is behind the cluster.
+
+    This job runs even alongside ``backup --follow``, which could hang or exit at any
+    time.
+    """
     settings = state.config.backup.continuous
     timeline = state.timeline
     if not settings or not timeline or not state.store_health:
@@ -351,8 +376,11 @@ def archiving_due(state: UpkeepState) -> str:
 
 
 def archiver_due(state: UpkeepState) -> str:
-    """An archiver that is killed cannot say so itself. Where none is installed and none
-    has run, upkeep alone may archive the WAL."""
+    """Fail if the archiver has stopped, which a killed process cannot report itself.
+
+    An archiver is expected only if its service is installed or the newest files show
+    that one was running. Otherwise upkeep may be the only one that archives the WAL.
+    """
     config = state.config
     settings = config.backup.continuous
     archive = state.timeline.archive if state.timeline else ()
@@ -381,7 +409,7 @@ def scrub_due(state: UpkeepState) -> str:
 
 
 def _scrub(run: Run, state: UpkeepState) -> None:
-    """If the newest writes cannot be restored any more, it makes a backup at once."""
+    """Check the stored files, and take a backup at once if damage requires one."""
     running = cluster_ids_of(state.answers)
     with open_repository(run, state.cluster_id) as repository:
         scrub(repository)
@@ -395,13 +423,16 @@ def _scrub(run: Run, state: UpkeepState) -> None:
 
 
 def store_due(state: UpkeepState) -> str:
-    """Only a person can correct a key, or accept that old files are gone."""
+    """Fail if the operator must correct a key or accept the loss of old files."""
     health = state.store_health
     return _require_operator(health.settings_reasons() if health else ())
 
 
 def prune_due(state: UpkeepState) -> str:
-    """Never under the alarm CORRUPT: an old backup may be the last good one."""
+    """Check for expired backups.
+
+    Never prune during a CORRUPT alarm, when an old backup may be the last good one.
+    """
     health = state.store_health
     if not health or state.needs_timeline_choice or is_corrupt(state.answers):
         return ""
@@ -411,8 +442,11 @@ def prune_due(state: UpkeepState) -> str:
 
 
 def drill_due(state: UpkeepState, job: str) -> str:
-    """``job``: drill; or drill-key, which only reminds somebody, where the secret key
-    is elsewhere on purpose."""
+    """Check whether a test restore is due.
+
+    ``job`` is "drill" or "drill-key". The latter applies if the age secret key is
+    deliberately kept on another machine, and only reminds the operator.
+    """
     age = state.config.backup.age
     is_key_missing = bool(age and not age.identity)
     if is_key_missing != (job == "drill-key") or state.needs_timeline_choice:
@@ -436,10 +470,9 @@ def recipients_of(config: Config) -> list[str]:
 
 
 def expired_data_names(state: UpkeepState) -> list[str]:
-    """The data that restores have set aside, and that config.yaml does not want any
-    more."""
+    """Return the names of set-aside data older than ``upkeep.delete_old_data``."""
     limit = state.config.upkeep.delete_old_data
-    now = min(state.now, datetime.now(UTC))  # the clocks of the hosts may jump ahead
+    now = min(state.now, datetime.now(UTC))  # the hosts' clocks may jump ahead
     return [
         name for name, time in state.old_data.items() if limit and now - time > limit
     ]
@@ -447,9 +480,12 @@ def expired_data_names(state: UpkeepState) -> list[str]:
 
 @dataclass(frozen=True)
 class Job:
-    """``due`` says why it is due, '' if it is not.
+    """One upkeep job.
 
-    ``left``: what somebody has to do after it.
+    Attributes:
+        due: Returns why the job is due, or ''.
+        do: Runs the job.
+        left: What the operator has to do afterward, if anything.
     """
 
     name: str
@@ -459,9 +495,10 @@ class Job:
 
 
 def _renew_certificates(run: Run, state: UpkeepState) -> None:
-    """A host that is down for weeks must not keep the others from new certificates.
+    """Renew and distribute the certificates, skipping hosts that are down.
 
-    It gets its own when it is back.
+    One host may be down for weeks, and must not block the others. It receives its files
+    from a later run.
     """
     for host in state.hosts.values():
         runtime_support.require("distribute", host.runtime, host.name)

@@ -1,5 +1,8 @@
-"""upkeep.schedule, upkeep.unschedule: a systemd timer on the control machine, for root
-or for the user who calls it; and a service that archives the WAL."""
+"""The ``upkeep.schedule`` and ``upkeep.unschedule`` tasks.
+
+They manage two things on the control machine: a systemd timer for upkeep, and a service
+for the WAL archiver. Root gets system units, and anyone else user units.
+"""
 
 from __future__ import annotations
 
@@ -28,16 +31,13 @@ from etcdops.remote.runs.service_environment import service_environment
 from etcdops.remote.runs.steps import execute_plan
 
 NOTHING_TO_DO = "nothing to do"
-SYSTEMD = Path("/run/systemd/system")  # exists where it runs
-FIRST_ATTEMPT_TIMEOUT = (
-    120  # seconds to wait for the service, which may make a backup first
-)
+SYSTEMD = Path("/run/systemd/system")  # exists only if systemd is running
+FIRST_ATTEMPT_TIMEOUT = 120  # seconds; the archiver may take a backup first
 UNATTENDED_DOCS = "docs/upkeep.md#without-a-terminal"
 
 
 def schedule(run: Run) -> None:
-    """Install and start the units, or print the line for cron on a machine without
-    systemd."""
+    """Install and start the units, or print crontab lines if there is no systemd."""
     config = run.config
     _require_installed_file()
     program = [str(paths.program()), "-f", str(config.path)]
@@ -84,7 +84,7 @@ def schedule(run: Run) -> None:
 
 
 def _require_installed_file() -> None:
-    """Refuse a single file that cannot start, or that other users could replace."""
+    """Refuse a single-file executable that cannot run or that others could replace."""
     if not paths.IS_BUNDLED:
         return
     if paths.is_program_in_shared_directory():
@@ -103,8 +103,7 @@ def _require_installed_file() -> None:
 
 
 def unschedule(run: Run) -> None:
-    """Stop the units and delete their files. An upkeep that is under way comes to its
-    end."""
+    """Stop the units and delete their files, but let a running upkeep finish."""
     units = LocalUnits.of(run.config)
     had_archiver = is_installed(units.archiver)
     steps = units.all_removal_steps()
@@ -116,7 +115,7 @@ def unschedule(run: Run) -> None:
 
 
 def needs_archiver(config: Config) -> bool:
-    """Whether the WAL is to be archived more often than upkeep does it."""
+    """Return whether the WAL must be archived more often than upkeep runs."""
     settings = config.backup.continuous
     return settings is not None and settings.every < config.upkeep.every
 
@@ -152,15 +151,15 @@ def archiver_file(config: Config, command: Sequence[str], units: LocalUnits) -> 
 
 
 def _quote_for_systemd(command: Sequence[str]) -> str:
-    """systemd reads the quotes and escapes of JSON."""
+    """Quote ``command`` for a unit file; systemd accepts JSON-style quoting."""
     quoted = " ".join(json.dumps(arg, ensure_ascii=False) for arg in command)
     return quoted.replace("%", "%%").replace("$", "$$")
 
 
 def cron_line(config: Config, command: Sequence[str]) -> str:
-    """The lines of a crontab for the same times, but in its time zone.
+    """Return crontab lines with the timer's schedule, but in cron's time zone.
 
-    There, an unescaped % ends the command.
+    Percent signs are escaped, because cron treats them as the end of the command.
     """
     text = f"{shlex.join(command)} >/dev/null".replace("%", r"\%")
     lines = []
@@ -178,7 +177,7 @@ def _calendar(config: Config) -> list[str]:
 
 
 def _is_archiving(config: Config) -> bool:
-    """Whether backup --follow has just archived the WAL from this machine."""
+    """Return whether ``backup --follow`` on this machine succeeded recently."""
     last = ArchiverRecord.read(config)
     settings = config.backup.continuous
     return bool(
@@ -187,7 +186,10 @@ def _is_archiving(config: Config) -> bool:
 
 
 def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> None:
-    """If the service was ``started`` in this run, only a try after that counts."""
+    """Wait for the result of an attempt by the archiver, and report it.
+
+    If this run has started the service, ignore attempts that ended before ``started``.
+    """
     journal = f"what it says: {units.journal(units.archiver)}"
     for _ in range(FIRST_ATTEMPT_TIMEOUT):
         last = ArchiverRecord.read(run.config)
@@ -209,14 +211,17 @@ def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> N
 
 
 def _test_unattended(run: Run, program: Sequence[str], units: LocalUnits) -> None:
-    """Look at the cluster and the store as the timer will: with the PATH and the other
-    variables of its service, and nobody can type a password."""
+    """Check that the cluster and the store are accessible to the timer.
+
+    The test runs with the service's environment, including its PATH, and cannot prompt
+    for passwords.
+    """
     run.ui.step("Test that upkeep works without a terminal")
     account = {
         name: os.environ[name] for name in ("HOME", "USER") if name in os.environ
     }
     environment = account | service_environment(units.service.name)
-    environment.pop("SSH_AUTH_SOCK", None)  # an agent ends when its user logs out
+    environment.pop("SSH_AUTH_SOCK", None)  # an agent exits when its user logs out
     for task in (["upkeep", "--dry-run"], ["snapshot.list"]):
         result = subprocess.run(
             [*program, *task],
@@ -226,15 +231,15 @@ def _test_unattended(run: Run, program: Sequence[str], units: LocalUnits) -> Non
             stdin=subprocess.DEVNULL,
             env=environment,
         )
-        run.interrupts.stop_if_interrupted()  # Ctrl-C has ended that run, too
+        run.interrupts.stop_if_interrupted()  # Ctrl-C also stops the subprocess
         if result.returncode != 0:
             raise OpsError(_explain_failed_test(result.stderr), hint=UNATTENDED_DOCS)
 
 
 def _explain_failed_test(stderr: str) -> str:
-    """Return the errors of a failed test run, without their links to the manual."""
+    """Build an error message from a failed test's stderr, without links to docs."""
     errors = re.findall(r"(?m)^(?:error|refused): (.*?)(?:; [^;\n]*docs/\S+)?$", stderr)
     cause = "; ".join(errors) or stderr.strip()
-    # Only the dry run fails for this. A real run warns, and does its work.
+    # An unreadable notify.url fails only the dry run. A real run warns and continues.
     effect = "cannot notify you" if cause.startswith("notify.url:") else "will fail"
     return f"the timer is installed, but its runs {effect}: {cause}"

@@ -1,4 +1,4 @@
-"""upkeep: look at the cluster, do what is due and nothing else, and report it."""
+"""The ``upkeep`` task: inspect the cluster, run the jobs that are due, and report."""
 
 from __future__ import annotations
 
@@ -50,15 +50,18 @@ from etcdops.tasks.upkeep.due_jobs import (
     recipients_of,
 )
 
-LOCK_TIMEOUT = 300.0  # seconds to wait for another run that has the lock
+LOCK_TIMEOUT = 300.0  # seconds to wait for another run to release the lock
 POLL_INTERVAL = 5.0  # seconds
 
 
 @dataclass(frozen=True)
 class JobResult:
-    """What became of a job that was due.
+    """The outcome of a job that was due or whose check failed.
 
-    ``result``: done or failed. ``left``: what somebody has to do, or why.
+    Attributes:
+        why: Why the job was due; empty if its check failed.
+        result: Either "done" or "failed".
+        left: The error, or what the operator still has to do.
     """
 
     job: str
@@ -69,24 +72,23 @@ class JobResult:
 
 
 def upkeep(run: Run) -> None:
-    """Do every job that is due.
+    """Run every job that is due.
 
-    One that fails does not stop the others; the exit code is that of the first.
+    A failed job does not stop the others. Unless the cluster itself is unhealthy, the
+    first job that needs attention determines the exit code.
     """
     if run.dry_run:
         state = read_state(run)
         _plan(run, state)
         state.hosts.raise_errors()
-        resolve_notify_url(
-            run.config
-        )  # so upkeep.schedule learns if its timer lacks it
+        resolve_notify_url(run.config)  # lets upkeep.schedule test the timer's access
         return
     try:
         _wait_for_lock(run)
     except Refused:
-        raise  # another run is at work, and the next upkeep does what is due
+        raise  # another run is active; the next upkeep will catch up
     except OpsError as error:
-        # such as a missing password for etcd, which nobody would see in a journal
+        # Errors such as a missing etcd password would go unnoticed in the journal.
         notify(run, "fail", f"{title(run)}\n{error}")
         raise
     with _recorded(run) as results:
@@ -96,8 +98,8 @@ def upkeep(run: Run) -> None:
             )
         state = read_state(run)
         _plan(run, state)
-        # Each job is asked again in its turn: one before it may have made it due, or
-        # needless.
+        # Check each job again just before running it: an earlier job may have made it
+        # due, or unnecessary.
         for job in JOBS:
             if result := _run_if_due(run, job, state):
                 results.append(result)
@@ -106,7 +108,7 @@ def upkeep(run: Run) -> None:
 
 
 def _plan(run: Run, state: UpkeepState) -> None:
-    """Print or record the jobs that are due now. One of them may make another due."""
+    """Print or record the jobs that are due now; running them may make others due."""
     refuse_during_restore(state.answers)  # a dry run does not wait for the lock
     if state.is_new:
         raise Unhealthy(
@@ -132,7 +134,7 @@ def _plan(run: Run, state: UpkeepState) -> None:
 
 
 def _wait_for_lock(run: Run) -> None:
-    """``Locked`` if another run still has the lock when the time is up."""
+    """Take the cluster lock, or raise ``Locked`` after ``LOCK_TIMEOUT``."""
     deadline = time.monotonic() + LOCK_TIMEOUT
     while True:
         try:
@@ -149,9 +151,9 @@ def _wait_for_lock(run: Run) -> None:
 
 @contextmanager
 def _recorded(run: Run) -> Iterator[list[JobResult]]:
-    """Write the record of the run at its end, and tell others how it goes.
+    """Send start and end notifications around the block, and record its outcome.
 
-    The block adds its results to the list.
+    Yield a list, to which the block appends its job results.
     """
     started = datetime.now(UTC)
     results = list[JobResult]()
@@ -171,8 +173,8 @@ def _finish_record(
     error: BaseException | None,
 ) -> None:
     error_text = (str(error) or "interrupted") if error else ""
-    # A try at making space counts: it has defragmented every member, even if the keys
-    # themselves fill the quota. If it was not due, there was no try.
+    # A failed space job counts as done: it has defragmented every member, even if live
+    # keys still fill the quota. Without a ``why``, it was never attempted.
     done = [
         result.job
         for result in results
@@ -193,7 +195,7 @@ def _finish_record(
         exit_code=exit_code(error),
         error=error_text,
         failed={result.job: result.left for result in results if result.exit_code},
-        # by the clocks of the hosts, as ``UpkeepState.now``: ours may be wrong
+        # Use the hosts' clocks, like ``UpkeepState.now``; the local one may be wrong.
         done={**(last.done if last else {}), **dict.fromkeys(done, run.now())},
         drilled_for=drilled_for,
         next_by=next_by,
@@ -208,14 +210,17 @@ def _finish_record(
     ]
     text = "\n".join([title(run), *lines, error_text or "all is well"])
     notify(run, "fail" if error else "success", text)
-    # a member that misses it goes on telling Prometheus of the run before
+    # Best effort: an unreachable member keeps exporting the previous run's metrics.
     with suppress(OpsError):
         record(run, "upkeep", now, len(ended.failed), ended.next_by)
 
 
 def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
-    """What became of the job; None if it is not due. What it prints is progress here,
-    not the result."""
+    """Run ``job`` if it is due, and return its result.
+
+    Return None if it is not due, or if it is a routine job that succeeded. The job's
+    output goes to stderr, because it is only progress information for upkeep.
+    """
     as_json = run.json
     run.json = False
     why = ""
@@ -228,7 +233,7 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
             job.do(run, state)
         if why == ROUTINE:
             return None
-        code = Unhealthy.exit_code if job.left else 0  # so that somebody hears of it
+        code = Unhealthy.exit_code if job.left else 0  # triggers a notification
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:
         raise
@@ -237,10 +242,10 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         run.ui.warn(left)
         return JobResult(job.name, why, "done", left, warning.exit_code)
     except (OpsError, OSError) as caught:
-        # OSError: a file of this machine belongs to root, or its disk is full
+        # An OSError is local, such as a file owned by root or a full disk.
         error = caught if isinstance(caught, OpsError) else OpsError(str(caught))
         run.ui.error(error)
-        # 3 would say that nothing was changed, but other jobs may have been done.
+        # Exit code 3 means that nothing was changed, but other jobs may have run.
         code = Unhealthy.exit_code if isinstance(error, Refused) else error.exit_code
         return JobResult(job.name, why, "failed", "; ".join(error_lines(error)), code)
     finally:
@@ -248,9 +253,9 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
 
 
 def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
-    """Print the results, and raise what somebody has to look at."""
+    """Print the results, and raise an error if anything needs the operator."""
     views = state.answers
-    # a full quota counts, and a host that does not answer
+    # A full quota and an unreachable host both count as unhealthy.
     health = check_health(run.config.names, views)
     stored = [backup for backup in state.backups if backup.name in state.stored]
     back_to = None

@@ -1,4 +1,4 @@
-"""Patroni's answers to the three questions."""
+"""Detect Patroni, assess how a change affects it, and wait for it to recover."""
 
 from __future__ import annotations
 
@@ -26,20 +26,17 @@ from etcdops.tasks.applications.base import KeysByName, RecoveryStatus, wait_at_
 from etcdops.tasks.applications.patroni import postgres
 from etcdops.tasks.applications.patroni.postgres import PostgresCluster
 
-LEADERSHIP_KEYS = (
-    "config",
-    "sync",
-    "failover",
-)  # keys without a lease that decide who leads
+# The keys that affect which node leads, and that have no lease.
+LEADERSHIP_KEYS = ("config", "sync", "failover")
 MAX_WAIT = 120  # seconds
-# Seconds by which the end of a lease must have moved. etcd tells whole seconds, and its
-# answer takes a while.
+# Seconds by which a lease's expiry must advance to count as a renewal. This allows for
+# latency, and for etcd reporting the TTL in whole seconds.
 RENEWAL_THRESHOLD = 2.5
 
 
 @dataclass(frozen=True)
 class Patroni:
-    """``clusters``: by their folders."""
+    """The Patroni clusters that use etcd, by key prefix."""
 
     clusters: Mapping[str, PostgresCluster]
 
@@ -64,8 +61,12 @@ class Patroni:
     def wait_for_locks(
         self, run: Run, seconds: float | None = None
     ) -> LeaderLockMonitor:
-        """A node that has lost its connection needs up to two of its loops, each of
-        which may try for a third of the ttl."""
+        """Wait for each primary to renew its lock, and return the monitor.
+
+        The default timeout is twice the TTL, up to ``MAX_WAIT``. A node that has lost
+        its connection needs up to two iterations of its main loop, each of which may
+        retry for a third of the TTL.
+        """
         ttl = max(cluster.ttl for cluster in self.clusters.values())
         locks = LeaderLockMonitor(run, self.clusters)
         if seconds is None:
@@ -154,10 +155,14 @@ def loses_login(run: Run, cluster: PostgresCluster) -> bool:
 
 @dataclass
 class LeaderLockMonitor:
-    """Watches the clusters that were so ``before`` a change.
+    """A monitor of the leader locks after a change.
 
-    A lock stays for its ttl without its owner. So only one that is taken or renewed
-    while we look shows that Patroni reaches etcd.
+    A lock outlives its owner until the TTL expires. So only a lock that is acquired or
+    renewed during monitoring shows that Patroni can reach etcd.
+
+    Attributes:
+        before: The clusters before the change, by prefix.
+        now: The clusters as of the last successful poll.
     """
 
     run: Run
@@ -222,7 +227,7 @@ class LeaderLockMonitor:
         ]
 
     def _is_settled(self, prefix: str) -> bool:
-        """Whether it works, or all nodes wait until somebody resumes Patroni."""
+        """Return whether the cluster works, or is only waiting for the operator."""
         now = self.now.get(prefix)
         if not now or self.assess(prefix).works:
             return bool(now)
@@ -230,10 +235,14 @@ class LeaderLockMonitor:
             return False
         if postgres.nodes_without_position(now, self.before[prefix].nodes):
             return False
-        # a primary that nobody knows of may still report
+        # Wait one TTL, because an unknown primary may still report.
         return now.is_standby or time.monotonic() - self._started > now.ttl
 
     def may_resume(self, prefix: str) -> bool:
-        """While it is paused, no node of a standby cluster takes the lock."""
+        """Return whether it is safe to resume Patroni.
+
+        Normally the primary must hold its lock. In a paused standby cluster no node
+        takes the lock, so it is enough that all nodes have reported.
+        """
         is_standby = self.before[prefix].is_standby and self._is_settled(prefix)
         return is_standby or self.leads(prefix)

@@ -1,12 +1,14 @@
-"""A PostgreSQL cluster, as Patroni describes it in the keys below its scope.
+"""Interpret the keys in which Patroni describes a PostgreSQL cluster.
 
-    initialize     the id of the database
-    config         its settings, with "pause": true while Patroni changes nothing
-    leader         the name of the primary: its lock, with a lease
-    members/NAME   the role and the position of each node that runs, with a lease
+The keys under a cluster's scope are::
+
+    initialize     the database's system identifier
+    config         the settings, including "pause": true while Patroni is paused
+    leader         the leader lock: the primary's name, with a lease
+    members/NAME   the role and WAL position of each running node, with a lease
     sync, status, history, failsafe, failover, optime/leader   written by the primary
 
-Citus has these keys for each of its groups.
+A Citus cluster has one set of these keys per group.
 """
 
 from __future__ import annotations
@@ -29,17 +31,22 @@ PRIMARY_ROLES = {"primary", "master", "standby_leader"}
 TRUE_VALUES = {"on", "true", "yes", "1"}  # as in Patroni's parse_bool
 # Without one of these in `standby_cluster`, Patroni ignores that section.
 STANDBY_SOURCES = ("host", "port", "restore_command")
-# patronictl finds etcd only by a file. This is that of Debian's package.
+# patronictl needs a configuration file to find etcd. This is Debian's path.
 PATRONICTL = ("patronictl", "-c", "/etc/patroni/config.yml")
 PATRONICTL_HINT = Reason("type patronictl on a node, with Patroni's own file after -c")
-# The first releases of Patroni that log in again by themselves to keep their lock. etcd
-# asks for a valid login there since 3.4.42, 3.5.28 and 3.6.9.
+# The first release in each Patroni series that reauthenticates in order to keep its
+# lock. etcd requires valid credentials for that since 3.4.42, 3.5.28 and 3.6.9.
 RELOGIN_RELEASES = ((3, 3, 9), (4, 0, 8), (4, 1, 1))
 
 
 @dataclass(frozen=True)
 class PostgresCluster:
-    """``prefix``: such as /service/demo/. ``keys``: by their names in it."""
+    """The keys of one Patroni cluster.
+
+    Attributes:
+        prefix: The cluster's scope, such as /service/demo/.
+        keys: The keys, by their names relative to ``prefix``.
+    """
 
     prefix: str
     keys: Mapping[str, KeyValue]
@@ -57,12 +64,12 @@ class PostgresCluster:
 
     @property
     def is_standby(self) -> bool:
-        """Whether it follows another cluster, and so has no commits of its own."""
+        """Whether the cluster replicates another one, and has no commits of its own."""
         section = self._object("config").get("standby_cluster")
         return isinstance(section, dict) and any(map(section.get, STANDBY_SOURCES))
 
     def config_with(self, *, pause: bool) -> bytes:
-        """The key `config`, as patronictl pause or resume would write it."""
+        """Return the ``config`` value that patronictl pause or resume would write."""
         config = self._object("config")
         config.pop("pause", None)
         config |= {"pause": True} if pause else {}
@@ -80,7 +87,7 @@ class PostgresCluster:
 
     @property
     def nodes(self) -> dict[str, dict[str, Any]]:
-        """What each node says of itself."""
+        """The state that each node reports, by node name."""
         return {
             name.removeprefix("members/"): self._object(name)
             for name in self.keys
@@ -89,19 +96,19 @@ class PostgresCluster:
 
     @property
     def version(self) -> str:
-        """Of Patroni on the primary; '' if unknown."""
+        """The version of Patroni on the primary, or '' if it is unknown."""
         return str(self.nodes.get(self.leader, {}).get("version", ""))
 
     def patronictl(self, verb: str, *flags: str) -> str:
-        """Return the marked command for this cluster."""
+        """Return a patronictl command for this cluster, in backticks for a hint."""
         *above, last = self.prefix.strip("/").split("/")
-        is_group = last.isdigit() and len(above) > 1  # of Citus: /service/demo/1/
+        is_group = last.isdigit() and len(above) > 1  # Citus: /service/demo/1/
         scope = [above[-1], f"--group={last}"] if is_group else [last]
         return printable(f"`{shlex.join([*PATRONICTL, verb, *scope, *flags])}`")
 
 
 def clusters_in(keys: KeysByName) -> dict[str, PostgresCluster]:
-    """By their folders."""
+    """Return the Patroni clusters found in ``keys``, by prefix."""
     split_names = (name.rpartition("/") for name in keys)
     directories = {
         f"{parent}/"
@@ -113,8 +120,11 @@ def clusters_in(keys: KeysByName) -> dict[str, PostgresCluster]:
 
 
 def _is_patroni(cluster: PostgresCluster) -> bool:
-    """Other programs may have keys of these names, but not with the id of a database or
-    the URL of a node."""
+    """Return whether the keys really belong to Patroni.
+
+    Other programs may use the same key names, so also require a database identifier or
+    a node's connection URL.
+    """
     initialize = cluster.keys.get("initialize")
     has_id = initialize is not None and initialize.value.isdigit()
     has_node = any("conn_url" in node for node in cluster.nodes.values())
@@ -131,7 +141,7 @@ def cluster_at(prefix: str, keys: KeysByName) -> PostgresCluster:
 
 
 def can_reauthenticate(version: str) -> bool:
-    """Whether this Patroni logs in again by itself; False if the version is unknown."""
+    """Return whether this Patroni version reauthenticates; False if it is unknown."""
     match = re.match(r"(\d+)\.(\d+)\.(\d+)", version)
     release = tuple(map(int, match.groups())) if match else ()
     same_minor = [known for known in RELOGIN_RELEASES if known[:2] == release[:2]]
@@ -139,7 +149,7 @@ def can_reauthenticate(version: str) -> bool:
 
 
 def has_primary(cluster: PostgresCluster) -> bool:
-    """Whether the node with the lock is the only primary."""
+    """Return whether the lock holder is the only running primary."""
     return _primaries(cluster) == [cluster.leader]
 
 
@@ -154,7 +164,7 @@ def _primaries(cluster: PostgresCluster) -> list[str]:
 def nodes_without_position(
     cluster: PostgresCluster, expected: Collection[str]
 ) -> list[str]:
-    """The nodes that do not say which commits they have."""
+    """Return the current or ``expected`` nodes that report no WAL position."""
     return [
         name
         for name in sorted({*expected, *cluster.nodes})
@@ -163,9 +173,12 @@ def nodes_without_position(
 
 
 def most_advanced_node(cluster: PostgresCluster) -> str:
-    """The node with the newest commits. One on an older timeline was a primary before a
-    failover, and what only it has is given up already. Of equal ones, it is the former
-    primary, from which the others stream."""
+    """Return the node with the newest commits.
+
+    The timeline is compared first: a node on an older one was the primary before a
+    failover, and its extra commits have already been abandoned. Ties go to a promotable
+    node, and then to the former primary, from which the others stream.
+    """
     nodes = cluster.nodes
     has_timelines = all("timeline" in node for node in nodes.values())
 
@@ -187,7 +200,7 @@ def _is_streaming(node: Mapping[str, Any]) -> bool:
 
 
 def _is_promotable(node: Mapping[str, Any]) -> bool:
-    """Whether its tags let patronictl promote it."""
+    """Return whether the node's tags allow patronictl to promote it."""
     tags = node.get("tags") or {}
     zero_or_less = re.fullmatch(r"0|-\d+", str(tags.get("failover_priority")))
     return not tags.get("nofailover", zero_or_less)
@@ -196,10 +209,14 @@ def _is_promotable(node: Mapping[str, Any]) -> bool:
 def assess(
     cluster: PostgresCluster, expected: Collection[str], *, is_renewed: bool
 ) -> RecoveryStatus:
-    """``expected``: the nodes that ran before. ``is_renewed``: the primary has shown
-    that it reaches etcd; its keys stay for a while if it does not.
+    """Return the cluster's status, with advice for the operator.
 
-    To resume Patroni is advised only when that cannot promote the wrong node.
+    Resuming Patroni is advised only if that cannot promote the wrong node.
+
+    Args:
+        expected: The nodes that were running before the change.
+        is_renewed: Whether the primary was seen to renew its lock. Its keys alone are
+            no evidence, because they outlive a lost connection until the TTL expires.
     """
     primaries = _primaries(cluster)
     unreported = _join_names({*expected} - {*cluster.nodes})
@@ -227,7 +244,10 @@ def assess(
 def _diagnose_missing_primary(
     cluster: PostgresCluster, unreported: str
 ) -> tuple[str, list[Reason]]:
-    """What is wrong, and what helps. ``unreported``: the nodes that have not reported."""
+    """Return a summary of why there is no working primary, and the steps to fix it.
+
+    ``unreported`` is a comma-separated list of the nodes that have not reported.
+    """
     read_log = Reason(
         f"{cluster}: read its log on each node", cluster.patronictl("list")
     )
@@ -283,8 +303,8 @@ def _promotion_advice(cluster: PostgresCluster) -> list[Reason]:
 
 
 def _pre_promotion_advice(cluster: PostgresCluster, candidate: str) -> Iterator[Reason]:
-    # A replica goes on streaming from a primary that has stepped down. Its key does not
-    # tell that from a primary whose Patroni has not reported.
+    # A replica keeps streaming from a demoted primary. Its key looks the same if it
+    # streams from an active primary whose Patroni has not reported.
     if streaming := [
         name for name, node in cluster.nodes.items() if _is_streaming(node)
     ]:

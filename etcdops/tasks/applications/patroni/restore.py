@@ -1,12 +1,12 @@
-"""Takes PostgreSQL through a restore of etcd, with no lost commit or second primary.
+"""Keep PostgreSQL safe during an etcd restore: no lost commits, no second primary.
 
-A replica that finds its own name in an old `leader` key promotes itself. So no key that
-says who runs or leads is restored, and Patroni is paused in the restored data: then a
-primary stays one and takes the lock, and no replica is promoted.
+A replica that finds its own name in a stale ``leader`` key promotes itself. So the
+leader and member keys are never restored, and Patroni is paused in the restored data.
+The primary then keeps its role and retakes the lock, and no replica is promoted.
 
-If the old cluster serves, Patroni is paused there first, keeps its present keys, and is
-resumed when its primary has the lock again. Otherwise nobody knows whether the snapshot
-has all nodes and the present settings, and only the operator may resume it.
+If the old etcd cluster is still serving, Patroni is paused there first, keeps its
+current keys, and is resumed once its primary holds the lock again. Otherwise the
+snapshot may be missing nodes or recent settings, so resuming is left to the operator.
 """
 
 from __future__ import annotations
@@ -25,13 +25,17 @@ from etcdops.tasks.applications.patroni import postgres
 from etcdops.tasks.applications.patroni.patroni import Patroni, loses_login
 from etcdops.tasks.applications.patroni.postgres import PostgresCluster
 
-# What a snapshot may tell. The primary writes all other keys again.
+# The only keys taken from a snapshot. The primary recreates the others.
 RESTORED_KEYS = ("initialize", "config")
 
 
 @dataclass(frozen=True)
 class PreservedCluster:
-    """``is_from_live_cluster``: it is from the old cluster, not from the snapshot."""
+    """A Patroni cluster to carry over into the restored data.
+
+    Attributes:
+        is_from_live_cluster: Its keys come from the running etcd, not the snapshot.
+    """
 
     cluster: PostgresCluster
     is_from_live_cluster: bool
@@ -46,7 +50,7 @@ class PreservedCluster:
 
     @property
     def lines(self) -> Iterator[str]:
-        """For the plan."""
+        """The lines that describe this cluster in the restore plan."""
         if self.is_paused_by_us:
             yield f"pause {self.cluster}; resume it when it has its lock again"
         if self.is_from_live_cluster:
@@ -56,7 +60,7 @@ class PreservedCluster:
 
     @property
     def values(self) -> dict[str, bytes]:
-        """Its keys in the restored data, by their names in its folder."""
+        """The values for the restored data, by key name relative to the scope."""
         cluster = self.cluster
         values = {
             name: key.value
@@ -72,7 +76,7 @@ class PreservedCluster:
 def clusters_to_preserve(
     present: KeysByName, restored: KeysByName
 ) -> list[PreservedCluster]:
-    """Each PostgreSQL cluster among the ``present`` keys and those of the snapshot."""
+    """Return the clusters in both sets of keys, preferring the ``present`` version."""
     kept = {
         prefix: PreservedCluster(cluster, is_from_live_cluster)
         for keys, is_from_live_cluster in ((restored, False), (present, True))
@@ -82,8 +86,10 @@ def clusters_to_preserve(
 
 
 def keys_by_prefix(kept: Sequence[PreservedCluster]) -> dict[bytes, dict[bytes, bytes]]:
-    """The keys that replace those in Patroni's folders of the data to restore. A folder
-    comes before those in it."""
+    """Return, for each Patroni prefix, the keys that replace the snapshot's.
+
+    A prefix comes before any that are nested in it.
+    """
     values = {preserved.cluster.prefix: preserved.values for preserved in kept}
     return {
         prefix.encode(): {
@@ -94,8 +100,12 @@ def keys_by_prefix(kept: Sequence[PreservedCluster]) -> dict[bytes, dict[bytes, 
 
 
 def warn_of_lost_login(run: Run, kept: Sequence[PreservedCluster]) -> None:
-    """When its retries have run out, an older Patroni first asks for etcd's members. It
-    sends its old token, takes the refusal for an outage, and never logs in again."""
+    """Warn about Patroni versions that may not reauthenticate after the restore.
+
+    After exhausting its retries, an older Patroni first requests etcd's member list
+    with its expired token. It mistakes the rejection for an outage, and never logs in
+    again.
+    """
     for preserved in kept:
         if (
             preserved.is_from_live_cluster
@@ -111,8 +121,10 @@ def warn_of_lost_login(run: Run, kept: Sequence[PreservedCluster]) -> None:
 
 @contextmanager
 def paused(run: Run, kept: Sequence[PreservedCluster]) -> Iterator[None]:
-    """Pause Patroni in the old cluster, so that its primary takes writes while etcd is
-    away. If the block fails, resume it there."""
+    """Pause Patroni in the old etcd, so that PostgreSQL stays writable without it.
+
+    If the block fails, resume Patroni.
+    """
     to_pause = {
         preserved.cluster.prefix: preserved.cluster
         for preserved in kept
@@ -134,7 +146,10 @@ def paused(run: Run, kept: Sequence[PreservedCluster]) -> Iterator[None]:
 
 
 def _wait_until_paused(run: Run, clusters: Mapping[str, PostgresCluster]) -> None:
-    """A node that does not notice it in time reads it in the restored data."""
+    """Wait for all nodes to acknowledge the pause.
+
+    A timeout is harmless, because the restored data is paused as well.
+    """
 
     def not_paused(reading: state_keys.KeyReading | None) -> list[Reason]:
         keys = reading.keys if reading else {}
@@ -154,7 +169,11 @@ def _wait_until_paused(run: Run, clusters: Mapping[str, PostgresCluster]) -> Non
 
 
 def _set_pause(run: Run, cluster: PostgresCluster, *, pause: bool) -> None:
-    """A failure is only a warning: the restore is safe without it, as under NOSPACE."""
+    """Pause or resume Patroni.
+
+    A failure, for example during a NOSPACE alarm, is only a warning, because the
+    restore is safe either way.
+    """
     reading = state_keys.read_prefixes(run, [cluster.prefix])
     current = postgres.cluster_at(cluster.prefix, reading.keys if reading else {})
     why = "its key config cannot be read, or was changed at the same time"
@@ -174,8 +193,10 @@ def _set_pause(run: Run, cluster: PostgresCluster, *, pause: bool) -> None:
 
 
 def resume(run: Run, kept: Sequence[PreservedCluster]) -> Iterator[RecoveryStatus]:
-    """Wait for Patroni in the restored cluster, and resume it where we have paused it
-    and its primary has the lock."""
+    """Wait for Patroni after the restore, and yield each cluster's status.
+
+    Resume the clusters that this run paused, if that is safe.
+    """
     patroni = Patroni(
         {preserved.cluster.prefix: preserved.cluster for preserved in kept}
     )
@@ -199,7 +220,7 @@ def resume(run: Run, kept: Sequence[PreservedCluster]) -> Iterator[RecoveryStatu
 
 
 def require_resumed(run: Run, kept: Sequence[PreservedCluster]) -> None:
-    """``Unhealthy`` unless the restored cluster shows that our pause has ended."""
+    """Raise ``Unhealthy`` unless every cluster that this run paused has resumed."""
     for cluster in (
         preserved.cluster for preserved in kept if preserved.is_paused_by_us
     ):

@@ -1,7 +1,8 @@
-"""Copies what is new in the cluster's WAL to the store, from whichever member has it.
+"""Copy new WAL entries to the store, from any member that has them.
 
-It keeps no state of its own: the names in the store say where to go on. All members
-have the same committed entries, so two archivers do no harm, and need no lock.
+The archiver has no persistent state: the file names in the store determine where it
+resumes. All members have the same committed entries, so two archivers can safely run at
+once without a lock.
 """
 
 from __future__ import annotations
@@ -45,20 +46,25 @@ from etcdops.tasks.backup.archiver.gaps import ArchiveGap, gaps_in, start_positi
 from etcdops.tasks.backup.archiver.remote_wal import MemberSample, RemoteWal
 from etcdops.tasks.backup.archiver.tail import MissingEntry, WalDiverged, WalTail
 
-GAP_BACKUP_INTERVAL = 600.0  # seconds between two backups that a gap has caused
-GAP_TIMEOUT = 30.0  # seconds for a silent member that may have what the others lack
-FILL_RETRY_INTERVAL = 600.0  # seconds between two tries to fill a gap
-# seconds between two looks for gaps, and at which timeline is the chosen one
+GAP_BACKUP_INTERVAL = 600.0  # minimum seconds between backups caused by a gap
+GAP_TIMEOUT = 30.0  # seconds to wait for a member that may have missing entries
+FILL_RETRY_INTERVAL = 600.0  # seconds between attempts to fill a gap
+# Seconds between checks for gaps and for a change of the chosen timeline.
 LISTING_INTERVAL = 60.0
-# A new archive begins at a backup of up to this age. After an older one, there may be
-# more WAL to copy than a new backup has bytes.
+# A new archive starts from an existing backup only up to this age. The WAL since an
+# older one may be larger than a new backup.
 MAX_FRESH_BACKUP_AGE = timedelta(hours=1)
 ENCRYPTION_HINT = "set backup.age.recipients: docs/stores.md#encryption"
 
 
 class Archiver:
-    """``on_gap`` is told when the WAL archive gets a gap. ``sample`` is what a member has
-    said last."""
+    """A WAL copier that follows one member at a time, and fails over to the others.
+
+    ``on_gap`` is called with a message whenever the archive has to skip entries.
+
+    Attributes:
+        sample: The most recent sample of a member, or None before the first one.
+    """
 
     def __init__(self, run: Run, store: Store, on_gap: Callable[[str], None]) -> None:
         self.sample: MemberSample | None = None
@@ -66,28 +72,31 @@ class Archiver:
         self._store = store
         self._repository = Repository(run, store=store)
         self._on_gap = on_gap
-        self._names = list(run.names)  # one that has failed goes to the end
+        self._names = list(run.names)  # a member that fails moves to the end
         self._tail: WalTail | None = None
         self._unsent: Segment | None = None
-        self._sent: ArchiveFile | None = None  # the last one
-        # by cluster id: the backup from which the next segment leads on
+        self._sent: ArchiveFile | None = None  # the most recently stored segment
+        # For each cluster ID, the position of the backup that the next segment
+        # continues from.
         self._start_positions: dict[str, WalPosition] = {}
-        # the member and its term, when it was last found not to be split off
+        # The member and Raft term for which the split-brain check last passed.
         self._split_checked_for: tuple[str, int] | None = None
         self._next_backup = 0.0
         self._next_listing = 0.0
         self._listed: set[str] = set()
         self._next_gap_check = 0.0
-        self._next_fill: dict[int, float] = {}  # by the entry before the gap
+        self._next_fill: dict[int, float] = {}  # keyed by the entry before the gap
 
     def copy(self) -> list[ArchiveFile]:
-        """Store all that was acknowledged until now. It can be called again after an
-        error."""
+        """Store every write acknowledged so far, and return the stored files.
+
+        It is safe to call this again after an error.
+        """
         files = [self._send(self._unsent)] if self._unsent else []
         while True:
             try:
                 segment = self._next_segment()
-            except (TimelineNotChosen, WalDiverged):  # both advise a restore
+            except (TimelineNotChosen, WalDiverged):  # both would advise a restore
                 refuse_during_restore(query_members(self._run, queries=""))
                 segment = self._next_segment()  # a restore may have just finished
             files.append(self._send(segment))
@@ -98,22 +107,23 @@ class Archiver:
         return files
 
     def record_recovery_point(self, newest: ArchiveFile) -> None:
-        """For the metrics of the member that is followed."""
+        """Publish the time of ``newest`` in the metrics of the followed member."""
         try:
             if self._tail:
                 limit = recovery_point_objective(self._run.config)
                 self._tail.remote.record_recovery_point(newest.end.time, limit)
-        except HostError:
+        except HostError:  # the next ``copy`` tries another member
             self._drop_member()
 
     def resume(self, run: Run, store: Store) -> None:
-        """Go on with new connections, after ``close``."""
+        """Continue with new connections after ``close``."""
         self._run = run
         self._store = store
         self._repository = Repository(run, store=store)
         if segment := self._unsent:
-            # Only the answer may have been lost. Some buckets refuse to overwrite, and
-            # age makes a file of another size each time.
+            # The upload may have succeeded with only its response lost. Repeating it
+            # could then fail: some buckets refuse overwrites, and age produces a file
+            # of a different size each time.
             for file in archive_files(store):
                 if segment.is_stored_as(file):
                     self._unsent = None
@@ -125,10 +135,10 @@ class Archiver:
             self._tail = None
 
     def _send(self, segment: Segment) -> ArchiveFile:
-        # On a quiet cluster, two looks within one second give the same name.
+        # On an idle cluster, two samples in the same second produce the same name.
         if self._sent and segment.is_stored_as(self._sent):
             return self._sent
-        self._unsent = segment  # while the store is away, the hosts are left alone
+        self._unsent = segment  # while the store is down, only this is retried
         self._start_positions.pop(segment.cluster_id, None)
         self._sent = add_segment(self._run.config, self._store, segment)
         self._unsent = None
@@ -138,21 +148,22 @@ class Archiver:
         if time.monotonic() >= self._next_listing:
             self._refresh_listing()
         if self._tail:
-            # a new search says what is wrong
+            # On failure, search all members below, which reports any lasting error.
             with suppress(HostError, WalDiverged, TimelineNotChosen):
                 self.sample = self._sample_member(self._tail.remote)
                 return self._tail.next_segment(self.sample)
             self._drop_member()
         self._refresh_listing()
         deadline = time.monotonic() + GAP_TIMEOUT
-        while True:  # each turn waits for a member, or goes on from a later backup
+        # Each iteration either waits for a member or skips to a later backup.
+        while True:
             errors: list[OpsError] = []
             for name in list(self._names):
                 try:
                     return self._attach_to_member(name)
                 except (HostError, TimelineNotChosen) as error:
                     if isinstance(error, HostError) and error.host != name:
-                        raise  # of the store
+                        raise  # the store failed, not the member
                     errors.append(error)
                     self._drop_member()
             gaps = [error for error in errors if isinstance(error, MissingEntry)]
@@ -171,7 +182,7 @@ class Archiver:
         self._names.append(self._names.pop(0))
 
     def _attach_to_member(self, name: str) -> Segment:
-        """Find the end of the WAL archive in the WAL of a member, and read on."""
+        """Find the archive's end in a member's WAL, and return the next segment."""
         remote = RemoteWal(self._run.fleet[name])
         with ExitStack() as on_error:
             on_error.callback(remote.close)
@@ -182,7 +193,7 @@ class Archiver:
             if is_stopped(files):
                 raise WalDiverged(end, name)
             tail = WalTail(remote, sample.cluster_id, end)
-            # again, because the store may have got more from another run since then
+            # Sample again: another run may have extended the archive since then.
             self.sample = self._sample_member(remote)
             try:
                 segment = tail.next_segment(self.sample)
@@ -196,9 +207,10 @@ class Archiver:
         return segment
 
     def _sample_member(self, remote: RemoteWal) -> MemberSample:
-        """Ask a member how far it is. Raises if its WAL must not be archived."""
+        """Sample a member's progress; raise if its WAL must not be archived."""
         sample = remote.sample()
-        # A member that is made a cluster of its own elects itself, in a new term.
+        # A member that is forced into its own cluster elects itself in a new term, so
+        # repeat the check whenever the term changes.
         if self._split_checked_for != (remote.name, sample.status.term):
             _refuse_split_brain(self._run, remote, sample)
             self._split_checked_for = (remote.name, sample.status.term)
@@ -215,12 +227,19 @@ class Archiver:
             )
 
     def _files_of(self, sample: MemberSample) -> list[ArchiveFile]:
-        """List them for each search: upkeep may have archived since the last one."""
+        """List the archive files of the sampled cluster.
+
+        The result is not cached, because upkeep may add files at any time.
+        """
         files = archive_files(self._store)
         return [file for file in files if file.cluster_id == sample.cluster_id]
 
     def _end_of(self, sample: MemberSample, files: list[ArchiveFile]) -> WalPosition:
-        """Where the WAL archive of this cluster ends; without one, at a backup."""
+        """Return the position from which archiving continues.
+
+        If the cluster has no archive yet, start from a recent backup, or take a new
+        one.
+        """
         id_ = sample.cluster_id
         if not files and id_ not in self._start_positions:
             fresh = fresh_backup(self._repository.catalog(id_), sample)
@@ -233,7 +252,7 @@ class Archiver:
         return max(ends)
 
     def _refresh_listing(self) -> None:
-        """Notice that another timeline has been chosen, perhaps on another machine."""
+        """List the store again, in case another machine has chosen a new timeline."""
         self._next_listing = time.monotonic() + LISTING_INTERVAL
         self._split_checked_for = None  # another host may have started since
         before = self._listed
@@ -243,7 +262,11 @@ class Archiver:
         send_records(self._repository)
 
     def _fill_gaps(self, sample: MemberSample) -> None:
-        """The newest segment is stored by now, so lost ones at the end show as well."""
+        """Try to fill the gaps in the archive from the members' WALs.
+
+        Call this after storing the newest segment, so that segments lost from the end
+        of the archive also show up as a gap.
+        """
         now = time.monotonic()
         self._next_gap_check = now + LISTING_INTERVAL
         bases = (
@@ -258,7 +281,7 @@ class Archiver:
                 self._next_fill[gap.end.entry] = now + FILL_RETRY_INTERVAL
 
     def _fill(self, gap: ArchiveGap, name: str) -> bool:
-        """False if this member does not have the entries, or does not answer."""
+        """Fill ``gap`` from one member; return False if that member cannot do so."""
         try:
             with closing(RemoteWal(self._run.fleet[name])) as remote:
                 tail = WalTail(remote, gap.later.cluster_id, gap.end)
@@ -268,7 +291,7 @@ class Archiver:
                     add_segment(self._run.config, self._store, segment)
         except HostError as error:
             if error.host != name:
-                raise  # of the store
+                raise  # the store failed, not the member
             return False
         except (WalDiverged, TimelineNotChosen):
             return False
@@ -296,7 +319,7 @@ class Archiver:
         self._start_positions[id_] = start = (
             min(later) if later else back_up(self._repository, sample)
         )
-        if files:  # else the archive only begins later
+        if files:  # an empty archive has no gap; it just starts later
             self._on_gap(
                 f"the WAL archive has a gap from {show(end.time)} to"
                 f" {show(start.time)}, and goes on from a backup:"
@@ -305,10 +328,11 @@ class Archiver:
 
 
 def _refuse_split_brain(run: Run, remote: RemoteWal, sample: MemberSample) -> None:
-    """Separate clusters with one id would write their WALs under the same names.
+    """Raise ``HostError`` if the hosts form separate clusters with the same ID.
 
-    A cluster that has most of the hosts is archived without asking the others, so that
-    a host that is down does not delay it.
+    Their segments would collide in the store. If the member's cluster includes a
+    majority of the hosts, skip querying the others, so that a host that is down causes
+    no delay.
     """
     if remote.count_members() >= quorum(len(run.names)):
         return
@@ -325,7 +349,10 @@ def _refuse_split_brain(run: Run, remote: RemoteWal, sample: MemberSample) -> No
 
 
 def fresh_backup(catalog: Catalog, sample: MemberSample) -> Manifest | None:
-    """The newest backup, if it is as good as a new one. A restore has just made one."""
+    """Return the newest backup if a new archive can start from it, or else None.
+
+    This avoids a redundant backup, for example right after a restore.
+    """
     keys = catalog.listing.keys
     for backup in catalog.timeline(sample.cluster_id).bases[-1:]:
         if (
@@ -340,8 +367,11 @@ def fresh_backup(catalog: Catalog, sample: MemberSample) -> Manifest | None:
 
 
 def back_up(repository: Repository, sample: MemberSample) -> WalPosition:
-    """From a member like the one that has answered ``sample``: others may be on an old
-    timeline, or in the middle of an upgrade."""
+    """Take a backup, and return the position from which the archive continues.
+
+    Use only members with the same cluster ID and minor version as ``sample``. Others
+    may be on an old timeline, or at a different stage of an upgrade.
+    """
     run = repository.run
     views = query_members(run)
     kind = sample.status.cluster_id, minor(sample.status.version)

@@ -1,5 +1,4 @@
-"""backup --follow: stores what is new in the WAL every few seconds, until it is
-stopped."""
+"""The main loop of ``backup --follow``, which archives the WAL until it is stopped."""
 
 from __future__ import annotations
 
@@ -31,21 +30,25 @@ from etcdops.tasks.backup.archiver.remote_wal import MemberSample
 from etcdops.tasks.backup.archiver.self_restart import StartupState
 
 MAINTENANCE_INTERVAL = 3600.0  # seconds
-MAINTENANCE_BYTES = 64 * MIB  # or after so many bytes
-MAINTENANCE_RETRY_INTERVAL = 300.0  # seconds after it has failed
-# seconds until the next try after an error, and between two looks at config.yaml
+MAINTENANCE_BYTES = 64 * MIB  # also run maintenance after this much new WAL
+MAINTENANCE_RETRY_INTERVAL = 300.0  # seconds
+# The longest delay, in seconds, before a retry and between checks of config.yaml.
 MAX_SLEEP = 10.0
 
 
 def follow(run: Run) -> None:
-    """No error of a host or of the store ends it: nobody may be there to start it
-    again. It begins anew when config.yaml changes, and ends if that turns it off."""
+    """Archive the WAL until interrupted, or until ``backup.continuous`` is unset.
+
+    Host and store errors are retried indefinitely, because the process runs unattended.
+    The loop restarts whenever config.yaml changes.
+    """
     if not run.config.backup.continuous:
         raise UsageError(
             "continuous backups are not turned on",
             hint="`inv config backup.continuous.keep DURATION`",
         )
     start = StartupState.now()
+    # Ctrl-C is the normal way to stop.
     with suppress(KeyboardInterrupt), spinner.paused():
         while settings := run.config.backup.continuous:
             _warn_without_age(run)
@@ -53,12 +56,12 @@ def follow(run: Run) -> None:
             run = run.fresh(_current_config(run))
         run.ui.result("backup.continuous is not set any more, so no WAL is archived")
     delete_own_workspaces()
-    if run.interrupts.is_terminated:  # systemd starts it again only after a failure
+    if run.interrupts.is_terminated:  # systemd restarts it only after a failure
         raise KeyboardInterrupt
 
 
 def archive_once(run: Run) -> None:
-    """Store what is new in the WAL, for upkeep."""
+    """Archive the new WAL entries once and run maintenance, on behalf of upkeep."""
     run.sync.require_recipients()
     _warn_without_age(run)
     with (
@@ -88,17 +91,18 @@ def _warn_without_age(run: Run) -> None:
 
 
 class FollowLoop:
-    """Stores the WAL with one state of config.yaml."""
+    """The archiving loop for one version of config.yaml."""
 
     def __init__(self, run: Run, settings: ContinuousSection) -> None:
         self._run = run
-        self._config = run.config  # a sync reloads that of the run
+        self._config = run.config  # kept, because a sync reloads run.config
         self._interval = settings.every
         self._notifications = Notifications(run, max_archive_lag(settings))
         self._maintenance = MaintenanceRunner(run, self._notifications)
-        # It outlasts an error, or each try might begin with another backup.
+        # The archiver is reused after errors; otherwise each retry might take a new
+        # backup.
         self._archiver: Archiver | None = None
-        self._attempt_started = 0.0  # the last try
+        self._attempt_started = 0.0
         self._poller = Poller(run)
 
     def run_until_config_changes(self, start: StartupState) -> None:
@@ -108,15 +112,18 @@ class FollowLoop:
                 return
             except Exception as error:
                 self._notifications.failed(_as_ops_error(error))
-            gc.collect()  # a client of boto3 leaves megabytes, and tasks collect seldom
+            # A boto3 client leaves megabytes of garbage, and tasks rarely collect.
+            gc.collect()
             if not self._pause(min(self._interval.total_seconds(), MAX_SLEEP)):
                 return
-            if not self._maintenance.is_running:  # it may be in the middle of a backup
+            if not self._maintenance.is_running:  # it may be taking a backup
                 start.restart_if_outdated(self._run)
 
     def _connect_and_store(self, start: StartupState) -> None:
-        """Read credentials, keys and known hosts as a new start does. Then store the
-        WAL until something fails, or config.yaml changes."""
+        """Connect, and archive until an error occurs or config.yaml changes.
+
+        Each call rereads credentials, keys and known hosts, as a new process would.
+        """
         self._attempt_started = boot_time_seconds()
         config = self._run.config
         with (
@@ -132,7 +139,7 @@ class FollowLoop:
                 self._notifications.stored(_describe_progress(files[-1]))
                 self._maintenance.start_if_due(archiver.sample, files)
                 self._poller.push()
-                if not self._maintenance.has_failed:  # else a backup may be missing
+                if not self._maintenance.has_failed:  # or a backup may be missing
                     archiver.record_recovery_point(files[-1])
                 # A failure may mean that an update has moved a script.
                 may_be_updated = (
@@ -163,8 +170,11 @@ class FollowLoop:
         return self._archiver
 
     def _pause(self, seconds: float) -> bool:
-        """Wait until the last try began so long ago, including the time in which this
-        machine has slept. False as soon as config.yaml has changed."""
+        """Wait until ``seconds`` after the start of the last attempt.
+
+        Time during which the machine is suspended counts. Return False as soon as
+        config.yaml is found to have changed, and True otherwise.
+        """
         while True:
             if self._run.interrupts.was_signaled:  # Python may swallow the exception
                 raise KeyboardInterrupt
@@ -177,14 +187,17 @@ class FollowLoop:
 
 
 def _current_config(run: Run) -> Config:
-    """A file with a mistake does not count: somebody may be editing it."""
+    """Reload config.yaml, but ignore an invalid file, which may be half edited."""
     with suppress(OpsError):
         return load_config(run.path)
     return run.config
 
 
 def _as_ops_error(error: BaseException) -> OpsError:
-    """A bug gets its traceback. But if it ended the process, nobody would be told."""
+    """Wrap an unexpected exception in ``OpsError``, after printing its traceback.
+
+    Letting a bug terminate the process would stop archiving without any notification.
+    """
     if isinstance(error, OpsError):
         return error
     traceback.print_exception(error)
@@ -193,11 +206,11 @@ def _as_ops_error(error: BaseException) -> OpsError:
 
 @dataclass
 class MaintenanceRunner:
-    """Runs ``maintain_archive`` beside the archiver, which must not wait for a backup."""
+    """A runner for ``maintain_archive``, in a thread so that archiving continues."""
 
     run: Run
     notifications: Notifications
-    has_failed: bool = False  # the last time
+    has_failed: bool = False  # in the most recent run
     _running: Future[None] | None = None
     _due: float = 0.0
     _size: int = 0
@@ -220,7 +233,7 @@ class MaintenanceRunner:
             self._running = in_background(lambda: self._maintain(sample))
 
     def _maintain(self, sample: MemberSample) -> None:
-        """With connections of its own: the archiver closes its own after an error."""
+        """Run maintenance on separate connections: errors close the archiver's."""
         with closing(self.run.fresh(self.run.config)) as run:
             maintain_archive(run, sample)
 

@@ -1,7 +1,7 @@
-"""Finds the entries that the WAL archive lacks, while a host may still have them.
+"""Find gaps in the WAL archive, so that they can be filled from the hosts.
 
-A store loses segments if somebody deletes them, or if its disk was not mounted when
-they were written.
+Segments go missing if they are deleted, or if the store's disk was not mounted when
+they were written. A host can supply the entries only while its WAL still has them.
 """
 
 from __future__ import annotations
@@ -32,8 +32,11 @@ class ArchiveGap(NamedTuple):
 def gaps_in(
     files: Sequence[ArchiveFile], backups: Sequence[Manifest]
 ) -> Iterator[ArchiveGap]:
-    """Those of one timeline. What lies before its first file is a gap only if no backup
-    leads into that: retention deletes from there."""
+    """Yield the gaps in the archive ``files`` of one timeline.
+
+    Retention deletes the oldest files, so the entries before the first file count as a
+    gap only if no backup connects to the first contiguous range.
+    """
     ranges = ranges_of(files, backups)
     if ranges and not ranges[0].bases:
         first = ranges[0].files[0]
@@ -49,8 +52,9 @@ def gaps_in(
 
 
 def start_position(backup: Manifest) -> WalPosition:
-    """The end of the WAL archive from which it leads on after this backup."""
+    """Return the position after which the archive must continue from ``backup``."""
     end = end_of(backup)
-    if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
+    # The backup may not include its last entry, so archive that entry too.
+    if saves_index_too_early(backup.etcd_version):
         return replace(end, entry=end.entry - 1)
     return end

@@ -1,5 +1,8 @@
-"""Looks after the WAL archive now and then: it gets bundles and a new backup, and old
-files are deleted."""
+"""Periodic maintenance of the WAL archive.
+
+Maintenance takes a new backup if one is due, merges segments into bundles, and deletes
+expired WAL.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +25,11 @@ ABANDONED_AFTER = timedelta(days=1)
 
 
 def maintain_archive(run: Run, sample: MemberSample) -> None:
-    """``sample`` is what a member has said for the newest segment.
+    """Run one round of maintenance.
 
-    ``DeletionRefused`` comes after all else is done.
+    ``sample`` is the sample that was taken for the newest segment. If the store refuses
+    a deletion, the backup and expiry are still attempted before ``DeletionRefused`` is
+    raised.
     """
     id_ = sample.cluster_id
     with open_repository(run, id_) as repository:
@@ -37,7 +42,7 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
             with repository.writing() as store:
                 _bundle(store, catalog, damage, sample)
         except DeletionRefused:
-            _expire(repository)  # the locks of old files may have ended
+            _expire(repository)  # older files may no longer be locked
             raise
         _expire(repository)
 
@@ -59,7 +64,7 @@ def _bundle(
 
 def _expire(repository: Repository) -> None:
     repository.remember_window(repository.catalog())
-    # An empty rule keeps all backups: only backup and upkeep delete those.
+    # An empty rule keeps all backups; other tasks are responsible for deleting them.
     retention = effective_retention(
         repository.run.config, repository.health(), KeepSection()
     )

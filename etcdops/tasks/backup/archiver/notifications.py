@@ -1,4 +1,4 @@
-"""Tells the journal, ``notify`` and ``status`` how backup --follow does."""
+"""Report the archiver's state to the journal, to ``notify`` and to ``status``."""
 
 from __future__ import annotations
 
@@ -15,27 +15,29 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh.background import in_background
 
-SUCCESS_INTERVAL = 60.0  # seconds between two notifications that all is well
+SUCCESS_INTERVAL = 60.0  # seconds between success notifications
 
 
 class Notifications:
-    """Prints each change of the state once, and tells ``notify`` of a failure that
-    lasts longer than ``failure_delay``. The time in which this machine sleeps does not
-    count."""
+    """A reporter that prints each change of the archiver's state once.
+
+    A failure to archive is sent to ``notify`` only after it has lasted longer than
+    ``failure_delay``, not counting time during which the machine is suspended.
+    """
 
     def __init__(self, run: Run, failure_delay: timedelta) -> None:
         self._run = run
         self._failure_delay = failure_delay.total_seconds()
         self._last_good = time.monotonic()
         self._next_success = 0.0
-        self._printed: str | None = None  # the last error; '' while all is well
+        self._printed: str | None = None  # the last error, or '' after a success
         self._has_notified = False
-        self._maintenance_failures = 0  # in a row
+        self._maintenance_failures = 0  # consecutive
         self._may_delete = True
         self._stale = ""  # why the project directory is stale, as last reported
 
     def stored(self, state: str) -> None:
-        """``state`` says how far the store has come."""
+        """Report a success; ``state`` describes how far the archive reaches."""
         self._last_good = time.monotonic()
         self._has_notified = False
         self._record("")
@@ -62,8 +64,12 @@ class Notifications:
         self._record(text)
 
     def maintenance_finished(self, error: OpsError | None) -> None:
-        """The WAL is stored all the same, so this must not use up the notification of a
-        real outage. A store that deletes nothing may be meant so, and is no failure."""
+        """Report the result of maintenance, and notify on the second failure in a row.
+
+        These failures are tracked separately, so that they do not suppress the
+        notification of a real outage. A refused deletion is only a warning, because the
+        store may be append-only by design.
+        """
         if not error or isinstance(error, DeletionRefused):
             self._maintenance_failures = 0
             if error and self._may_delete:
@@ -77,7 +83,7 @@ class Notifications:
             self._notify_failure(text)
 
     def synced(self, sync: SyncState) -> None:
-        """Report a stale project directory immediately, because it needs a person."""
+        """Report a stale project directory immediately, as it needs the operator."""
         text = ""
         if sync.stale:
             state = "not archived" if sync.has_removed_recipient else "still archived"
@@ -95,7 +101,7 @@ class Notifications:
         last = ArchiverRecord(
             ended=datetime.now(UTC), error=error, has_lasted=self._has_notified
         )
-        with suppress(OpsError, OSError):  # storing matters more
+        with suppress(OpsError, OSError):  # must not interrupt archiving
             last.write(self._run.config)
 
     def _notify_failure(self, text: str) -> None:

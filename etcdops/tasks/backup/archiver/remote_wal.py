@@ -1,7 +1,7 @@
-"""Asks one member for its WAL, through a script that stays on its host.
+"""Read one member's WAL through a long-running script on its host.
 
-With a new command for each question, sudo would write the whole script into the journal
-every few seconds.
+Requests go to the script's stdin, one per line. Running a new command for each request
+would make sudo log the entire script to the journal every few seconds.
 """
 
 from __future__ import annotations
@@ -29,16 +29,21 @@ from etcdops.remote.hosts.script_report import Report, decode
 from etcdops.remote.ssh import CommandResult, Host
 from etcdops.remote.ssh.background import in_background, line_splitter
 
-LIFETIME = 24 * 3600  # seconds, after which the host ends the script
-# Seconds. Each of the two calls of etcdctl has four, and another member may be quicker.
+LIFETIME = 24 * 3600  # seconds until the host stops the script
+# Seconds. A sample makes two etcdctl calls of up to 4 s each. Rather than wait much
+# longer, try another member.
 SAMPLE_TIMEOUT = 12
 READ_TIMEOUT = 60
 
 
 @dataclass(frozen=True)
 class MemberSample:
-    """All that was acknowledged before the member was asked is in ``revision``, and in
-    the entries that ``status`` calls applied. ``time`` is right after that."""
+    """A member's progress at one moment.
+
+    Every write that was acknowledged before the sample was requested is included in
+    ``revision`` and in the applied index of ``status``. ``time`` is taken just
+    afterward.
+    """
 
     time: datetime
     revision: int
@@ -51,7 +56,10 @@ class MemberSample:
 
     @property
     def record(self) -> RevisionTime:
-        """Its entry is known only if no key was written between the two questions."""
+        """The sample as a ``RevisionTime``.
+
+        Its entry is 0 (unknown) if a key was written between the two etcdctl calls.
+        """
         is_quiet = self.status.revision == self.revision
         return RevisionTime(
             self.time, self.revision, self.status.applied if is_quiet else 0
@@ -59,7 +67,10 @@ class MemberSample:
 
 
 class RemoteWal:
-    """Every failure is a ``HostError``, after which this is of no use any more."""
+    """A session with the script on one host.
+
+    Every failure is raised as a ``HostError``, after which the session is unusable.
+    """
 
     def __init__(self, host: Host) -> None:
         self.name = host.name
@@ -68,7 +79,7 @@ class RemoteWal:
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._script: Future[CommandResult] | None = None
         self._received = 0  # bytes
-        self._auth_revision = ""  # at the end of the last look
+        self._auth_revision = ""  # as of the previous sample
 
     def sample(self) -> MemberSample:
         report = self._query("look", SAMPLE_TIMEOUT)
@@ -81,8 +92,11 @@ class RemoteWal:
         return MemberSample(time, header["revision"], status, auth)
 
     def _auth_witness(self, entry: int, revision: str) -> AuthWitness | None:
-        """It is exact if the member has told the same revision before and after it
-        has told the entry."""
+        """Return the auth revision at ``entry``, or None if it is not certain.
+
+        It is certain if the member reported the same auth revision before and after it
+        reported the entry.
+        """
         before = self._auth_revision
         self._auth_revision = revision
         if revision != before or not revision.isdecimal() or not int(revision):
@@ -94,8 +108,10 @@ class RemoteWal:
         return len(parse_object(report.get("members", "")).get("members", ()))
 
     def hash_after(self, sample: MemberSample) -> Witness | None:
-        """The member's HashKV; None if it gives none in time. If no key was written
-        since ``sample`` began, the entry of that is exact."""
+        """Return the member's HashKV as a witness, or None if it is not ready in time.
+
+        The witness includes the sample's entry only if no key has been written since.
+        """
         report = self._query("hash", SAMPLE_TIMEOUT)
         response: Any = parse_hashkv(report.get("hash", ""))
         if "hash" not in response:
@@ -111,18 +127,20 @@ class RemoteWal:
         )
 
     def file_with(self, entry: int) -> int | None:
-        """The number of the file in which to search for an entry; None if the WAL
-        begins later."""
+        """Return the number of the WAL file to search for ``entry``.
+
+        Return None if the WAL starts after that entry.
+        """
         number = self._query(f"find {entry}", READ_TIMEOUT).get("file")
         return int(number) if number else None
 
     def read(self, file: int, offset: int, size: int) -> tuple[bytes, bool]:
-        """Some bytes of a file of the WAL, and whether that file was complete."""
+        """Return up to ``size`` bytes of a WAL file, and whether it was complete."""
         report = self._query(f"read {file} {offset} {size}", READ_TIMEOUT)
         return gzip.decompress(base64.b64decode(report["bytes"])), "goes_on" in report
 
     def recorded_times(self, cluster_id: str) -> list[RevisionTime]:
-        """What the host has recorded each minute."""
+        """Return the revisions that the host has recorded once a minute."""
         report = self._query(f"times {int(cluster_id, 16)}", READ_TIMEOUT)
         return revision_times.parse_records(decode(report["times"]).splitlines())
 
@@ -140,17 +158,20 @@ class RemoteWal:
             while line := self._next_line(timeout):
                 lines.append(line)
         except queue.Empty:
-            self._host.disconnect()  # the next command would wait as well
+            self._host.disconnect()  # the next command would hang too
             message = f"no answer within {timeout} s"
             raise CommandTimeout(message, host=self.name) from None
         if line is None:
-            script.result()  # raises what the script has said
+            script.result()  # raises the script's own error, if any
             raise HostError("the script that reads its WAL has ended", host=self.name)
         return Report("\n".join(lines))
 
     def _next_line(self, timeout: float) -> str | None:
-        """``queue.Empty`` if no byte arrives for ``timeout`` seconds. A line may have
-        megabytes, which take longer on a slow link."""
+        """Return the next line of output, or None if the script has exited.
+
+        Raise ``queue.Empty`` only if no data at all arrives for ``timeout`` seconds. A
+        line can be several megabytes long, so it may take longer on a slow link.
+        """
         while True:
             before = self._received
             try:
@@ -161,7 +182,7 @@ class RemoteWal:
 
     def _start(self) -> Future[CommandResult]:
         try:
-            self._host.open()  # a prompt for a password has no time limit
+            self._host.open()  # connect first: a password prompt has no timeout
         except HostError as error:
             error.host = self.name
             raise
@@ -187,6 +208,6 @@ class RemoteWal:
 
     def _handle_line(self, line: str) -> None:
         if line == "failed":
-            self.close()  # or the command would wait for the end of its input
+            self.close()  # otherwise the command would wait for more input
         else:
             self._lines.put(line)

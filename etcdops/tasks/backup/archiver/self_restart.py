@@ -1,5 +1,7 @@
-"""Starts the process of backup --follow again if only that takes up a change: of the
-program itself, or of the variables that systemd gives it."""
+"""Restart ``backup --follow`` to pick up changes that are read only at startup.
+
+These are an update of etcdops, and a change of the service's environment variables.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,12 @@ TRIAL_TIMEOUT = 300  # seconds; after an update, packages may be installed first
 
 @dataclass(frozen=True)
 class StartupState:
-    """What a process reads only once. ``variables`` is empty if it is no service."""
+    """The inputs that the process reads only once.
+
+    Attributes:
+        program: The modification time of each file that belongs to etcdops.
+        variables: The systemd service's environment; empty outside of a service.
+    """
 
     program: dict[Path, int]
     variables: dict[str, str] = field(repr=False)
@@ -33,15 +40,21 @@ class StartupState:
         return cls(_modification_times(), service_environment(unit) if unit else {})
 
     def is_file_replaced(self) -> bool:
-        """Return whether the single-file executable has changed since the start.
+        """Return whether the single-file executable has changed since startup.
 
-        Its old code stays intact, so no error would ever reveal that update.
+        The old code stays unpacked and keeps working, so no error would reveal the
+        update.
         """
         return paths.IS_BUNDLED and _modification_times() != self.program
 
     def restart_if_outdated(self, run: Run) -> None:
-        """Returns only if this process is to go on. It does if somebody would have to
-        type a password again, or if the update is not complete yet."""
+        """Restart the process if etcdops or the service's environment has changed.
+
+        After an update, replace the process with ``exec``. After a change of the
+        environment, raise ``OpsError`` so that systemd restarts it. Do nothing if a
+        password would have to be entered again, or if a trial run fails, as it does
+        during an unfinished update.
+        """
         current = StartupState.now()
         program = [str(paths.program()), "-f", str(run.config.path)]
         if current == self or run.entered_passwords or not _passes_trial_run(program):
@@ -58,8 +71,8 @@ class StartupState:
 
 
 def _own_service() -> str:
-    """The unit of upkeep.schedule in which this process runs, or ''."""
-    with suppress(OSError):
+    """Return the name of the archiver unit that this process runs in, or ''."""
+    with suppress(OSError):  # not every system has cgroups
         groups = Path("/proc/self/cgroup").read_text()
         if unit := re.search(r"/(etcdops-log-[^/\n]+\.service)", groups):
             return unit[1]
@@ -80,7 +93,7 @@ def _program_files() -> list[Path]:
 def _modification_times() -> dict[Path, int]:
     times = {}
     for path in _program_files():
-        with suppress(OSError):  # an update is under way
+        with suppress(OSError):  # an update may be replacing the file
             times[path] = path.stat().st_mtime_ns
     return times
 

@@ -1,4 +1,4 @@
-"""Reads what is new in the WAL of one member, and takes only what is committed."""
+"""Follow the WAL of one member, and turn its committed entries into segments."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import Witness
 from etcdops.tasks.backup.archiver.remote_wal import MemberSample, RemoteWal
 
-# Bytes that are read at once. A file has 64 MB from the start, most of them zeros.
+# Bytes per read. A WAL file is preallocated to 64 MB, so most of a new one is zeros.
 READ_SIZE = MIB
-SEGMENT_SIZE = 8 * MIB  # bytes of requests, after which a segment is stored
-# A member may apply an entry a moment before it has written it.
+SEGMENT_SIZE = 8 * MIB  # bytes of entry data at which a segment is closed
+# A member may apply an entry just before writing it to the WAL, so retry at the end.
 MAX_ATTEMPTS_AT_END = 5
 RETRY_INTERVAL = 0.2  # seconds
-# After a longer pause, the records of the host tell the times in between.
+# If samples are further apart, the host's own records supply the times in between.
 MAX_SAMPLE_GAP = timedelta(seconds=60)
-# For its HashKV, a member reads all its data. It does so for this share of the time.
+# HashKV reads the member's entire database, so limit it to this fraction of the time.
 HASH_TIME_FRACTION = 0.005
 
 
 class MissingEntry(HostError):
-    """The WAL of this member does not have the next entry."""
+    """The member's WAL does not contain the next entry to archive."""
 
 
 class WalDiverged(OpsError):
-    """The cluster has lost entries that the store has."""
+    """The cluster has lost entries that are already in the archive."""
 
     def __init__(self, end: WalPosition, member: str) -> None:
         reason = lost_writes_reason(end, member)
@@ -50,14 +50,14 @@ class WalDiverged(OpsError):
 
 
 class WalTail:
-    """Goes on after ``end``, in the cluster with the id ``cluster_id``."""
+    """A reader of one member's WAL, starting after the position ``end``."""
 
     def __init__(self, remote: RemoteWal, cluster_id: str, end: WalPosition) -> None:
         self.remote = remote
         self.end = end
         self._cluster_id = cluster_id
         self._reader = EntryReader()
-        # where the next record begins, and the checksum of those before it
+        # The position of the next record, and the running checksum of those before it.
         self._file: int | None = None
         self._offset = 0
         self._crc = 0
@@ -65,7 +65,10 @@ class WalTail:
         self._next_hash = 0.0
 
     def next_segment(self, sample: MemberSample) -> Segment:
-        """The entries up to ``sample``, or the next part of them if they are many."""
+        """Return the entries up to ``sample``, or about ``SEGMENT_SIZE`` of them.
+
+        Only a segment that reaches the sample includes times and witnesses.
+        """
         if sample.cluster_id != self._cluster_id:
             raise MissingEntry("it is in another cluster now", host=self.remote.name)
         if sample.status.applied < self.end.entry:
@@ -91,7 +94,7 @@ class WalTail:
     def segments_before(
         self, later: ArchiveFile, sample: MemberSample
     ) -> Iterator[Segment]:
-        """The entries that are missing before a file of the archive."""
+        """Yield segments with the entries that are missing before ``later``."""
         last = later.first - 1
         if sample.cluster_id != self._cluster_id or sample.status.applied < last:
             raise self._missing_entry(last)
@@ -103,7 +106,11 @@ class WalTail:
             yield Segment(self._cluster_id, self.end, entries, times)
 
     def _end_after(self, entries: list[WalEntry]) -> WalPosition:
-        """Its time and revision stay: the entries may not have all that came since."""
+        """Return the position after ``entries``.
+
+        Its time and revision do not advance, because ``entries`` may not include all
+        writes up to the sample.
+        """
         if not entries:
             return self.end
         return replace(self.end, entry=entries[-1].index, mark=mark_of(entries[-1]))
@@ -113,14 +120,15 @@ class WalTail:
         is_known = self._hashed and self._hashed.revision == sample.revision
         if is_known or started < self._next_hash:
             return
-        with suppress(HostError):  # the segment must be stored all the same
+        with suppress(HostError):  # the hash is optional; the segment is not
             self._hashed = self.remote.hash_after(sample)
         self._next_hash = started + (time.monotonic() - started) / HASH_TIME_FRACTION
 
     def _read_up_to(self, sample: MemberSample, last: int) -> list[WalEntry]:
         entries: list[WalEntry] = []
         size = attempts = 0
-        seen = -1 if self._file is None else self.end.entry  # at first, it is compared
+        # On the first read, also reread the last archived entry, to detect divergence.
+        seen = -1 if self._file is None else self.end.entry
         while seen < last and size < SEGMENT_SIZE:
             committed = self._read_next(sample)
             if committed is None:
@@ -145,12 +153,12 @@ class WalTail:
         return entry.index == index
 
     def _read_next(self, sample: MemberSample) -> list[WalEntry] | None:
-        """The committed entries in the next records; None at the end of the WAL."""
+        """Return the committed entries in the next records, or None at the end."""
         records = self._next_records()
         entries = list(self._reader.committed_in(io.BytesIO(records)))
-        # A WAL says late what is committed. An applied entry is, and so are all before
-        # it. But until the member has written it, an entry of an earlier leader may
-        # stand in its place.
+        # The commit index in the WAL lags behind. An applied entry is committed, as are
+        # all before it, but until the member has written it, an entry from an earlier
+        # leader may have the same index. So the term must match too.
         tail = self._reader.tail
         applied = (sample.status.applied, sample.status.term)
         if any((entry.index, entry.term) == applied for entry in tail):
@@ -159,7 +167,10 @@ class WalTail:
         return entries if entries or records else None
 
     def _next_records(self) -> bytes:
-        """Complete records behind one with their checksum; b'' at the end."""
+        """Return the next complete records, or b'' at the end of the WAL.
+
+        They are preceded by a checksum record, so that they can be parsed on their own.
+        """
         if self._file is None:
             self._file = self._first_file()
         head = wal.encode_record(wal.CHECKSUM, b"", self._crc)
@@ -179,14 +190,14 @@ class WalTail:
             return head
         if not read:
             return b""
-        if read[0][0] == wal.DAMAGED:  # the file may be another one by now
+        if read[0][0] == wal.DAMAGED:  # the file may have been replaced
             raise self._missing_entry(self.end.entry + 1)
         _, _, self._crc, end = read[-1]
         self._offset += end - len(head)
         return records[:end]
 
     def _require_same_cluster(self, beginning: bytes) -> None:
-        """The entries of the cluster before a restore have the same numbers."""
+        """Check the WAL's cluster ID, because entry indexes repeat after a restore."""
         id_ = wal.read_beginning(io.BytesIO(beginning)).cluster_id
         if id_ and f"{id_:x}" != self._cluster_id:
             raise HostError("its WAL is that of another cluster", host=self.remote.name)

@@ -1,4 +1,4 @@
-"""Find in the cluster's own history how keys were right before they were deleted."""
+"""Search the cluster's history for the revision just before keys were deleted."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ SAMPLE_SIZE = 100  # keys; etcd allows 128 requests in a transaction
 
 
 def last_revision_with(client: KeyClient, keys: Sequence[bytes], start: int) -> int:
-    """The last revision at which all of these keys existed, as they did at ``start``.
+    """Return the last revision at which all of ``keys`` existed.
 
-    They may have been deleted and written again before. So it goes back from now in
-    growing steps, and then searches between the last two. A revision that the cluster
-    has dropped counts as one with them: whoever reads it finds out.
+    They must have existed at ``start``. Only a sample of them is checked. They may have
+    been deleted and recreated earlier, so search backward from the current revision in
+    growing steps, and then bisect the last step. A compacted revision counts as a
+    match; the caller gets the error when it reads that revision.
     """
     sample = keys[:: len(keys) // SAMPLE_SIZE + 1]
     end = client.revision()

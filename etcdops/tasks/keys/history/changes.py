@@ -1,5 +1,8 @@
-"""snapshot.changes: what happened to the keys, from a backup, and the commands that go
-back to before it."""
+"""The ``snapshot.changes`` task: summarize changes to keys, and how to undo them.
+
+Related changes are merged into groups, one per row. The *suspect* is the group that
+most likely did the damage, and the suggested commands restore the state before it.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ from etcdops.tasks.keys.history.writers import UNKNOWN, dedupe_by_client
 
 MAX_ROWS = 20
 RECORD_DELAY = timedelta(seconds=15)
-MAX_NAMED_WRITERS = 2  # of a change that are shown by name
+MAX_NAMED_WRITERS = 2  # per row; more are only counted
 KUBERNETES_AUDIT_NOTE = (
     "etcd sees only the API server; who has asked that is in Kubernetes' audit log"
 )
@@ -76,12 +79,14 @@ def changes(
     base: str | None = None,
     etcd: str | None = None,
 ) -> None:
-    """Show the largest changes of the keys that begin with ``prefix``, the newest
-    first.
+    """Show the largest changes to the keys under ``prefix``, newest first.
 
-    ``since`` is a time or a revision; '' means all that the backup has.
-    ``with_noise``: also what Kubernetes writes all the time. ``base`` and ``etcd`` are
-    for a data folder.
+    Args:
+        which: A backup, snapshot file or data directory; None for the cluster.
+        since: A time or a revision; '' for all the history that the source has.
+        with_noise: Include Kubernetes' routine writes, such as leases and events.
+        base: For a data directory, the snapshot to replay its WAL onto.
+        etcd: For a data directory, the etcd to replay its WAL with.
     """
     is_named = which is not None
     dir_flags = parse_data_dir_flags(which, base, etcd)
@@ -180,7 +185,7 @@ def changes(
 def largest_changes(
     groups: ChangeGroups, deletions: Iterable[Deletion], prefix: bytes, after: int
 ) -> list[ChangeGroup]:
-    """The rows to show, the newest first."""
+    """Return the groups to show, newest first."""
     series = merge_series(_filter_deletions(deletions, prefix, after))
     link_bursts(series)
     shown = sorted(series, key=attrgetter("count", "first"))[-MAX_ROWS * 3 // 4 :]
@@ -202,8 +207,11 @@ def _filter_deletions(
 
 
 def find_suspect_change(rows: Sequence[ChangeGroup]) -> ChangeGroup | None:
-    """Controllers change objects all the time, so that is never taken for it. A
-    deletion of Kubernetes comes before all but a larger deletion of keys."""
+    """Return the change that most likely did the damage, if there is one.
+
+    Updates of Kubernetes objects never qualify, because controllers make them all the
+    time. A Kubernetes deletion outranks everything but a larger deletion of other keys.
+    """
     deletions = [row for row in rows if isinstance(row, Deletion)]
     if not deletions:
         return most_damaging(row for row in rows if not row.changes_objects)
@@ -214,7 +222,7 @@ def find_suspect_change(rows: Sequence[ChangeGroup]) -> ChangeGroup | None:
 
 
 def _undo_parts(suspect: ChangeGroup) -> Sequence[ChangeGroup]:
-    """What has to be undone, in that order."""
+    """Return the parts of ``suspect`` in the order in which to undo them."""
     return in_undo_order(suspect.burst) if isinstance(suspect, Deletion) else [suspect]
 
 
@@ -231,7 +239,7 @@ def _revision_before(suspect: ChangeGroup) -> int | None:
 def _parse_since(
     run: Run, since: str, *, query_hosts: bool = True
 ) -> PointTarget | None:
-    """None for '' and for revision 0, which leave nothing out."""
+    """Parse --since; return None for '' or revision 0, which exclude nothing."""
     if since.isdecimal():
         return AtRevision(int(since)) if int(since) else None
     if since and not query_hosts:
@@ -246,15 +254,14 @@ def _parse_since(
 def _require_target_reached(
     since_target: PointTarget | None, change_log: ChangeLog
 ) -> None:
-    """``UsageError`` if what was ``change_log`` ends before the ``since_target`` time, so that it
-    cannot tell what happened since."""
+    """Raise ``UsageError`` if ``change_log`` ends before the --since target."""
     end = (
         change_log.known[-1].time
         if change_log.known and not change_log.is_current
         else None
     )
     match since_target:
-        # the next revision is what a script asks for that has seen the newest one
+        # Allow one revision past the newest, which a polling script would request.
         case AtRevision(revision) if revision > change_log.revision + 1:
             is_time = time_args.is_time(f"@{revision}")
             raise UsageError(
@@ -272,8 +279,10 @@ def _require_target_reached(
 def describe_span(
     change_log: ChangeLog, since_target: PointTarget | None, older_hint: str
 ) -> str:
-    """From when on the changes were looked at; and how to look ``older_hint``, if that is
-    not as far as was ``since_target``."""
+    """Describe how far back the changes were examined.
+
+    Append ``older_hint`` unless that is exactly as far as the user requested.
+    """
     text = f"looked at all changes after revision {change_log.after}"
     if not change_log.known:
         return f"{text}; no times are known"
@@ -313,8 +322,10 @@ def older_backup_hint(change_log: ChangeLog, backups: Sequence[Manifest]) -> str
 def _rows(
     groups: Sequence[ChangeGroup], known: Sequence[RevisionTime], in_hex: bool
 ) -> list[tuple[str, ...]]:
-    """Such as '2026-12-20 14:32  revision 81240  by shop through etcd02  deleted 10,412
-    keys below /registry/', in columns; without 'by' if nothing is known of anybody."""
+    """Return the table rows: time, revisions, writers and a description.
+
+    Omit the writers column if no writer is known.
+    """
     columns = [
         [format_change_time(group, known) for group in groups],
         [_describe_revisions(group) for group in groups],
@@ -327,7 +338,7 @@ def _rows(
 
 
 def _describe_writers(group: ChangeGroup) -> str:
-    """Such as 'by shop through etcd02' or 'by 3 clients'."""
+    """Return text such as 'by shop through etcd02' or 'by 3 clients'."""
     writers = dedupe_by_client(group.writers)
     if len(writers) > MAX_NAMED_WRITERS:
         return f"by {len(writers)} clients"
@@ -335,7 +346,7 @@ def _describe_writers(group: ChangeGroup) -> str:
 
 
 def describe(group: ChangeGroup, in_hex: bool) -> str:
-    """Such as 'deleted 10,412 keys below /registry/'."""
+    """Return text such as 'deleted 10,412 keys below /registry/'."""
     if isinstance(group, Deletion):
         return str(group)
     name = to_single_line(group.prefix, in_hex)
@@ -350,8 +361,7 @@ def describe(group: ChangeGroup, in_hex: bool) -> str:
 
 
 def undo_commands(suspect: ChangeGroup, backup: str) -> Iterator[str]:
-    """The commands that bring back what was there before the ``suspect``: only these
-    keys, or everything."""
+    """Yield commands that undo ``suspect``: for its keys, then for the cluster."""
     name = f"{shlex.quote(backup)} " if backup else ""
     yield from restore_keys_commands(suspect, backup)
     if (before := _revision_before(suspect)) is not None:
@@ -359,7 +369,7 @@ def undo_commands(suspect: ChangeGroup, backup: str) -> Iterator[str]:
 
 
 def restore_keys_commands(suspect: ChangeGroup, backup: str) -> list[str]:
-    """A command for each part of the ``suspect``, in the order to type them."""
+    """Return a restore-keys command for each part of ``suspect``, in order."""
     snapshot = f"--snapshot={shlex.quote(backup)} " if backup else ""
     return [_restore_keys_command(part, snapshot) for part in _undo_parts(suspect)]
 
@@ -373,7 +383,7 @@ def _restore_keys_command(part: ChangeGroup, snapshot: str) -> str:
         keys = target.flags
         flags = ""
     command = f"{with_typed_name('inv restore-keys ')}{keys}"
-    if not _has_known_start(part):  # it looks further back by itself
+    if not _has_known_start(part):  # restore-keys searches further back itself
         return command
     return f"{command} {snapshot}--revision={part.first - 1}{flags}"
 
@@ -384,8 +394,10 @@ def _describe_revisions(group: ChangeGroup) -> str:
 
 
 def format_change_time(group: ChangeGroup, known: Sequence[RevisionTime]) -> str:
-    """Such as '2026-12-20 14:30 to 14:32'; 'by' that time, if nobody knows the
-    minute."""
+    """Return text such as '2026-12-20 14:30 to 14:32', or '' if it is unknown.
+
+    The text starts with 'by' if only an upper bound is known.
+    """
     first = revision_times.time_of(group.first, known)
     last = revision_times.time_of(group.last, known)
     if not first or not last:
@@ -394,7 +406,7 @@ def format_change_time(group: ChangeGroup, known: Sequence[RevisionTime]) -> str
     since = max((time for time in earlier if first - time <= MAX_GAP), default=None)
     by = "" if since else "by "
     if since:
-        # a host records the revision at the end of each minute; a busy one a bit later
+        # A host records the revision as each minute ends, or slightly later if busy.
         first, last = (max(time - RECORD_DELAY, since) for time in (first, last))
     start_time = f"{first.astimezone():%Y-%m-%d %H:%M}"
     end = f"{last.astimezone():%Y-%m-%d %H:%M}"

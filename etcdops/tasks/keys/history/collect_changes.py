@@ -1,5 +1,7 @@
-"""Collects what happened to the keys: from the history of a snapshot, and where that
-begins too late, from a WAL."""
+"""Collect the changes to keys from a snapshot's history or from a WAL replay.
+
+The WAL is used if the snapshot's history does not go back far enough.
+"""
 
 from __future__ import annotations
 
@@ -47,12 +49,16 @@ NO_WRITERS_WARNING = (
 
 @dataclass(frozen=True)
 class ChangeLog:
-    """The changes after the revision ``after``, up to ``revision``.
+    """The changes after revision ``after``, up to and including ``revision``.
 
-    ``name``: of the snapshot or backup that they come from. ``stored``: that name, if
-    a command can take the keys from there. ``is_current``: no later change is missing.
-    ``deletions``: those of Kubernetes, which are not in the ``groups``; also earlier
-    ones, and those of other keys.
+    Attributes:
+        name: The snapshot or backup that the changes come from.
+        stored: The same name if commands can fetch that backup from the store, or ''.
+        known: The known times of revisions.
+        has_writers: Whether the clients that made the changes could be determined.
+        is_current: Whether the log extends to the present.
+        deletions: The Kubernetes deletions, which are not part of ``groups``. They are
+            not filtered by revision or prefix.
     """
 
     name: str
@@ -83,8 +89,11 @@ class ChangeLog:
 
 
 class KeyFilter(NamedTuple):
-    """The keys that begin with ``prefix``; of Kubernetes' own routine, such as leases
-    and events, only ``with_noise`` or if the prefix names them."""
+    """A selection of the keys under ``prefix``.
+
+    Routine Kubernetes objects, such as leases and events, are included only if
+    ``with_noise`` is set or the prefix selects them explicitly.
+    """
 
     prefix: bytes
     with_noise: bool = False
@@ -96,7 +105,7 @@ def classify_changes(
     after: int,
     writer_of: Callable[[int], Writer] = lambda revision: UNKNOWN,
 ) -> tuple[ChangeGroups, list[Deletion]]:
-    """The deletions of Kubernetes, and the groups of all other changes."""
+    """Return the grouped ordinary changes, and separately the Kubernetes deletions."""
     deletions = Deletions(
         with_noise=keys.with_noise or selects_routine_objects(keys.prefix)
     )
@@ -109,7 +118,7 @@ def classify_changes(
 def collect_from_backup(
     backups: Backups, stored: SnapshotRef, since: PointTarget | None, keys: KeyFilter
 ) -> ChangeLog:
-    """All that one backup has in its own history."""
+    """Collect the changes in the history of a single backup."""
     snapshot = find_snapshot(backups, stored)
     known = revision_times.from_backup(
         snapshot.manifest, backups.repository.manifests()
@@ -121,8 +130,11 @@ def collect_from_backup(
 def collect_until_now(
     backups: Backups, since: PointTarget | None, keys: KeyFilter
 ) -> ChangeLog:
-    """From ``since`` on, or as far back as backups and WALs allow; also from before a
-    restore. Without ``since``, what etcd's own history has."""
+    """Collect the changes from ``since`` to the present, even across restores.
+
+    Go back only as far as the backups and WALs allow. Without ``since``, use just the
+    history that etcd has not compacted.
+    """
     executor = Executor.with_hosts(backups)
     timelines = executor.catalog.unchosen_running[:1] or executor.catalog.followed
     timelines = [
@@ -131,7 +143,7 @@ def collect_until_now(
         if timeline.running or timeline.backups or timeline.wals
     ]
     if not timelines:
-        return collect_from_backup(backups, Latest(), since, keys)  # which says why not
+        return collect_from_backup(backups, Latest(), since, keys)  # reports the reason
     if isinstance(since, AtTime):
         executor.read_times_around(since)
     change_log = _collect_from_timeline(executor, timelines[0], since, keys)
@@ -140,7 +152,7 @@ def collect_until_now(
             break
         revisions = (record.revision for record in later.times_near(later.began))
         has_gap = change_log.after > min(revisions, default=0)
-        # Before 3.4.27 and 3.5.10, a restore makes etcd count the same revisions again.
+        # Before 3.4.27 and 3.5.10, etcd reuses revision numbers after a restore.
         if has_gap or timeline.revision > change_log.after:
             break
         backups.run.ui.step(f"Look before the restore, on timeline {timeline.id}")
@@ -217,7 +229,7 @@ def _collect_from_snapshot(
 def _collect_from_wal(
     executor: Executor, last: Snapshot | None, after: int, keys: KeyFilter, plan: Plan
 ) -> ChangeLog:
-    """The changes along a plan, which are checked against the ``last`` snapshot."""
+    """Collect changes by replaying ``plan``, and verify the result against ``last``."""
     run = executor.backups.run
     timeline = plan.timeline
     members = member_names(timeline.running, timeline.backups)
@@ -248,8 +260,7 @@ def collect_from_replay(
     members: Mapping[int, str],
     config: Config | None,
 ) -> ChangeLog:
-    """The changes in the history of the replay's base, and those in the WAL up to the
-    revision ``end``."""
+    """Collect the changes in the base snapshot, then in the WAL up to ``end``."""
 
     @cache
     def writer(kind: str, client: str, member: int) -> Writer:
@@ -259,7 +270,8 @@ def collect_from_replay(
     oldest = (base and base.info.compact_revision) or 0
     first = max(after, oldest)
     newest = wal.revision
-    # of the two newest revisions: a revision is known to end when the next begins
+    # Keep the writers of the last two revisions, because the end of one revision is
+    # detected only when the next one starts.
     writers: deque[Writer] = deque(maxlen=2)
 
     def writer_of(revision: int) -> Writer:

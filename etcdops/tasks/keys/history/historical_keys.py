@@ -1,5 +1,8 @@
-"""Reads keys as they were earlier: from the history of the cluster, from a backup, or
-from a file that `inv get PREFIX --prefix --json` has written."""
+"""Read the earlier values of keys.
+
+The source is the cluster's history, a backup, a WAL replay, or a file written by
+``inv get PREFIX --prefix --json``.
+"""
 
 from __future__ import annotations
 
@@ -54,8 +57,11 @@ OTHER_SOURCE_HINT = (
 def get_at(
     run: Run, key: str, at: str, revision: int, *, prefix: bool, in_hex: bool
 ) -> None:
-    """Print the value that a key had at a time; with ``prefix`` those of all keys that
-    began with ``key``. ``revision`` must be 0: it excludes a time."""
+    """Print the value that ``key`` had at the time ``at``.
+
+    With ``prefix``, print all keys under ``key``. ``revision`` must be 0, because --at
+    and --revision are mutually exclusive.
+    """
     name = parse_key(key, in_hex)
     wanted = parse_point_target(run, None, at, str(revision) if revision else None)
     source, keys, _ = read_backup(run, "", wanted, name)
@@ -75,7 +81,7 @@ def get_at(
 
 
 def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
-    """The keys in a file that `inv get PREFIX --prefix --json` has written."""
+    """Read the keys in a file written by ``inv get PREFIX --prefix --json``."""
     with file_errors(path, "read"):
         content = path.read_bytes()
     try:
@@ -108,7 +114,7 @@ def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
 def read_history(
     client: KeyClient, prefix: bytes, revision: int
 ) -> dict[bytes, KeyValue] | None:
-    """The keys at a revision; None if the cluster has dropped that history."""
+    """Read the keys at ``revision`` from the cluster; None if it was compacted."""
     try:
         return live_keys(client.read(prefix or b"\0", range_end(prefix), revision))
     except OpsError as error:
@@ -128,11 +134,14 @@ def read_backup(
     source: SnapshotRef | PointTarget | None,
     prefix: bytes,
 ) -> tuple[str, dict[bytes, KeyValue], str]:
-    """The keys in a backup or at a point in time; for None, in the latest backup.
+    """Read the keys under ``prefix`` from a backup or at a point in time.
 
-    Returns the name of the backup, its keys, and how to take them from elsewhere.
+    Args:
+        id_: The cluster ID, if known.
+        source: What to read; None means the latest backup.
 
-    ``id_`` is the id of this cluster, if known.
+    Returns:
+        A description of the source, its keys, and a hint about other sources.
     """
     with find.open_backups(run, id_) as backups:
         return read_from(backups, source, prefix)
@@ -144,8 +153,10 @@ def read_from(
     prefix: bytes,
     is_needed: Callable[[bytes], bool] = lambda key: True,
 ) -> tuple[str, dict[bytes, KeyValue], str]:
-    """``read_backup`` with backups that are open. ``is_needed`` chooses among the keys
-    that begin with ``prefix``."""
+    """Read keys like ``read_backup``, from ``backups`` that are already open.
+
+    ``is_needed`` further filters the keys under ``prefix``.
+    """
 
     def collect(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
         matching = (change for change in changes if change.key.startswith(prefix))
@@ -173,7 +184,7 @@ def read_from(
         warn_if_stale_or_foreign(backups, latest.name, latest)
         with executor.attempt():
             snapshot = executor.fetch(latest)
-        if executor.damage.files:  # an older backup and the WAL may have the same
+        if executor.damage.files:  # fall back to an older backup plus the WAL
             same_revision = AtRevision(latest.revision, timeline=latest.cluster_id)
             return *_keys_at(
                 executor, same_revision, prefix, collect
@@ -189,10 +200,10 @@ def _keys_at(
     prefix: bytes,
     collect: Callable[[Iterable[KeyValue]], dict[bytes, KeyValue]],
 ) -> tuple[str, dict[bytes, KeyValue]]:
-    """The keys at a time or revision, and in words where they are from."""
+    """Return a description of the source, and the keys at ``target``."""
     run = executor.backups.run
-    # A later snapshot cannot prove a value that was replaced before it. So a value that
-    # goes into a cluster never comes from the replay in Python.
+    # A later snapshot cannot verify a value that had already been overwritten, so
+    # values that will be written to a cluster never come from the Python replayer.
     is_read_only = run.task == "get" or run.dry_run
 
     def read(replay: PlanReplay, wal: WalReplay[Replayer]) -> dict[bytes, KeyValue]:
@@ -229,8 +240,10 @@ def _up_to(changes: Iterable[KeyValue], revision: int) -> Iterable[KeyValue]:
 
 
 def _deletion_hint(snapshot: Snapshot, name: str, prefix: bytes) -> str:
-    """How to bring back the keys whose deletion is in the history of the backup
-    ``name``; if nothing seems to be lost, how to take them from elsewhere."""
+    """Return a hint for restoring keys that were deleted in the snapshot's history.
+
+    If nothing seems to be lost, return the general hint about other sources.
+    """
     after = snapshot.info.compact_revision or 0
     groups, deletions = classify_changes(
         read_changes(snapshot.path), KeyFilter(prefix), after
@@ -245,8 +258,10 @@ def _deletion_hint(snapshot: Snapshot, name: str, prefix: bytes) -> str:
 
 
 def live_keys(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
-    """The keys that are left after ``changes``; ``UsageError`` if they are too large
-    for the memory here."""
+    """Return the keys that exist after ``changes``.
+
+    Raise ``UsageError`` if they exceed ``MAX_SIZE`` at any point.
+    """
     values: dict[bytes, KeyValue] = {}
     size = 0
     for change in changes:

@@ -1,4 +1,7 @@
-"""snapshot.changes for a snapshot file or a data folder, without config.yaml."""
+"""Run ``snapshot.changes`` on a snapshot file or a data directory.
+
+Neither needs config.yaml or a running cluster.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ from etcdops.tasks.keys.history.collect_changes import (
 def parse_data_dir_flags(
     argument: str | None, base: str | None, etcd: str | None
 ) -> DataDirFlags | None:
-    """None unless ``argument`` names a data folder, or an archive of one."""
+    """Return the flags if ``argument`` is a data directory or an archive of one."""
     if argument:
         path = parse_path_argument(argument, "--snapshot")
         with file_errors(path, "read"):
@@ -52,7 +55,7 @@ def parse_data_dir_flags(
 
 
 def standalone_file(run: Run, stored: SnapshotRef) -> LocalFile | None:
-    """``stored``, if it is a file of which the store and the hosts know nothing."""
+    """Return ``stored`` if it is a local file to read without the store or hosts."""
     file = plain_file(run, stored)
     is_backup = file and run.has_config and manifest_path(file.path).is_file()
     return None if is_backup else file
@@ -104,8 +107,12 @@ def show_undo_command(
     suspect: ChangeGroup | None,
     before: int | None,
 ) -> None:
-    """``source`` is a data folder or a file. ``before``: the revision before the
-    ``suspect``, if the history has it."""
+    """Print the command that recovers the state before ``suspect``.
+
+    Args:
+        source: The data directory or the snapshot file.
+        before: The revision before ``suspect``, or None if the history starts later.
+    """
     if not suspect or not before:
         return
     if isinstance(source, DataDirFlags):

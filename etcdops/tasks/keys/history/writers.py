@@ -1,8 +1,8 @@
-"""Finds out which client has written each revision in a backup.
+"""Determine which client wrote each revision in a backup.
 
-A member's WAL has every request with the name of its client. Which revision a request
-has written follows from those before it. So the WAL is read from a time on at which
-its host has recorded both, as record-times.sh does every minute.
+A member's WAL records the client of every request, but not the resulting revision,
+which depends on all earlier requests. So reading starts at an entry whose revision is
+known: record-times.sh records such a pair on each host every minute.
 """
 
 from __future__ import annotations
@@ -36,13 +36,15 @@ from etcdops.remote.ssh import Host
 
 
 class Writer(NamedTuple):
-    """Who has written something.
+    """The origin of a write.
 
-    ``client`` is the name in its certificate, or the user that it has logged in as; ''
-    if it has none. ``kind``: ``application``, ``operator``, ``gateway`` (it has the
-    certificate of a member: a client of etcd's JSON gateway, or etcdctl on an adopted
-    host), ``lease`` (etcd has deleted the keys, because their lease has ended), or
-    ``unknown``. ``member`` took the request; '' if that is unknown.
+    Attributes:
+        kind: ``application``, ``operator``, ``gateway``, ``lease`` or ``unknown``. A
+            ``gateway`` used a member's certificate, as do clients of etcd's JSON
+            gateway and etcdctl on an adopted host. ``lease`` means that etcd deleted
+            the keys because their lease ended.
+        client: The certificate's common name or the etcd user, or '' if there is none.
+        member: The member that received the request, or '' if it is unknown.
     """
 
     kind: str
@@ -64,12 +66,12 @@ UNKNOWN = Writer("unknown", "", "")
 
 
 def client_kind(client: str, config: Config | None) -> str:
-    """What a client is that has this name in the WAL."""
+    """Return the ``Writer.kind`` for a client name in the WAL."""
     if not client:
         return "unknown"
     if not config:
         return "operator" if client == ROOT else "application"
-    if client in config.names:  # the gateway has used the certificate of its member
+    if client in config.names:  # the gateway uses its member's certificate
         return "gateway"
     return "operator" if client in (ROOT, config.auth.user) else "application"
 
@@ -77,8 +79,10 @@ def client_kind(client: str, config: Config | None) -> str:
 def member_names(
     views: Mapping[str, View], backups: Iterable[Manifest] = ()
 ) -> dict[int, str]:
-    """The names of the members by the lowest 16 bits of their ids, which each request
-    in a WAL has; those that two members share are left out."""
+    """Map the low 16 bits of each member ID to the member's name.
+
+    A request in the WAL includes only these bits. Ambiguous values are omitted.
+    """
     members = {
         int(member.id, 16): member.name
         for backup in backups
@@ -95,9 +99,9 @@ def member_names(
 
 
 def followers_first(views: HostResults[View]) -> list[str]:
-    """The members that belong to the quorum, those with less to do first.
+    """Return the members that have a leader, with the busier leader itself last.
 
-    The WAL of one that is cut off may end with requests that no other member has.
+    An isolated member is excluded, because its WAL may end with uncommitted requests.
     """
     running = [
         name for name, view in views.items() if view.status and view.status.leader
@@ -108,8 +112,10 @@ def followers_first(views: HostResults[View]) -> list[str]:
 def find_writers(
     run: Run, snapshot: Snapshot, after: int, work: Path
 ) -> dict[int, Writer]:
-    """Who has written each revision of ``snapshot`` after a revision, as far as the WAL
-    of a member tells; {} if none does."""
+    """Return the writer of each revision in ``snapshot`` later than ``after``.
+
+    The result covers only what a member's WAL still has, and may be empty.
+    """
     manifest = snapshot.manifest
     if not manifest or not manifest.cluster_id or snapshot.info.revision <= after:
         return {}
@@ -118,8 +124,8 @@ def find_writers(
     oldest = max(snapshot.info.compact_revision or 0, 1)
     newest = snapshot.info.revision
     script_args = int(manifest.cluster_id, 16), max(after, oldest), oldest, newest
-    # What comes later in the WAL is not in the backup. But a rescue may be
-    # from another etcd, which counts the entries in another way.
+    # Entries after the backup's last one are irrelevant. A rescue backup has no usable
+    # limit, because it may come from another etcd with different entry indexes.
     is_stored = manifest.purpose == "backup"
     last = last_entry_in(snapshot.path) if is_stored else sys.maxsize
     reason: object = "this backup is from before a restore, or of another cluster"
@@ -147,12 +153,11 @@ def find_writers(
 def find_writer(
     requests: Iterable[Request], members: Mapping[int, str], config: Config | None
 ) -> Writer:
-    """Who has sent one of these ``requests``; ``UNKNOWN`` if it may be one of several
-    clients."""
+    """Return the common writer of ``requests``, or ``UNKNOWN`` if it is ambiguous."""
     writers = set()
     for request in requests:
         kind = client_kind(request.client, config)
-        # with authentication on, etcd ends a lease as root
+        # With authentication enabled, etcd revokes an expired lease as root.
         if request.kind == "lease revoke" and request.client in ("", ROOT):
             kind = "lease"
         member = members.get(request.member, "")
@@ -162,7 +167,7 @@ def find_writer(
 
 
 def dedupe_by_client(writers: set[Writer]) -> set[Writer]:
-    """``writers``; without the members, if one client has used several."""
+    """Return ``writers``, dropping the members if any client used more than one."""
     clients = {writer._replace(member="") for writer in writers}
     return clients if len(clients) < len(writers) else writers
 
@@ -170,11 +175,15 @@ def dedupe_by_client(writers: set[Writer]) -> set[Writer]:
 def _read_wal(
     run: Run, script_args: tuple[int, ...], last: int, path: Path, host: Host
 ) -> tuple[int, list[Request]]:
-    """The requests in the WAL of the member on ``host``, from shortly before a revision
-    to the entry ``last``; and the revision before the first of them.
+    """Fetch and parse part of the WAL on ``host``.
 
-    ``script_args`` are those of wal-since.sh. ``path`` is for the WAL, until it is
-    read.
+    Args:
+        script_args: The arguments for wal-since.sh, which determine where to start.
+        last: The last entry to read.
+        path: A temporary file for the download.
+
+    Returns:
+        The revision before the first request, and the requests.
     """
     script = partial(host.run, host_scripts.WAL_SINCE, *map(str, script_args))
     with run.ui.transfer("fetch the WAL from") as progress:
