@@ -15,8 +15,8 @@ from etcdops.remote.runs.run import Run
 
 RENEW_IN_POD_HINT = "on that host: `kubeadm certs renew apiserver-etcd-client`"
 RENEW_HINT = (
-    "to make a new one: `inv client.add kubernetes`; its kubeadm.yaml says where to"
-    " copy it"
+    "to issue a new one: `inv client.add kubernetes`; the generated kubeadm.yaml"
+    " explains where to copy it"
 )
 
 
@@ -77,5 +77,5 @@ def find_on_hosts(run: Run) -> dict[str, ApiServer]:
         lambda host: parse(Report(host.run(host_scripts.API_SERVER_LOGIN).stdout))
     )
     for error in responses.errors.values():
-        run.ui.warn(f"{error}; an API server there is left out")
+        run.ui.warn(f"{error}; could not check for an API server there")
     return {name: server for name, server in responses.items() if server}

@@ -65,7 +65,7 @@ class ApplicationHooks:
     def _assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         if who := LOCKED_OUT_CLIENTS.get(effect):
             connected = connected_clients.describe(run.fleet)
-            yield Reason(f"this shuts out every client {who}; {connected}")
+            yield Reason(f"this locks out every client {who}; {connected}")
         for application in self.applications or ():
             yield from application.assess_impact(run, effect)
 
@@ -85,7 +85,7 @@ class ApplicationHooks:
 def _confirm_harmful_effects(run: Run, harmful: set[Effect]) -> None:
     """Ask for confirmation on behalf of tasks that have no prompt of their own."""
     if harmful & {ClientImpact.RESTARTS, ClientImpact.CLOSED_PORT}:
-        run.confirm("The members restart now", otherwise="no member was restarted")
+        run.confirm("The members will now restart", otherwise="no member was restarted")
     if any(isinstance(effect, KeyEdit) and not effect.is_prefix for effect in harmful):
         run.confirm("This changes a key of that application")
 

@@ -33,8 +33,8 @@ SYSTEM_NAMESPACE_KEY = "namespaces/kube-system"
 # The value ends up in a shell command, so accept only a plain path.
 CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
 NEW_FILES_HINT = (
-    "`inv client.add kubernetes`; copy its three files as its kubeadm.yaml says, and"
-    " restart each API server"
+    "`inv client.add kubernetes`; copy its three files as described in the generated"
+    " kubeadm.yaml, and restart each API server"
 )
 
 
@@ -87,19 +87,22 @@ class Kubernetes:
     def assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         match effect:
             case ClientImpact.OUTAGE:
-                yield Reason(f"{self} answers no request without etcd; pods go on")
+                yield Reason(
+                    f"{self} cannot serve requests without etcd; pods keep running"
+                )
             case Revoked(name, prefix) if self.prefix.startswith(prefix):
-                yield Reason(f"{self} stops if it logs in as {name}")
+                yield Reason(f"{self} will stop working if it logs in as {name}")
             case KeyEdit() if effect.touches(self.prefix):
                 yield Reason(
-                    f"{self} keeps its objects there, and none of its checks and"
-                    " finalizers sees this change",
-                    "kubectl changes them safely",
+                    f"{self} stores its objects there, and this change bypasses its"
+                    " validation and finalizers",
+                    "use kubectl to change them safely",
                 )
             case ClientImpact.COMPACTION:
                 yield Reason(
-                    f"{self} still needs the last minutes of the history: lists that"
-                    " are under way may fail, and their clients begin again"
+                    f"{self} still needs the last few minutes of history: list"
+                    " requests in progress may fail, and their clients will have to"
+                    " restart them"
                 )
             case (
                 ClientImpact.CLOSED_PORT
@@ -107,12 +110,14 @@ class Kubernetes:
                 | ClientImpact.CLOSED_HTTPS
             ):
                 yield Reason(
-                    f"{self} stops unless --etcd-servers has the new endpoints",
+                    f"{self} will stop working unless --etcd-servers has the new"
+                    " endpoints",
                     f"add {','.join(_new_endpoints(run, effect))} there first",
                 )
             case ClientImpact.NEW_CA:
                 yield Reason(
-                    f"{self} stops unless it gets new files before stages 2 and 3",
+                    f"{self} will stop working unless it gets new files before stages"
+                    " 2 and 3",
                     NEW_FILES_HINT,
                 )
             case ClientImpact.NEW_CA_SIGNS | ClientImpact.OLD_CA_ENDS:
@@ -123,7 +128,9 @@ class Kubernetes:
 
     def wait(self, run: Run, seconds: float | None = None) -> Iterator[RecoveryStatus]:
         if not self.servers:
-            yield RecoveryStatus(False, "Kubernetes: etcd does not show any API server")
+            yield RecoveryStatus(
+                False, "Kubernetes: no API server is registered in etcd"
+            )
             return
         first_revision = 0
 
@@ -162,12 +169,14 @@ class Kubernetes:
         """
         nodes = "every other node" if in_pods else "every node"
         yield Reason(
-            f"Kubernetes: pods may run that the snapshot does not have; on {nodes}",
+            "Kubernetes: pods that are not in the snapshot may still be running; on"
+            f" {nodes}",
             "`systemctl restart kubelet`",
         )
         if self.kubeadm_manages_etcd and not in_pods:
             yield Reason(
-                "kubeadm takes etcd for its own again, so its next upgrade would fail",
+                "the restored kubeadm configuration says that kubeadm manages etcd, so"
+                " its next upgrade would fail",
                 f"`{external_etcd_command(run.config.client_urls, self.pki)}`",
             )
 
@@ -201,16 +210,16 @@ def ca_rotation_refusals(
     for host, server in servers.items():
         hint = NEW_FILES_HINT
         if not server.trusts(new_ca):
-            why = f"{server.ca_file} does not have the new CA"
+            why = f"{server.ca_file} does not contain the new CA"
         elif stage is ClientImpact.OLD_CA_ENDS and not server.is_signed_by(new_ca):
-            why = f"{server.certificate_file} is from the old CA"
+            why = f"{server.certificate_file} is not signed by the new CA"
         elif stage is ClientImpact.NEW_CA_SIGNS and not server.has_read_ca:
             why = f"it has not read {server.ca_file} yet"
             hint = f"restart it: `inv ssh {host} kill {server.pid}`"
         else:
             continue
         yield Refused(
-            f"the next stage would shut its API server out: {why}",
+            f"the next stage would lock out its API server: {why}",
             host=host,
             hint=f"{hint}; then run the same command again",
             kind="api-server-not-ready",

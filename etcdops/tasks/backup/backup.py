@@ -128,12 +128,13 @@ def _finish(
     if not catalog.history.accepts(manifest.cluster_id):
         reason = running_restore(views) or unchosen_reason(catalog, repository.id_)
         run.ui.warn(
-            f"this backup does not become the latest, because nobody has chosen"
-            f" its timeline; {reason.hint}"
+            "this backup does not become the latest, because its timeline has not been"
+            f" chosen; {reason.hint}"
         )
     elif quorum_and_leader.is_corrupt(views):
         run.ui.warn(
-            "no old backup was deleted: one from before the alarm CORRUPT may be needed"
+            "no old backups were deleted: one from before the CORRUPT alarm may be"
+            " needed"
         )
     else:
         try:
@@ -141,7 +142,7 @@ def _finish(
             for name in expire(repository, retention, manifest.name):
                 # Append one at a time, so that an error keeps the names so far.
                 deleted.append(name)
-                run.ui.line(f"{name} deleted, as backup.keep says")
+                run.ui.line(f"{name} deleted according to backup.keep")
         except OpsError as error:
             prune_error = error
     record(run, "backup", manifest.taken, names=exporting_members(views))
@@ -159,7 +160,8 @@ def _finish(
         )
     if prune_error:
         raise OpsError(
-            f"the backup is complete, but old ones were not deleted: {prune_error}",
+            "the backup is complete, but old backups could not be deleted:"
+            f" {prune_error}",
             hint=prune_error.hint,
         )
 
@@ -193,7 +195,7 @@ def _resolve_output_path(run: Run, name: str) -> Path:
     """
     if "://" in name:
         raise UsageError(
-            f"{name} is no file",
+            f"{name} is not a local file",
             hint="to store all backups in a bucket: `inv config backup.s3.bucket NAME`",
         )
     path = Path(name)
@@ -207,5 +209,5 @@ def _resolve_output_path(run: Run, name: str) -> Path:
             if run.config.backup.compress and not stem.endswith(".gz"):
                 stem += ".gz"
             path = path.with_name(f"{stem}.age")
-        require_new_file(path, "name a new file")
+        require_new_file(path, "choose a different file name")
     return path

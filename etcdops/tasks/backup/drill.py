@@ -111,15 +111,15 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
         names[:1],
     )
     for error in results.errors.values():
-        run.ui.warn(f"the test restore is not compared with the cluster: {error}")
+        run.ui.warn(f"could not compare the test restore with the cluster: {error}")
     for name, live in results.items():
         compacted = _normalize_compact_revision(restored, live).compact_revision
         if None in (live.hash, restored.hash) or live.compact_revision != compacted:
             return False
         if live.hash != restored.hash:
             raise Unhealthy(
-                f"{name} holds other data at revision {manifest.revision} than the"
-                f" snapshot: hash {live.hash}, not {restored.hash}",
+                f"the data on {name} differs from the snapshot at revision"
+                f" {manifest.revision}: hash {live.hash}, not {restored.hash}",
                 hint=(
                     "the member or the snapshot is damaged; compare the members:"
                     " `inv check-data`"

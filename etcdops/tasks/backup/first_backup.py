@@ -22,7 +22,9 @@ timeout 5 journalctl --sync # on a busy host the journal is written late
 journalctl --unit=etcdops-backup.service --output=cat --lines=20 |
     sed -n 's/^backup failed: //p' | tail -n 1
 """
-CHANGE = "systemctl start etcdops-backup  (the first backup, if it has the turn)"
+CHANGE = (
+    "systemctl start etcdops-backup  (the first backup, if it is this member's turn)"
+)
 
 
 def first_backup(run: Run, facts: Facts) -> Step:
@@ -34,13 +36,15 @@ def first_backup(run: Run, facts: Facts) -> Step:
     serving = {name: view for name, view in views_of(facts).items() if view.has_quorum}
     id_ = cluster_id_of(serving)
     if not id_:
-        run.ui.warn("there is no quorum, so no backup can be made now; `inv status`")
+        run.ui.warn(
+            "there is no quorum, so the first backup cannot be taken now; `inv status`"
+        )
     names = list(serving) if id_ and not _backup_on_hosts(run, id_) else []
     return Step.on(names, CHANGE, lambda: _take_first_backup(run, names, id_))
 
 
 def _take_first_backup(run: Run, names: list[str], id_: str) -> None:
-    run.ui.step("Make the first backup")
+    run.ui.step("Take the first backup")
     timeout = backup_timeout(run.config) + run.timeout
     failures = run.fleet.all(
         lambda host: host.run(START, timeout=timeout).stdout, names
@@ -50,11 +54,11 @@ def _take_first_backup(run: Run, names: list[str], id_: str) -> None:
         reasons = [
             f"{name}: {reason.strip()}" for name, reason in failures.items() if reason
         ]
-        reason = "; ".join(reasons) or "no member has made it"
+        reason = "; ".join(reasons) or "no member took it"
         raise OpsError(
-            f"backups are scheduled, but the first one has failed: {reason}",
+            f"backups are scheduled, but the first one failed: {reason}",
             hint=(
-                "for the cause, on that host: `journalctl -u etcdops-backup`; then"
+                "check the log on that host: `journalctl -u etcdops-backup`; then"
                 " `inv snapshot.schedule`"
             ),
         )

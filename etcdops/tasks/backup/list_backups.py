@@ -129,7 +129,7 @@ def _show(
 ) -> None:
     manifests = catalog.listing.backups
     if not manifests:
-        explanation = f", because the folder does not exist; {MISSING_STORE_HINT}"
+        explanation = f", because the directory does not exist; {MISSING_STORE_HINT}"
         missing = explanation if catalog.listing.is_missing else ""
         run.ui.result(f"{catalog.listing.where}: no backup{missing}")
         return
@@ -186,7 +186,7 @@ def describe_timelines(catalog: Catalog) -> Iterator[str]:
             state = "in doubt" if history.chosen[1:] else "chosen"
         if fork := history.fork_of(id_):
             state += (
-                f"; a {fork.cause} began it at {show(fork.began)}, from revision"
+                f"; started by a {fork.cause} at {show(fork.began)}, from revision"
                 f" {fork.fork_revision} of {fork.parent}"
             )
         yield f"timeline {describe_timeline(catalog.timeline(id_))}: {state}"

@@ -20,19 +20,19 @@ from etcdops.recovery.snapshots.snapshot_file import temporary_dir
 def new_snapshot_path(to: str) -> Path:
     """Return the --to path, or raise ``UsageError`` if it cannot be a new file."""
     target = parse_path_argument(to, "--to")
-    hint = "name a new file with --to"
+    hint = "pass the path of a new file to --to"
     require_new_file(target, hint)
     if to == "-" or to.endswith("/"):
-        raise UsageError(f"{to} is no file", hint=hint)
+        raise UsageError(f"{to} is not a file name", hint=hint)
     return target
 
 
 def require_new_file(path: Path, hint_if_exists: str) -> None:
     """Raise ``UsageError`` if ``path`` exists or its parent directory does not."""
     if os.path.lexists(path):
-        raise UsageError(f"{path} exists already", hint=hint_if_exists)
+        raise UsageError(f"{path} already exists", hint=hint_if_exists)
     if not path.parent.is_dir():
-        hint = "make this folder first"
+        hint = "create this directory first"
         raise UsageError(f"{path.parent} does not exist", hint=hint)
 
 

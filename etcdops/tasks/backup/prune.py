@@ -50,5 +50,5 @@ def _keep_reason(backup: Manifest, catalog: Catalog, retention: Retention) -> st
     if backup.cluster_id not in catalog.timelines or not catalog.history.is_ours:
         return describe_other_cluster(backup)
     if retention.blocker or backup in retention.expired_backups:
-        return "it is not certain that a restore can do without it"
+        return "a restore might still need it"
     return retention.kept.get(backup.name, "it is not on the chosen timeline")

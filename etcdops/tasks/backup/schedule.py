@@ -69,8 +69,8 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
             name for name, result in http_clients.items() if not result.stdout
         ]:
             run.ui.warn(
-                f"{', '.join(without_client)}: without curl or GNU wget, no backup made there"
-                " can call notify.url"
+                f"{', '.join(without_client)}: curl and GNU wget are both missing, so"
+                " backups taken there cannot call notify.url"
             )
     settings = run.config.backup.schedule
     offset = backup_units.backup_offset(run.config)
@@ -132,7 +132,8 @@ def unschedule(run: Run) -> None:
     execute_plan(run, [step], effects=())
     if not run.dry_run:
         run.ui.result(
-            "done: the hosts make no more backups, and keep the ones that they have"
+            "done: scheduled backups are turned off; the hosts keep their existing"
+            " backups"
             if step.lines
             else "nothing to do"
         )
@@ -145,12 +146,12 @@ def remaining_writers_warning(config: Config) -> str:
     units = LocalUnits.of(config)
     if config.backup.continuous or is_installed(units.archiver):
         return (
-            "the WAL archiver goes on where it runs; to stop it together with upkeep:"
+            "this does not stop the WAL archiver; to stop it together with upkeep:"
             " `inv upkeep.unschedule`; to stop only the archiver:"
             " `inv config --unset backup.continuous`; then `inv upkeep.schedule`"
         )
     if is_installed(units.timer):
-        return "upkeep goes on, and makes backups; to stop it: `inv upkeep.unschedule`"
+        return "upkeep still takes backups; to stop it: `inv upkeep.unschedule`"
     return ""
 
 
@@ -203,11 +204,11 @@ def _foreign_dir_refusals(
     for name, result in files.items():
         content = result.stdout.strip()
         if content or SYSTEM_DIRS.fullmatch(directory):
-            detail = f" and has {content}" if content else ""
+            detail = f" and contains {content}" if content else ""
             yield facts[name].refused(
-                f"{directory} belongs to {owners[name]}{detail}, and scheduled backups need"
-                " their own folder",
-                "set backup.schedule.dir in config.yaml to another one, such as"
-                " /var/backups/etcd",
+                f"{directory} belongs to {owners[name]}{detail}, but scheduled backups"
+                " need their own directory",
+                "set backup.schedule.dir in config.yaml to a different directory, such"
+                " as /var/backups/etcd",
                 kind="folder-of-other-owner",
             )

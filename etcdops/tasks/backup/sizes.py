@@ -46,7 +46,7 @@ def sizes(
     ``by`` is given.
     """
     if by is not None and by not in GROUP_BY_FIELDS:
-        raise UsageError(f"--by is namespace or kind, not {by!r}")
+        raise UsageError(f"--by must be namespace or kind, not {by!r}")
     start = parse_key(prefix, in_hex)
     with key_table() as table:
         with open_snapshot(run, parse_snapshot_ref(which, raw=raw)) as snapshot:

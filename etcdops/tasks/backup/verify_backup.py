@@ -24,7 +24,8 @@ from etcdops.tasks.backup.drill_archive import drill_archive
 from etcdops.tasks.backup.output_file import new_snapshot_path, write_copy
 
 CONFIG_HINT = (
-    "release.archive in a config.yaml can name an etcd; to write one: `inv init`"
+    "you can set release.archive in a config.yaml to a local etcd archive; to create"
+    " that file: `inv init`"
 )
 
 
@@ -96,7 +97,7 @@ def _summary(snapshot: Snapshot, keys: int, drill_result: dict[str, Any] | None)
         f" {format_size(info.size)}"
     )
     if info.raw:
-        text += "; without a SHA-256, some damage cannot be found"
+        text += "; without a SHA-256, some damage cannot be detected"
     if manifest:
         age = describe_age(datetime.now(UTC) - manifest.taken)
         text += f", {age}, from {manifest.member}"
@@ -105,11 +106,11 @@ def _summary(snapshot: Snapshot, keys: int, drill_result: dict[str, Any] | None)
             "hash_as_in_manifest": "its manifest",
             "hash_as_in_cluster": "the cluster",
         }
-        text += f"; a test restore on {drill_result['on']} works"
+        text += f"; a test restore on {drill_result['on']} succeeded"
         if same := [label for key, label in hashes.items() if drill_result.get(key)]:
             text += f", with the same data as {' and '.join(same)}"
         if replayed := drill_result.get("log"):
-            text += f"; the WAL archive leads from {replayed['from']}"
+            text += f"; the WAL archive replays from {replayed['from']}"
             if replayed["same_keys_as"]:
                 text += f" to the keys of {replayed['same_keys_as']}, and"
             text += f" to revision {replayed['revision']}"

@@ -34,8 +34,8 @@ from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.restore_preflight import running_members_not_in_config
 
 LOST_HOSTS_HINT = (
-    "nothing is removed while a host may still run etcd; if it is lost for good, take"
-    " it out of config.yaml, then the same command again"
+    "nothing is removed while a host may still run etcd; if the host is permanently"
+    " lost, remove it from config.yaml and run the same command again"
 )
 
 
@@ -65,7 +65,7 @@ class DestroyPlan:
             fact.has_data and clean_host.is_installed(fact) for fact in facts.values()
         )
         steps = [
-            Step.on(here, "store a last backup", self.backup.store_running),
+            Step.on(here, "store a final backup", self.backup.store_running),
             _remove_upkeep_step(run),
             stop_step(run, self.old.running, facts),
             Step.on(
@@ -126,7 +126,7 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
     steps = destroy_plan.steps()
     if not steps and not run.dry_run:
         _show_leftovers(run, destroy_plan.remains)
-        run.ui.result("nothing to do: these hosts have no etcd of etcdops")
+        run.ui.result("nothing to do: etcdops has no etcd installed on these hosts")
         return
     if old.running:
         run.ui.line(connected_clients.describe(run.fleet))
@@ -138,9 +138,9 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
         return
     _show_leftovers(run, _require_nothing_left(run, delete_data))
     run.ui.result(
-        f"{run.config.cluster.name} is removed from its hosts; to bring it back:"
-        f" `inv restore {shlex.quote(destroy_plan.backup.restore_target)}`; for an empty"
-        " cluster: `inv deploy`"
+        f"{run.config.cluster.name} was removed from its hosts; to restore it:"
+        f" `inv restore {shlex.quote(destroy_plan.backup.restore_target)}`; for an"
+        " empty cluster: `inv deploy`"
     )
 
 
@@ -149,7 +149,7 @@ def _refusals(run: Run, fact: HostFacts) -> Iterator[Refused]:
     if belongs_to_other_tool(fact):
         yield fact.refused(
             "has an etcd that etcdops did not set up",
-            "remove it with the tool that has installed it; or take this host out of"
+            "remove it with the tool that installed it, or remove this host from"
             " config.yaml",
             kind="foreign-etcd",
         )
@@ -187,7 +187,7 @@ def _remove_upkeep_step(run: Run) -> Step:
 
 def _deletions(fact: HostFacts, remains: Leftovers) -> Iterator[str]:
     if fact.data and clean_host.is_installed(fact):
-        yield "delete the data that was set aside now"
+        yield "delete the data that was just set aside"
     for path in remains.data:
         yield f"delete {path}"
     if remains.backups:
@@ -202,7 +202,7 @@ def _require_nothing_left(run: Run, delete_data: bool) -> Mapping[str, Leftovers
     if remaining := plan_lines(new_plan.steps()):
         raise OpsError(
             f"not everything was removed: {'; '.join(remaining)}",
-            hint="correct what was reported, then the same command again",
+            hint="fix the reported problems, then run the same command again",
         )
     return new_plan.remains
 
@@ -210,15 +210,18 @@ def _require_nothing_left(run: Run, delete_data: bool) -> Mapping[str, Leftovers
 def _show_leftovers(run: Run, remains_by_host: Mapping[str, Leftovers]) -> None:
     for name, remains in remains_by_host.items():
         if remains.other:
-            run.ui.line(f"{name}: {remains.other} stays, with the files of others")
+            run.ui.line(
+                f"{name}: {remains.other} is kept, because it contains unmanaged files"
+            )
         for path in remains.of_others:
             run.ui.line(
-                f"{name}: {path} stays, with data of a store or another cluster"
+                f"{name}: {path} is kept, because it contains a store or another"
+                " cluster's data"
             )
         if remains.with_data:
-            run.ui.line(f"{name}: the data stays in {', '.join(remains.with_data)}")
+            run.ui.line(f"{name}: the data is kept in {', '.join(remains.with_data)}")
     if any(remains.with_data for remains in remains_by_host.values()):
         run.ui.line(
-            "it is not encrypted; to delete it permanently, together with the"
+            "this data is not encrypted; to delete it permanently, together with the"
             " backups on the hosts: `inv destroy --delete-data`"
         )

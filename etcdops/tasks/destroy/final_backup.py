@@ -72,7 +72,7 @@ class FinalBackup:
         path = backups.work / "last-snapshot.db"
         manifest = repository.add_rescue(path, snapshot_cluster(run, views, path))
         if manifest not in repository.manifests():
-            raise OpsError("the store has not taken the last backup")
+            raise OpsError("could not write the final backup to the store")
         self.restore_target = manifest.name
         return manifest
 
@@ -95,7 +95,7 @@ class FinalBackup:
             return False
         later = max(revisions, default=0) - self._live_backup.revision
         if later > 0:
-            self.run.ui.line(f"{count(later, 'write')} came after the last backup")
+            self.run.ui.line(f"{count(later, 'write')} came after the final backup")
         return later <= 0
 
     def _clusters(self) -> list[list[str]]:
@@ -107,7 +107,7 @@ class FinalBackup:
         if old.damaged and len(old.survivors) < quorum(len(old.facts)):
             self._warn_or_abort(
                 f"the data of {', '.join(old.damaged)} is damaged",
-                "to save what its WAL has: `inv recover`",
+                "to recover the writes in its WAL: `inv recover`",
             )
         groups: dict[object, list[str]] = {}
         for name in old.survivors:
@@ -122,7 +122,7 @@ class FinalBackup:
         except HostsFailed as error:
             if any(type(failure) is not HostError for failure in error.failures):
                 raise  # for example a lost connection, which a retry may fix
-            self._warn_or_abort(error.summary, "correct that")
+            self._warn_or_abort(error.summary, "fix that error")
             return None
 
     def _store(
@@ -149,7 +149,7 @@ class FinalBackup:
         if rescue in repository.manifests():
             self.restore_target = self.restore_target if is_behind else rescue.name
             return
-        self._warn_or_abort("the store has not taken it", "repair the store")
+        self._warn_or_abort("it could not be written to the store", "repair the store")
         here = repository.local_rescues()
         self.restore_target = next(
             (path for path in here if here[path] == rescue), "latest"

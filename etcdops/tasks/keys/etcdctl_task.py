@@ -122,9 +122,11 @@ def _relay(
 @spinner.paused()
 def _prompt_new_password(user: Sequence[str]) -> bytes:
     """Prompt twice for a new password, and return it as a line for stdin."""
-    password = getpass(f"New password of {' '.join(user)}: ")
+    password = getpass(f"New password for {' '.join(user)}: ")
     if not password or password != getpass("Again: "):
-        raise UsageError("the passwords differ, or are empty", hint="nothing changed")
+        raise UsageError(
+            "the passwords are empty or do not match", hint="nothing was changed"
+        )
     return f"{password}\n".encode()
 
 

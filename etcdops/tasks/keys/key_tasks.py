@@ -156,7 +156,10 @@ def show_value(
     as_object = k8s_object and value.startswith(BINARY) and sys.stdout.isatty()
     if k8s_object and as_object:
         run.ui.data(describe(k8s_object))
-        run.ui.line(f"its {format_size(len(value))} are no text; a pipe gets them")
+        run.ui.line(
+            f"the value is binary ({format_size(len(value))}); redirect the output to"
+            " get it"
+        )
     elif k8s_object and not k8s_object.may_be_foreign:
         run.ui.line(one_line(describe(k8s_object)))
     if hint := yaml_hint.for_value(entry, source):
@@ -194,8 +197,8 @@ def show_all(
         hint = hint or yaml_hint.for_value(entry, source)
     if run.json and (ambiguous := sum(map(may_be_binary, document))):
         run.ui.warn(
-            f"{count(ambiguous, 'key')} with bytes that are no text: restore-keys cannot"
-            " read this; add --hex"
+            f"{count(ambiguous, 'key')} with binary data: restore-keys cannot read"
+            " this output; add --hex"
         )
 
     def show() -> None:
@@ -240,7 +243,7 @@ def validate_revision(revision: int) -> None:
     """Reject a negative revision, for which etcd would return the current value."""
     if revision < 0:
         raise UsageError(
-            f"--revision is the number of a revision, such as 4711, not {revision}"
+            f"--revision must be a revision number, such as 4711, not {revision}"
         )
 
 
@@ -285,7 +288,7 @@ def put(
     # In a single-line value, such as a password, a trailing newline is rarely intended.
     if value == "-" and re.fullmatch(rb"[^\n]+\n", content):
         run.ui.warn(
-            "the value ends with a line break; without it:"
+            "the value ends with a newline; if that is unintended, use:"
             ' `printf %s "$(cat FILE)" | inv put KEY -`'
         )
 
@@ -305,7 +308,9 @@ def _is_unread_file(stream: BinaryIO) -> bool:
 def _parse_ttl(ttl: str) -> float:
     time = duration(f"{ttl}s" if ttl.isdecimal() else ttl)
     if not time:
-        raise UsageError(f"--ttl is a time such as 90s, 15m or 1h, not {ttl!r}")
+        raise UsageError(
+            f"--ttl must be a duration such as 90s, 15m or 1h, not {ttl!r}"
+        )
     return time.total_seconds()
 
 
@@ -321,10 +326,10 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     """Delete one key, or with ``prefix`` all keys under it after confirmation."""
     if prefix and not key:
         raise UsageError(
-            "the prefix is empty, and every key begins so",
+            "the prefix is empty, so it matches every key",
             hint=(
-                "check for an unset variable; only to delete every key in the cluster,"
-                " without confirmation: `inv etcdctl del --prefix ''`"
+                "check for an unset variable; if you really want to delete every key"
+                " in the cluster, without confirmation: `inv etcdctl del --prefix ''`"
             ),
         )
     name = parse_name(key, in_hex)
@@ -351,7 +356,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     elif not deleted:
         shown = to_single_line(name, in_hex)
         run.ui.warn(
-            f"there is no key {shown}; to list the keys that begin with it:"
+            f"there is no key {shown}; to list the keys with that prefix:"
             f" `inv keys --prefix={as_argument(name)}`"
         )
 
@@ -371,7 +376,7 @@ def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
         raise extend_error(
             error,
             f"the {verb} may or may not have happened",
-            hint=f"to see it: `inv {check_command}{as_argument(key)}`",
+            hint=f"to check: `inv {check_command}{as_argument(key)}`",
         ) from None
 
 

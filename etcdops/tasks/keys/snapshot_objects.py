@@ -73,13 +73,15 @@ def get_namespace(run: Run, source: Source, namespace: str) -> None:
         except UnknownSchemaError as error:
             schema_errors[name] = error
         except OpsError as error:
-            run.ui.warn(f"left out: {error.message}; {error.hint}")
+            run.ui.warn(f"skipped: {error.message}; {error.hint}")
     if schema_errors:
         name, example = next(iter(schema_errors.items()))
         run.ui.warn(
-            f"left out, because they are stored as protobuf: {', '.join(schema_errors)}"
+            f"skipped, because they are stored as protobuf: {', '.join(schema_errors)}"
         )
-        run.ui.warn(f"--object names the way for each; for {name}: {example.hint}")
+        run.ui.warn(
+            f"use --object to see how to decode each one; for {name}: {example.hint}"
+        )
     if not decoded_objects:
         raise OpsError(f"none of the {count(len(entries), 'object')} can be printed")
     items = [decoded.document for decoded in decoded_objects]
@@ -105,8 +107,8 @@ def no_objects_message(reader: SnapshotReader, namespace: str) -> str:
     if not has_objects(reader.changes(lambda key: True)):
         return NO_KUBERNETES
     return (
-        f"no object in the namespace {one_line(namespace)} at revision"
-        f" {reader.revision}; --revision takes {reader.revision_range}"
+        f"no objects in the namespace {one_line(namespace)} at revision"
+        f" {reader.revision}; --revision accepts {reader.revision_range}"
     )
 
 
@@ -124,7 +126,7 @@ def _decode(
         raise OpsError(
             f"{name} is {k8s_object.opaque}, which etcdops does not decode",
             hint=(
-                "restore-keys writes it back into its cluster; for its bytes:"
+                "restore-keys can write it back to its cluster; for the raw value:"
                 f" `{raw_command}`"
             ),
         )
@@ -142,14 +144,15 @@ def _decode(
         if isinstance(error, RecursionError):
             why = "nested too deeply"
         raise OpsError(
-            f"{name} is {why}", hint=f"for its bytes: {raw_command}"
+            f"{name} is {why}", hint=f"for the raw value: {raw_command}"
         ) from None
     if not document:
         raise _unknown_schema_error(entry, name, raw_command)
     for owner in k8s_object.owners if k8s_object else ():
         run.ui.warn(
-            f"{name}: its owner {one_line(f'{owner.kind} {owner.name}')} is left out:"
-            " Kubernetes deletes an object whose owner is gone"
+            f"{name}: omitted the reference to its owner"
+            f" {one_line(f'{owner.kind} {owner.name}')}, because Kubernetes deletes an"
+            " object whose owner is gone"
         )
     return DecodedObject(document, yaml)
 
@@ -161,10 +164,10 @@ def _unknown_schema_error(
     assert ref
     url = f"{KUBECTL_PROXY}{api_path(ref, entry.value)}?dryRun=All"
     return UnknownSchemaError(
-        f"{name} is stored as protobuf, of which etcdops decodes only Secrets and"
+        f"{name} is stored as protobuf, which etcdops can decode only for Secrets and"
         " ConfigMaps",
         hint=(
-            "restore-keys writes it back into its cluster; for YAML:"
+            "restore-keys can write it back to its cluster; for YAML:"
             f" `{raw_command} | auger decode`; or from the API server, while kubectl"
             f" proxy runs: `{raw_command} | {CURL} {shlex.quote(url)}`"
         ),
@@ -195,7 +198,7 @@ def _find_object(
     if len(existing) > 1 and what not in existing:
         choices = " or ".join(_flag("object", full_name) for full_name in existing)
         raise UsageError(
-            f"several groups have a {one_line(what)}", hint=f"write {choices}"
+            f"{one_line(what)} exists in several API groups", hint=f"use {choices}"
         )
     if existing:
         return existing.get(what) or next(iter(existing.values()))

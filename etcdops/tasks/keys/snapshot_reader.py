@@ -62,7 +62,7 @@ class SnapshotReader:
     @property
     def revision_range(self) -> str:
         """A description of the readable revisions, for messages."""
-        return f"the revisions {self.oldest_revision} to {self.snapshot.info.revision}"
+        return f"revisions {self.oldest_revision} to {self.snapshot.info.revision}"
 
     def last_changes(self, is_wanted: Callable[[bytes], bool]) -> list[KeyValue]:
         """Return the last change to each wanted key, sorted and including deletions."""
@@ -107,7 +107,8 @@ def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
         if not reader.oldest_revision <= reader.revision <= newest:
             other = "a newer" if reader.revision > newest else "an older"
             raise OpsError(
-                f"{snapshot.name} has only {reader.revision_range}, not {reader.revision}",
+                f"{snapshot.name} has only {reader.revision_range}, not"
+                f" {reader.revision}",
                 hint=f"use {other} snapshot",
             )
         yield reader
@@ -125,14 +126,14 @@ def _open(run: Run, source: Source) -> Iterator[Snapshot]:
             yield snapshot
     except DamagedData as error:
         if is_file and not source.allows_damage and not isinstance(error, NotADatabase):
-            advice = "to read what is readable, add --allow-damage"
+            advice = "to read the undamaged parts, add --allow-damage"
             error.hint = "; ".join(filter(None, [error.hint, advice]))
         raise
 
 
 def _read_encryption_keys(file: str) -> list[EncryptionKey]:
     if not file:
-        raise UsageError("--encryption-config names no file")
+        raise UsageError("--encryption-config is empty")
     path = Path(file).expanduser() if file.startswith("~/") else Path(file)
     with file_errors(path, "read"), path.open("rb") as stream:
         content = stream.read(MAX_SIZE)

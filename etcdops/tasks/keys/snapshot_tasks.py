@@ -155,5 +155,7 @@ def _decrypt_for_output(
     if first_error:
         run.ui.warn(f"{first_error.message}; {first_error.hint}")
     if failures > 1:
-        run.ui.warn(f"{failures:,} values are printed as they are stored, encrypted")
+        run.ui.warn(
+            f"{failures:,} values could not be decrypted, and are printed as stored"
+        )
     return output

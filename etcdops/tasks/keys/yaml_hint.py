@@ -32,12 +32,12 @@ def for_value(entry: KeyValue, source: str) -> str:
     command = _command(
         source, k8s_object.ref.namespace, kubectl_name(k8s_object.ref, entry)
     )
-    what = str(k8s_object) if source else f"the present {k8s_object}"
+    what = str(k8s_object) if source else f"the current {k8s_object}"
     if k8s_object.ref.resource in DATA_ONLY_RESOURCES or not entry.value.startswith(
         BINARY
     ):
         return f"to get {what} as YAML: {command}"
-    return f"this says how to get {what} as YAML: {command}"  # using other tools
+    return f"for instructions on getting {what} as YAML: {command}"  # using other tools
 
 
 def for_missing_key(key: str, source: str) -> str:
@@ -46,7 +46,7 @@ def for_missing_key(key: str, source: str) -> str:
     kind = SHORT_NAMES.get(match[1], match[1]) if match else ""
     if not any(is_plural(resource, kind) for resource in COMMON_RESOURCES):
         return ""
-    return f"for an object of Kubernetes: {_command(source, 'NAME', key)}"
+    return f"for a Kubernetes object: {_command(source, 'NAME', key)}"
 
 
 def _command(source: str, namespace: str, name: str) -> str:

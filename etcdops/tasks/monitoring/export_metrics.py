@@ -117,7 +117,9 @@ def remove(run: Run) -> None:
     execute_plan(run, [step], effects=())
     if not run.dry_run:
         run.ui.result(
-            "done: the hosts export no more metrics" if step.lines else "nothing to do"
+            "done: the hosts no longer export metrics"
+            if step.lines
+            else "nothing to do"
         )
 
 
@@ -151,17 +153,18 @@ def install_refusals(config: Config, host: HostMetrics) -> Iterator[Refused]:
 def _textfile_dir_refusals(host: HostMetrics) -> Iterator[Refused]:
     if not host.textfiles:
         yield host.refused(
-            "node-exporter does not run, or reads no files",
-            f"start it with {TEXTFILE_FLAG}=FOLDER (on Debian, only install"
-            " prometheus-node-exporter), or set monitoring.textfiles to the folder that"
-            " it reads",
+            "node-exporter is not running, or has no textfile directory",
+            f"start it with {TEXTFILE_FLAG}=DIR (on Debian, just install"
+            " prometheus-node-exporter), or set monitoring.textfiles to the directory"
+            " that it reads",
             kind="no-node-exporter",
         )
     elif not UNQUOTED_PATH.fullmatch(host.textfiles):
         yield host.refused(
-            f"node-exporter reads {host.textfiles!r}, which no unit of ours can name",
-            "start it with a folder of letters, digits, '.', '_' and '-' for"
-            f" {TEXTFILE_FLAG}",
+            f"node-exporter reads {host.textfiles!r}, which etcdops cannot use in a"
+            " systemd unit",
+            f"set {TEXTFILE_FLAG} to a path with only letters, digits, '/', '.', '_'"
+            " and '-'",
             kind="unusable-textfile-folder",
         )
     elif not host.exists:

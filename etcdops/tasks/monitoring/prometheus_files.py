@@ -61,7 +61,7 @@ def write_monitoring(run: Run, directory: str) -> None:
         atomic_file.write(changed)
     if changed:
         run.ui.step(f"Write {', '.join(file.path.name for file in changed)}")
-        run.ui.result(f"done: {path / README} says where each file goes")
+        run.ui.result(f"done: {path / README} explains where to install each file")
     else:
         run.ui.result(f"nothing to do: {path} is up to date")
 
@@ -116,9 +116,8 @@ def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
         and existing_readme.read_bytes().startswith(title + b"\n")
     ):
         raise Refused(
-            f"{path}: has other files, and monitoring would replace those with the"
-            " same names",
-            hint="choose a new folder with --dir",
+            f"{path}: contains unrelated files, which monitoring might overwrite",
+            hint="choose a new directory with --dir",
             kind="folder-not-empty",
         )
 

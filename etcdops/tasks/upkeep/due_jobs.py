@@ -67,8 +67,8 @@ DAY = timedelta(days=1)
 # it fails.
 ROUTINE = "read and check the stored files"
 MANUAL_RENEWAL_HINT = (
-    "to replace a CA, after which every client needs new files: `inv rotate-ca`; else"
-    " docs/upkeep.md#jobs"
+    "to replace a CA, after which every client needs new files: `inv rotate-ca`;"
+    " otherwise see docs/upkeep.md#jobs"
 )
 DELETE_KEYS_HINT = (
     "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
@@ -193,7 +193,7 @@ def certificates_due(state: UpkeepState) -> str:
             )
         return ""
     older = [
-        f"{name} has other files than {state.config.pki.dir}"
+        f"the files on {name} differ from those in {state.config.pki.dir}"
         for name, host_state in state.desired.items()
         if host_state.pki
         and host_state.facts.identity
@@ -214,7 +214,7 @@ def _is_outdated(host_state: desired.DesiredHost, now: datetime) -> bool:
 def unmanaged_files_due(state: UpkeepState) -> str:
     """Fail if files were changed by hand, which only the operator can resolve."""
     if reasons := unmanaged_files.reasons(state.by_hand):
-        raise Unhealthy(f"left as it is: {join_reasons(reasons)}")
+        raise Unhealthy(f"left unchanged: {join_reasons(reasons)}")
     return ""
 
 
@@ -233,7 +233,7 @@ def expiring_due(state: UpkeepState) -> str:
         for path, pem in {**host.certificates, **host.ca_files}.items():
             info = inspect(pem.encode())
             if state.now >= renew_from(info):
-                expiring.append(f"{name}: {path} ends on {info.not_after:%Y-%m-%d}")
+                expiring.append(f"{name}: {path} expires on {info.not_after:%Y-%m-%d}")
     if expiring:
         raise Unhealthy(summarize_first(expiring), hint=MANUAL_RENEWAL_HINT)
     return ""
@@ -281,7 +281,7 @@ def space_due(state: UpkeepState) -> str:
         if was_tried and STILL_FULL in last_error and full and not defrag_due(state):
             usage = "; ".join(f"{name} {text}" for name, text in full.items())
             raise Unhealthy(f"{STILL_FULL}: {usage}", hint=DELETE_KEYS_HINT)
-        return f"the alarm {' and '.join(sorted(kinds))} is raised"
+        return f"active alarm: {' and '.join(sorted(kinds))}"
     if was_tried:
         return ""
     return summarize_first(
@@ -352,10 +352,10 @@ def backup_due(state: UpkeepState) -> str:
     if state.timeline:
         past = [backup for backup in past if backup.cluster_id == state.timeline.id]
     if not past:
-        return "there is none yet"
+        return "there is no backup yet"
     age = state.now - past[0].taken
     limit = settings.backup - min(settings.every, settings.backup) / 2
-    return f"the newest is {format_duration(age)} old" if age > limit else ""
+    return f"the newest backup is {format_duration(age)} old" if age > limit else ""
 
 
 def archiving_due(state: UpkeepState) -> str:
@@ -371,7 +371,7 @@ def archiving_due(state: UpkeepState) -> str:
     applied = max((status.applied for status in state.statuses.values()), default=0)
     is_behind = not timeline.archive_end or timeline.archive_end.entry < applied
     if is_behind or any(state.store_health.archive_reasons(settings, timeline)):
-        return "the newest part of the WAL is to be archived"
+        return "the newest WAL entries are not archived yet"
     return ""
 
 
@@ -394,8 +394,8 @@ def archiver_due(state: UpkeepState) -> str:
     if is_expected and age > max_archive_lag(settings):
         last = state.store_health and state.store_health.archiver_failure
         raise Unhealthy(
-            "backup --follow does not archive the WAL: the WAL archive ends"
-            f" {format_duration(age)} ago",
+            "backup --follow is not archiving: the newest archived WAL is"
+            f" {format_duration(age)} old",
             hint=f"{last.reason}; {FOLLOW_HINT}" if last else FOLLOW_HINT,
         )
     return ""
@@ -404,7 +404,7 @@ def archiver_due(state: UpkeepState) -> str:
 def scrub_due(state: UpkeepState) -> str:
     health = state.store_health
     if health and health.damage.files:
-        return "files of the store were damaged"
+        return "damaged files were found in the store"
     return ROUTINE if health and health.catalog.own_backups else ""
 
 
@@ -453,16 +453,16 @@ def drill_due(state: UpkeepState, job: str) -> str:
         return ""
     last = state.done.get(job)
     if last is None:
-        return "it is the first one by upkeep on this machine"
+        return "upkeep has not run a test restore on this machine yet"
     drilled_for = state.last_upkeep and state.last_upkeep.drilled_for
     if drilled_for not in (None, recipients_of(state.config)):
-        return "backup.age.recipients has changed since the last one"
+        return "backup.age.recipients has changed since the last test restore"
     since = state.now - last
     if abs(since) <= state.config.upkeep.drill:
         return ""
     if last > state.now:
-        return "the last one is dated in the future"
-    return f"the last one was {format_duration(since)} ago"
+        return "the last test restore is dated in the future"
+    return f"the last test restore was {format_duration(since)} ago"
 
 
 def recipients_of(config: Config) -> list[str]:
@@ -540,7 +540,7 @@ JOBS = (
         "drill-key",
         partial(drill_due, job="drill-key"),
         lambda run, state: None,
-        "the secret key of age is not here; on the machine that has it, run"
+        "the age secret key is not on this machine; on the machine that has it, run"
         " `inv snapshot.verify latest --drill`",
     ),
     Job(

@@ -50,11 +50,12 @@ def schedule(run: Run) -> None:
         )
     if not SYSTEMD.is_dir():
         run.ui.warn(
-            "this machine has no systemd; this line does the same in cron (crontab -e):"
+            "this machine has no systemd; to use cron instead, add this with crontab"
+            " -e:"
         )
         run.ui.data(cron_line(config, command), keep_line_breaks=True)
         if needs_archiver(config):
-            run.ui.warn(f"this has to run all the time, too: `{shlex.join(follow)}`")
+            run.ui.warn(f"also keep this command running: `{shlex.join(follow)}`")
         return
     units = LocalUnits.of(config)
     steps = units.start_steps(units.timer, unit_files(config, command, units))
@@ -75,8 +76,8 @@ def schedule(run: Run) -> None:
         run.ui.warn(lingering.text)
     every = format_duration(config.upkeep.every)
     run.ui.result(
-        f"{'done' if steps else NOTHING_TO_DO}: upkeep runs every {every}; what it says:"
-        f" {units.journal(units.service)}"
+        f"{'done' if steps else NOTHING_TO_DO}: upkeep runs every {every}; to see its"
+        f" log: {units.journal(units.service)}"
     )
     _test_unattended(run, program, units)
     if needs_archiver(config):
@@ -109,7 +110,9 @@ def unschedule(run: Run) -> None:
     steps = units.all_removal_steps()
     if execute_plan(run, steps, effects=()) is None:
         return
-    run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING_TO_DO)
+    run.ui.result(
+        "done: upkeep runs only when you start it" if steps else NOTHING_TO_DO
+    )
     if had_archiver:
         run.ui.warn("the WAL archiver is stopped, so new writes are not archived")
 
@@ -190,7 +193,7 @@ def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> N
 
     If this run has started the service, ignore attempts that ended before ``started``.
     """
-    journal = f"what it says: {units.journal(units.archiver)}"
+    journal = f"to see its log: {units.journal(units.archiver)}"
     for _ in range(FIRST_ATTEMPT_TIMEOUT):
         last = ArchiverRecord.read(run.config)
         if last and (not started or started < last.ended <= datetime.now(UTC)):
@@ -199,15 +202,17 @@ def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> N
         time.sleep(1)
     else:
         run.ui.warn(
-            f"the service has stored nothing in {FIRST_ATTEMPT_TIMEOUT} s; {journal}"
+            f"the archiver service has stored nothing in {FIRST_ATTEMPT_TIMEOUT} s;"
+            f" {journal}"
         )
         return
     if last.error:
         raise OpsError(
-            f"the service runs, but does not archive the WAL: {last.error}",
-            hint=f"it goes on trying; {UNATTENDED_DOCS}",
+            "the archiver service is running, but cannot archive the WAL:"
+            f" {last.error}",
+            hint=f"it keeps retrying; {UNATTENDED_DOCS}",
         )
-    run.ui.result(f"a service archives the WAL; {journal}")
+    run.ui.result(f"the WAL archiver is running as a service; {journal}")
 
 
 def _test_unattended(run: Run, program: Sequence[str], units: LocalUnits) -> None:

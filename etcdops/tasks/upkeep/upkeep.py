@@ -114,8 +114,9 @@ def _plan(run: Run, state: UpkeepState) -> None:
         raise Unhealthy(
             "there is no cluster on these hosts",
             hint=(
-                "to bring back a lost one, without any writes that the store lacks:"
-                " `inv restore latest`; to make a new, empty one: `inv deploy`"
+                "to restore a lost cluster, losing any writes that are not in the"
+                " store: `inv restore latest`; to create a new, empty cluster:"
+                " `inv deploy`"
             ),
         )
     for split in preflight.split_brain.separate_clusters(state.hosts):
@@ -203,7 +204,7 @@ def _finish_record(
     try:
         ended.write(run.config)
     except OpsError as write_error:
-        run.ui.warn(f"{write_error}; so status does not know of this run")
+        run.ui.warn(f"{write_error}; status will not show this run")
     lines = [
         f"{result.job} {result.result}: {result.left or result.why}"
         for result in results
@@ -297,8 +298,8 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
         raise Unhealthy(join_reasons(risk.reason for risk in risks))
     if left := [result for result in results if result.exit_code]:
         error = OpsError(
-            f"left to you: {', '.join(result.job for result in left)}",
-            hint="the table says what",
+            f"jobs that need attention: {', '.join(result.job for result in left)}",
+            hint="see the table for details",
         )
         error.exit_code = left[0].exit_code
         raise error

@@ -84,17 +84,18 @@ def _impact_on_primary(
     match effect:
         case NewLogin(prefix) if cluster.prefix.startswith(prefix):
             yield Refused(
-                f"{cluster} needs a new login, and its primary would be read-only until"
-                " it has that",
+                f"{cluster} needs new credentials, and its primary would be read-only"
+                " until it has them",
                 hint=(
-                    f"{cluster.patronictl('pause')}; docs/applications.md has the"
-                    " steps that follow"
+                    f"{cluster.patronictl('pause')}; docs/applications.md describes"
+                    " the next steps"
                 ),
                 kind="patroni-cut-off",
             )
         case Revoked(name, prefix) if cluster.prefix.startswith(prefix):
             yield Reason(
-                f"{cluster}: PostgreSQL takes no writes if Patroni logs in as {name}",
+                f"{cluster}: PostgreSQL will become read-only if Patroni logs in as"
+                f" {name}",
                 pause_hint,
             )
         case ClientImpact.RESTARTS if loses_login(run, cluster):
@@ -105,7 +106,7 @@ def _impact_on_primary(
             )
         case ClientImpact.OUTAGE:
             yield Reason(
-                f"{cluster}: PostgreSQL takes no writes without etcd", pause_hint
+                f"{cluster}: PostgreSQL will become read-only without etcd", pause_hint
             )
         case (
             ClientImpact.CLOSED_PORT
@@ -114,7 +115,7 @@ def _impact_on_primary(
             | ClientImpact.NEW_CA
         ):
             yield Reason(
-                f"{cluster}: PostgreSQL takes no writes if Patroni is shut out",
+                f"{cluster}: PostgreSQL will become read-only if Patroni is locked out",
                 pause_hint,
             )
 
@@ -129,18 +130,18 @@ def _impact_of_old_values(
     ]
     if names and cluster.nodes:
         yield Reason(
-            f"{cluster} runs, and an old {' or '.join(names)} can end a pause or"
-            " promote the wrong node",
-            "use a prefix without its keys",
+            f"{cluster} is running, and an old {' or '.join(names)} key could cancel a"
+            " pause or promote the wrong node",
+            "use a prefix that excludes its keys",
         )
 
 
 def _impact_of_edit(cluster: PostgresCluster, edit: KeyEdit) -> Iterator[Reason]:
     if cluster.nodes and edit.touches(cluster.prefix):
         yield Reason(
-            f"{cluster} runs, and a change of its keys can end a pause, stop its"
-            " primary or promote the wrong node",
-            "patronictl changes them safely",
+            f"{cluster} is running, and changing its keys could cancel a pause, stop"
+            " its primary or promote the wrong node",
+            "use patronictl to change them safely",
         )
 
 
@@ -211,7 +212,9 @@ class LeaderLockMonitor:
     def assess(self, prefix: str) -> RecoveryStatus:
         before = self.before[prefix]
         if prefix not in self.now:
-            return RecoveryStatus(False, f"{before}: no member tells how it is")
+            return RecoveryStatus(
+                False, f"{before}: could not read its state from any member"
+            )
         outcome = postgres.assess(
             self.now[prefix], before.nodes, is_renewed=self.leads(prefix)
         )
@@ -221,7 +224,9 @@ class LeaderLockMonitor:
 
     def missing(self) -> list[Reason]:
         return [
-            Reason(f"{before} does not hold its lock with all nodes yet")
+            Reason(
+                f"{before} has not renewed its lock yet, or not all nodes have reported"
+            )
             for prefix, before in self.before.items()
             if before.nodes and not self._is_settled(prefix)
         ]

@@ -33,7 +33,9 @@ TRUE_VALUES = {"on", "true", "yes", "1"}  # as in Patroni's parse_bool
 STANDBY_SOURCES = ("host", "port", "restore_command")
 # patronictl needs a configuration file to find etcd. This is Debian's path.
 PATRONICTL = ("patronictl", "-c", "/etc/patroni/config.yml")
-PATRONICTL_HINT = Reason("type patronictl on a node, with Patroni's own file after -c")
+PATRONICTL_HINT = Reason(
+    "run patronictl on a PostgreSQL node, and pass Patroni's configuration file to -c"
+)
 # The first release in each Patroni series that reauthenticates in order to keep its
 # lock. etcd requires valid credentials for that since 3.4.42, 3.5.28 and 3.6.9.
 RELOGIN_RELEASES = ((3, 3, 9), (4, 0, 8), (4, 1, 1))
@@ -221,7 +223,7 @@ def assess(
     primaries = _primaries(cluster)
     unreported = _join_names({*expected} - {*cluster.nodes})
     if len(primaries) > 1:
-        stop = f"{cluster}: stop PostgreSQL on those without the lock"
+        stop = f"{cluster}: stop PostgreSQL on the nodes that do not hold the lock"
         summary = f"{cluster} has several primaries: {_join_names(primaries)}"
         return RecoveryStatus(
             False, summary, [Reason(stop, cluster.patronictl("list"))]
@@ -232,7 +234,7 @@ def assess(
         )
         if not unreported:
             return RecoveryStatus(True, summary, _resume_advice(cluster))
-        summary += f"; nothing was heard of {unreported}"
+        summary += f"; no report from {unreported}"
         restart = Reason(f"{cluster}: restart Patroni on {unreported}")
         return RecoveryStatus(False, summary, [restart, *_resume_advice(cluster)])
     summary, to_do = _diagnose_missing_primary(cluster, unreported)
@@ -253,21 +255,21 @@ def _diagnose_missing_primary(
     )
     if unreported or not cluster.nodes:
         start = Reason(
-            f"{cluster}: restart Patroni on {unreported or 'every node'}, which may have the"
-            " newest commits; then, or if a node is lost for good, see what follows:"
-            " `inv doctor`"
+            f"{cluster}: restart Patroni on {unreported or 'every node'}, which may"
+            " have the newest commits; after that, or if a node is permanently lost,"
+            " see the next steps: `inv doctor`"
         )
-        summary = f"nothing was heard of {unreported or 'any node'}"
+        summary = f"no report from {unreported or 'any node'}"
         return summary, [start] if unreported or cluster.is_paused else []
     if cluster.leader or not cluster.is_paused:
-        return "no primary renews its lock", [read_log]
+        return "no primary is renewing its lock", [read_log]
     if cluster.is_standby:
-        return "no node leads this standby cluster", _resume_advice(cluster)
+        return "this standby cluster has no leader", _resume_advice(cluster)
     if primaries := _primaries(cluster):
-        return f"{_join_names(primaries)} is a primary, but does not take the lock", [
+        return f"{_join_names(primaries)} is a primary, but has not taken the lock", [
             read_log
         ]
-    return "no node is the primary, and PostgreSQL takes no writes", _promotion_advice(
+    return "no node is the primary, so PostgreSQL accepts no writes", _promotion_advice(
         cluster
     )
 
@@ -277,22 +279,22 @@ def _join_names(nodes: Iterable[str]) -> str:
 
 
 def _resume_advice(cluster: PostgresCluster) -> list[Reason]:
-    paused = f"{cluster} is paused, and does not fail over"
+    paused = f"{cluster} is paused, and will not fail over"
     return [Reason(paused, cluster.patronictl("resume"))] if cluster.is_paused else []
 
 
 def _promotion_advice(cluster: PostgresCluster) -> list[Reason]:
     if stopped := nodes_without_position(cluster, ()):
         start = (
-            f"{cluster}: {_join_names(stopped)} may have the newest commits, so start PostgreSQL"
-            " there"
+            f"{cluster}: {_join_names(stopped)} may have the newest commits, so start"
+            " PostgreSQL there"
         )
         command = cluster.patronictl("restart", *stopped, "--force")
-        return [Reason(start, command), Reason("then see what follows: `inv doctor`")]
+        return [Reason(start, command), Reason("then see the next steps: `inv doctor`")]
     name = most_advanced_node(cluster)
     promote = (
-        f"{cluster}: {printable(name)} has the newest commits; promote it, unless there are"
-        f" more nodes than {_join_names(cluster.nodes)}"
+        f"{cluster}: {printable(name)} has the newest commits; promote it, unless"
+        f" there are other nodes besides {_join_names(cluster.nodes)}"
     )
     command = cluster.patronictl("failover", f"--candidate={name}", "--force")
     return [
@@ -309,13 +311,13 @@ def _pre_promotion_advice(cluster: PostgresCluster, candidate: str) -> Iterator[
         name for name, node in cluster.nodes.items() if _is_streaming(node)
     ]:
         yield Reason(
-            f"{cluster}: check that PostgreSQL on {_join_names(streaming)} streams from one of"
-            f" {_join_names(cluster.nodes)}; if not, promote no node, and start Patroni on the"
-            " host that this query names",
+            f"{cluster}: check that PostgreSQL on {_join_names(streaming)} streams"
+            f" from one of {_join_names(cluster.nodes)}; if not, promote no node, and"
+            " start Patroni on the host that this query returns",
             "select sender_host from pg_stat_wal_receiver",
         )
     if not _is_promotable(cluster.nodes[candidate]):
         yield Reason(
-            f"{cluster}: remove the tags nofailover and failover_priority of"
+            f"{cluster}: remove the nofailover and failover_priority tags from"
             f" {printable(candidate)}, and reload Patroni there"
         )

@@ -54,7 +54,7 @@ class PreservedCluster:
         if self.is_paused_by_us:
             yield f"pause {self.cluster}; resume it when it has its lock again"
         if self.is_from_live_cluster:
-            yield f"keep the present keys of {self.cluster}, not the snapshot's"
+            yield f"keep the current keys of {self.cluster}, not the snapshot's"
         else:
             yield f"restore {self.cluster} paused, without its leader and nodes"
 
@@ -113,9 +113,10 @@ def warn_of_lost_login(run: Run, kept: Sequence[PreservedCluster]) -> None:
             and loses_login(run, preserved.cluster)
         ):
             run.ui.warn(
-                f"{preserved.cluster}: release {preserved.cluster.version or 'before 4.1.1'} does"
-                " not log in again if etcd is away for longer than its retry_timeout;"
-                " you may have to restart Patroni afterwards"
+                f"{preserved.cluster}: release"
+                f" {preserved.cluster.version or 'before 4.1.1'} does not log in again"
+                " if etcd is unavailable for longer than its retry_timeout; you may"
+                " have to restart Patroni afterwards"
             )
 
 
@@ -176,7 +177,7 @@ def _set_pause(run: Run, cluster: PostgresCluster, *, pause: bool) -> None:
     """
     reading = state_keys.read_prefixes(run, [cluster.prefix])
     current = postgres.cluster_at(cluster.prefix, reading.keys if reading else {})
-    why = "its key config cannot be read, or was changed at the same time"
+    why = "its config key could not be read, or was changed concurrently"
     if config := current.keys.get("config"):
         put = request("put", config.key, current.config_with(pause=pause))
         try:
@@ -187,9 +188,14 @@ def _set_pause(run: Run, cluster: PostgresCluster, *, pause: bool) -> None:
         except OpsError as error:
             why = error.message
     if pause:
-        run.ui.warn(f"{cluster} is not paused, and may take no writes meanwhile: {why}")
+        run.ui.warn(
+            f"could not pause {cluster}, so it may be read-only during the restore:"
+            f" {why}"
+        )
     else:
-        run.ui.warn(f"{cluster} stays paused: {why}; {cluster.patronictl('resume')}")
+        run.ui.warn(
+            f"could not resume {cluster}: {why}; {cluster.patronictl('resume')}"
+        )
 
 
 def resume(run: Run, kept: Sequence[PreservedCluster]) -> Iterator[RecoveryStatus]:

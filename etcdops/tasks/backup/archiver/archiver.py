@@ -202,7 +202,7 @@ class Archiver:
                 self._store.put(stop.path, b"")
                 raise
             on_error.pop_all()
-        self._run.ui.line(f"the WAL comes from {name}")
+        self._run.ui.line(f"reading the WAL from {name}")
         self._tail = tail
         return segment
 
@@ -220,8 +220,8 @@ class Archiver:
     def _refuse_passwords(self, sample: MemberSample) -> None:
         if minor(sample.status.version) == "3.4" and not self._run.config.backup.age:
             raise Refused(
-                "etcd 3.4 writes passwords into its WAL, so that is stored only if it"
-                " is encrypted",
+                "etcd 3.4 writes passwords into its WAL, so the WAL is archived only"
+                " with encryption",
                 hint=ENCRYPTION_HINT,
                 kind="log-has-passwords",
             )
@@ -296,8 +296,8 @@ class Archiver:
         except (WalDiverged, TimelineNotChosen):
             return False
         self._run.ui.warn(
-            f"the store lacked the WAL from {show(gap.end.time)} to"
-            f" {show(gap.later.end.time)}, and has got it from {name}"
+            f"the store was missing the WAL from {show(gap.end.time)} to"
+            f" {show(gap.later.end.time)}; filled the gap from {name}"
         )
         return True
 
@@ -311,9 +311,7 @@ class Archiver:
             if backup.cluster_id == id_ and entry_of(backup) > end.entry
         ]
         if not later and time.monotonic() < self._next_backup:
-            raise HostsFailed(
-                errors, hint="to begin the WAL archive again: `inv backup`"
-            )
+            raise HostsFailed(errors, hint="to restart the WAL archive: `inv backup`")
         if not later:
             self._next_backup = time.monotonic() + GAP_BACKUP_INTERVAL
         self._start_positions[id_] = start = (
@@ -322,7 +320,7 @@ class Archiver:
         if files:  # an empty archive has no gap; it just starts later
             self._on_gap(
                 f"the WAL archive has a gap from {show(end.time)} to"
-                f" {show(start.time)}, and goes on from a backup:"
+                f" {show(start.time)}, and resumes from a backup:"
                 f" {'; '.join(map(str, errors))}"
             )
 

@@ -54,7 +54,9 @@ def follow(run: Run) -> None:
             _warn_without_age(run)
             FollowLoop(run, settings).run_until_config_changes(start)
             run = run.fresh(_current_config(run))
-        run.ui.result("backup.continuous is not set any more, so no WAL is archived")
+        run.ui.result(
+            "backup.continuous is no longer set, so WAL archiving has stopped"
+        )
     delete_own_workspaces()
     if run.interrupts.is_terminated:  # systemd restarts it only after a failure
         raise KeyboardInterrupt
@@ -79,13 +81,13 @@ def archive_once(run: Run) -> None:
 
 def _describe_progress(newest: ArchiveFile) -> str:
     end = newest.end
-    return f"the store has the writes up to revision {end.revision} ({show(end.time)})"
+    return f"the store has all writes up to revision {end.revision} ({show(end.time)})"
 
 
 def _warn_without_age(run: Run) -> None:
     if not run.config.backup.age:
         run.ui.warn(
-            "the WAL is stored unencrypted, with every value that a key ever had;"
+            "the WAL is stored unencrypted, and contains every value that is written;"
             f" {ENCRYPTION_HINT}"
         )
 

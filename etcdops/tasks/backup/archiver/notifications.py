@@ -44,7 +44,7 @@ class Notifications:
         if self._printed != "":
             self._printed = ""
             self._next_success = 0.0
-            self._run.ui.result(f"{state}, and gets the next ones")
+            self._run.ui.result(f"{state}; archiving continues")
         is_due = self._last_good >= self._next_success
         if is_due and self._maintenance_failures < 2 and not self._stale:
             self._next_success = self._last_good + SUCCESS_INTERVAL
@@ -77,7 +77,10 @@ class Notifications:
             self._may_delete = not error
             return
         self._maintenance_failures += 1
-        text = f"the WAL is archived, but its hourly upkeep failed: {_one_line(error)}"
+        text = (
+            "the WAL is archived, but its hourly maintenance failed:"
+            f" {_one_line(error)}"
+        )
         self._run.ui.warn(text)
         if self._maintenance_failures == 2:
             self._notify_failure(text)

@@ -86,7 +86,7 @@ class RemoteWal:
         header = parse_object(report.get("read", "")).get("header", {})
         status = parse_view({"status": report.get("status", "")}, {}).status
         if not status or "revision" not in header:
-            raise HostError("etcdctl has not told its revision", host=self.name)
+            raise HostError("etcdctl did not report the revision", host=self.name)
         time = datetime.fromtimestamp(int(report["time"]), UTC)
         auth = self._auth_witness(status.applied, report.get("auth_revision", ""))
         return MemberSample(time, header["revision"], status, auth)
@@ -163,7 +163,7 @@ class RemoteWal:
             raise CommandTimeout(message, host=self.name) from None
         if line is None:
             script.result()  # raises the script's own error, if any
-            raise HostError("the script that reads its WAL has ended", host=self.name)
+            raise HostError("the script that reads its WAL has exited", host=self.name)
         return Report("\n".join(lines))
 
     def _next_line(self, timeout: float) -> str | None:

@@ -61,10 +61,10 @@ class StartupState:
             return
         if current.variables != self.variables:
             raise OpsError(
-                "the variables of this service have changed",
-                hint="systemd starts it again with the new ones",
+                "this service's environment variables have changed",
+                hint="systemd will restart it with the new values",
             )
-        run.ui.line("etcdops was updated, and starts again")
+        run.ui.line("etcdops was updated; restarting")
         sys.stdout.flush()
         with spinner.paused():
             os.execv(program[0], [*program, "backup", "--follow"])  # noqa: S606

@@ -70,7 +70,9 @@ class WalTail:
         Only a segment that reaches the sample includes times and witnesses.
         """
         if sample.cluster_id != self._cluster_id:
-            raise MissingEntry("it is in another cluster now", host=self.remote.name)
+            raise MissingEntry(
+                "it now belongs to a different cluster", host=self.remote.name
+            )
         if sample.status.applied < self.end.entry:
             raise WalDiverged(self.end, self.remote.name)
         entries = self._read_up_to(sample, sample.status.applied)
@@ -200,7 +202,9 @@ class WalTail:
         """Check the WAL's cluster ID, because entry indexes repeat after a restore."""
         id_ = wal.read_beginning(io.BytesIO(beginning)).cluster_id
         if id_ and f"{id_:x}" != self._cluster_id:
-            raise HostError("its WAL is that of another cluster", host=self.remote.name)
+            raise HostError(
+                "its WAL belongs to a different cluster", host=self.remote.name
+            )
 
     def _first_file(self) -> int:
         for entry in (self.end.entry, self.end.entry + 1):
@@ -219,5 +223,5 @@ class WalTail:
         ]
 
     def _missing_entry(self, index: int) -> MissingEntry:
-        message = f"its WAL has no entry {index}, or a damaged one"
+        message = f"entry {index} in its WAL is missing or damaged"
         return MissingEntry(message, host=self.remote.name)

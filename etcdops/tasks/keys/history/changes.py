@@ -60,7 +60,7 @@ MAX_ROWS = 20
 RECORD_DELAY = timedelta(seconds=15)
 MAX_NAMED_WRITERS = 2  # per row; more are only counted
 KUBERNETES_AUDIT_NOTE = (
-    "etcd sees only the API server; who has asked that is in Kubernetes' audit log"
+    "etcd sees only the API server; the Kubernetes audit log shows who made the request"
 )
 UNDO_CHANGE_COMMAND = (
     "inv restore-keys --namespace=NS --object=KIND/NAME --at=TIME --overwrite"
@@ -145,14 +145,14 @@ def changes(
         run.ui.rows(_rows(largest, known, in_hex))
         if omitted:
             run.ui.line(
-                f"{omitted:,} smaller changes are left out; --prefix and --since show"
-                " more"
+                f"{omitted:,} smaller changes are omitted; narrow the search with"
+                " --prefix or --since"
             )
         if deletions:
             run.ui.line(KUBERNETES_AUDIT_NOTE)
         if is_named:
             what = "WAL" if dir_flags else "backup"
-            run.ui.line(f"this {what} ends with revision {change_log.revision}")
+            run.ui.line(f"this {what} ends at revision {change_log.revision}")
         if not has_cluster:
             before = _revision_before(suspect) if suspect else None
             show_undo_command(run, dir_flags or which or "", suspect, before)
@@ -160,7 +160,7 @@ def changes(
         if suspect and suspect.is_single and suspect.kind == "changed":
             key = as_argument(suspect.prefix)
             run.ui.result(
-                f"its value before: `inv get {key} --revision={suspect.first - 1}`"
+                f"its previous value: `inv get {key} --revision={suspect.first - 1}`"
             )
         if suspect:
             before = _revision_before(suspect)
@@ -170,12 +170,13 @@ def changes(
                 run.ui.command(command)
         elif any(group.kind == "deleted" and not group.leased for group in largest):
             run.ui.line(
-                "as many keys were written there since, so nothing seems to be lost"
+                "at least as many keys have been written there since, so nothing seems"
+                " to be lost"
             )
         if any(group.changes_objects for group in largest):
             run.ui.result(
-                "etcd cannot tell a person's change of an object from a controller's;"
-                " to undo one, name a TIME before it, or a --revision:"
+                "etcd cannot distinguish a user's change to an object from a"
+                " controller's; to undo one, pass an earlier TIME or --revision:"
             )
             run.ui.command(with_typed_name(UNDO_CHANGE_COMMAND))
 
@@ -265,9 +266,9 @@ def _require_target_reached(
         case AtRevision(revision) if revision > change_log.revision + 1:
             is_time = time_args.is_time(f"@{revision}")
             raise UsageError(
-                f"{'the cluster' if change_log.is_current else change_log.name} has not reached"
-                f" revision {revision}, only {change_log.revision}",
-                hint=f"for a time, write --since={f'@{revision}' if is_time else '1h'}",
+                f"{'the cluster' if change_log.is_current else change_log.name} has"
+                f" only reached revision {change_log.revision}, not {revision}",
+                hint=f"for a time, use --since={f'@{revision}' if is_time else '1h'}",
             )
         case AtTime(time) if end and end < time:
             raise UsageError(
@@ -283,7 +284,7 @@ def describe_span(
 
     Append ``older_hint`` unless that is exactly as far as the user requested.
     """
-    text = f"looked at all changes after revision {change_log.after}"
+    text = f"examined all changes after revision {change_log.after}"
     if not change_log.known:
         return f"{text}; no times are known"
     if (

@@ -42,8 +42,8 @@ from etcdops.tasks.keys.history.writers import (
 )
 
 NO_WRITERS_WARNING = (
-    "it is not shown who has made the changes, because etcd's own replay does not tell"
-    " that; a --since after the next backup may show it"
+    "cannot show who made the changes, because the WAL had to be replayed by etcd"
+    " itself; a --since after the next backup may show the clients"
 )
 
 
@@ -155,7 +155,9 @@ def collect_until_now(
         # Before 3.4.27 and 3.5.10, etcd reuses revision numbers after a restore.
         if has_gap or timeline.revision > change_log.after:
             break
-        backups.run.ui.step(f"Look before the restore, on timeline {timeline.id}")
+        backups.run.ui.step(
+            f"Examine the changes before the restore, on timeline {timeline.id}"
+        )
         change_log = change_log.preceded_by(
             _collect_from_timeline(executor, timeline, since, keys)
         )
@@ -188,7 +190,9 @@ def _collect_from_timeline(
             return collect_from_wal()
         except Refused as refusal:
             if refusal.kind != "no-earlier-backup" or executor.damage.files:
-                backups.run.ui.warn(f"{refusal}; this is all that {last.name} has")
+                backups.run.ui.warn(
+                    f"{refusal}; showing only the changes in {last.name}"
+                )
     change_log = _collect_from_snapshot(
         backups, last, _times_since(timeline, after), after, keys
     )

@@ -49,7 +49,7 @@ from etcdops.tasks.keys.key_tasks import may_be_binary, show_all, show_value
 
 MAX_SIZE = 256 * MIB  # bytes of keys and values, which are all held in memory
 OTHER_SOURCE_HINT = (
-    "to take them from elsewhere, add --snapshot=NAME or --revision=N; to list both:"
+    "to use a different source, add --snapshot=NAME or --revision=N; to list both:"
     " `inv snapshot.list`; to see what happened to the keys: `inv snapshot.changes`"
 )
 
@@ -93,10 +93,11 @@ def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
         ) from None
     if not in_hex and ambiguous:
         raise UsageError(
-            f"{path}: may have bytes that are no text",
+            f"{path}: may contain binary data",
             hint=(
-                "write it again with --hex, and restore it with --hex; or, if"
-                f' {ambiguous[0]["key"]!r} has only text, add "text": true to it'
+                "export it again with --hex, and restore it with --hex; or, if"
+                f' {ambiguous[0]["key"]!r} contains only text, add "text": true to'
+                " it"
             ),
         )
     entries = [
@@ -172,7 +173,7 @@ def read_from(
         raise OpsError(
             f"{backups.store.where}: there is no backup",
             hint=(
-                "to find the command that takes the keys from the cluster's own"
+                "to find the command that restores the keys from the cluster's own"
                 f" history: `inv snapshot.changes {as_argument(prefix)}`"
             ),
         )
@@ -254,7 +255,7 @@ def _deletion_hint(snapshot: Snapshot, name: str, prefix: bytes) -> str:
     commands = "; ".join(
         f"`{command}`" for command in restore_keys_commands(suspect, name)
     )
-    return f"to take them from before they were deleted: {commands}"
+    return f"to restore them from before they were deleted: {commands}"
 
 
 def live_keys(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
@@ -272,11 +273,11 @@ def live_keys(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
             size += change.size
         if size > MAX_SIZE:
             hint = (
-                "use a longer prefix, one after the other, or restore the whole"
+                "use several longer prefixes, one at a time, or restore the entire"
                 " cluster, which loses all later writes: `inv restore BACKUP`"
             )
             raise UsageError(
-                f"these keys and their values have more than {MAX_SIZE // MIB} MiB",
+                f"these keys and their values exceed {MAX_SIZE // MIB} MiB",
                 hint=hint,
             )
     return values

@@ -50,7 +50,7 @@ def parse_data_dir_flags(
             if has_wal(path) if path.is_file() else find_member_dirs(path):
                 return DataDirFlags(argument, base, etcd)
     if base is not None or etcd is not None:
-        raise UsageError("--base and --etcd work only with a data folder")
+        raise UsageError("--base and --etcd work only with a data directory")
     return None
 
 
@@ -91,13 +91,13 @@ def collect_from_data_dir(
             return replace(change_log, name=Path(flags.data).name, is_current=False)
 
         if start.unverified_assumption:
-            run.ui.warn(f"nothing verifies {start.unverified_assumption}")
+            run.ui.warn(f"could not verify {start.unverified_assumption}")
         run.ui.step(f"Replay from {start}")
         change_log = replay.replay_for_inspection(
             source.locator, start.replay_input(source.wal), read
         )
     if start.snapshot and flags.base is None:
-        run.ui.line("an earlier snapshot as --base shows older changes")
+        run.ui.line("to see older changes, pass an earlier snapshot as --base")
     return change_log
 
 
@@ -116,7 +116,7 @@ def show_undo_command(
     if not suspect or not before:
         return
     if isinstance(source, DataDirFlags):
-        run.ui.result(f"to make a snapshot from before revision {before + 1}:")
+        run.ui.result(f"to create a snapshot from before revision {before + 1}:")
         flags = {"data": source.data, "base": source.base, "etcd": source.etcd}
         options = [f"--{name}={value}" for name, value in flags.items() if value]
         task = "inv snapshot.rebuild "

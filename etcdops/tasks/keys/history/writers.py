@@ -53,9 +53,9 @@ class Writer(NamedTuple):
 
     def __str__(self) -> str:
         if self.kind == "lease":
-            return "the end of a lease"
+            return "a lease ending"
         names = {
-            "gateway": f"somebody with the certificate of {self.client}",
+            "gateway": f"a client with the certificate of {self.client}",
             "unknown": "an unknown client",
         }
         who = names.get(self.kind, self.client)
@@ -128,12 +128,12 @@ def find_writers(
     # limit, because it may come from another etcd with different entry indexes.
     is_stored = manifest.purpose == "backup"
     last = last_entry_in(snapshot.path) if is_stored else sys.maxsize
-    reason: object = "this backup is from before a restore, or of another cluster"
+    reason: object = "this backup is from before a restore, or from a different cluster"
     for name in followers_first(views):
         status = views[name].status
         if not status or f"{status.cluster_id:x}" != manifest.cluster_id:
             continue
-        run.ui.step(f"Read the WAL of {name} to see who has written what")
+        run.ui.step(f"Read the WAL of {name} to identify the clients")
         read = partial(_read_wal, run, script_args, last, work / f"{name}.requests")
         results = run.fleet.try_all(read, [name])
         if not results:
@@ -145,8 +145,8 @@ def find_writers(
                 revision: find_writer(requests, members, run.config)
                 for revision, requests in candidates.items()
             }
-        reason = f"{name}: its WAL does not lead to the data in the backup"
-    run.ui.line(f"who has written it is not known: {reason}")
+        reason = f"{name}: its WAL does not match the data in the backup"
+    run.ui.line(f"could not identify the clients: {reason}")
     return {}
 
 
