@@ -92,8 +92,8 @@ SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
 
 def _selects_tests(extra_args: Sequence[str]) -> bool:
     return any(
-        word.startswith("tests/") and before not in ("--deselect", "--ignore")
-        for before, word in pairwise(["", *extra_args])
+        arg.startswith("tests/") and previous not in ("--deselect", "--ignore")
+        for previous, arg in pairwise(["", *extra_args])
     )
 
 

@@ -86,8 +86,8 @@ def add(
         return
 
     section = wanted.kind.section
-    what = f"; {section} says where to copy them" if section else ""
-    run.ui.result(f"the files that {name} needs are in {shown}{what}")
+    copy_note = f"; {section} says where to copy them" if section else ""
+    run.ui.result(f"the files that {name} needs are in {shown}{copy_note}")
     run.ui.result(wanted.describe(access.on))
 
 

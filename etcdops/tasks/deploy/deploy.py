@@ -370,14 +370,14 @@ def require_matching_pki_dir(
     ``restarts``: the members restart where they need to, so new files do not cut them
     off. ``sends_certificates``: the certificates in pki.dir are sent to the hosts.
     """
-    directory = preflight.trusted_cas
+    trusted_cas = preflight.trusted_cas
     checks = (
-        [directory.pki_mismatch, directory.new_ca_not_loaded]
+        [trusted_cas.pki_mismatch, trusted_cas.new_ca_not_loaded]
         if sends_certificates
         else []
     )
     if not restarts:
-        checks.append(directory.member_has_stale_cas)
+        checks.append(trusted_cas.member_has_stale_cas)
     preflight.refuse(
         reason
         for host_state in wanted.values()

@@ -173,8 +173,8 @@ class RebootPlan:
             run.ui.line(f"{name} needs no reboot")
             return
         # the operator's command may have deleted or changed files of etcd
-        now = {**self.facts, name: fact}
-        if reasons := [*preflight.restart_safety.unsafe_reboot(now, [name])]:
+        facts = {**self.facts, name: fact}
+        if reasons := [*preflight.restart_safety.unsafe_reboot(facts, [name])]:
             raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
         wait_until_safe(run, name)  # the operator's command may have taken hours
         _reboot_host(run, name)
