@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 
 from etcdops import file_encoding
@@ -23,61 +24,6 @@ _BLOCK = re.compile(
 _DASHES = "[-\u2010-\u2015\u2212]+"  # word processors make long ones
 _ANY_BLOCK = re.compile(rf"BEGIN ([A-Z0-9 ]+?) *{_DASHES}([^:]*?){_DASHES} *END \1")
 _DER = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"  # how a sequence begins
-# The pattern of a file, what we say of it, and what helps: see ``format_hint``. The file gets
-# another name first: `openssl pkey` empties its input if that is its output, too.
-_FILE_FORMATS = (
-    (rb"\s*\Z", "it is empty", "put the right file here"),
-    (
-        _DER + rb"\x02\x01\x03",
-        "it is PKCS#12",
-        "`mv {file} {file}.old`; `openssl pkcs12 -in {file}.old -nokeys -out"
-        " {stem}.pem`; `openssl pkcs12 -in {file}.old -nocerts -nodes -out"
-        " {stem}-key.pem`",
-    ),
-    (
-        _DER + rb"\x06\x09\x2a\x86\x48",
-        "it is PKCS#7",
-        "`mv {file} {file}.old`; `openssl pkcs7 -inform DER -print_certs -in"
-        " {file}.old -out {file}`",
-    ),
-    (
-        _DER,
-        "it is DER",
-        (
-            "`mv {file} {file}.old`; `openssl {tool} -inform DER -in {file}.old -out"
-            " {file}`"
-        ),
-    ),
-    (
-        rb".*BEGIN PKCS ?#?7",
-        "it is PKCS#7",
-        (
-            "`mv {file} {file}.old`; `openssl pkcs7 -print_certs -in {file}.old -out"
-            " {file}`"
-        ),
-    ),
-    (
-        rb".*BEGIN OPENSSH PRIVATE",
-        "it is a private key in OpenSSH's format",
-        "`cp -p {file} {file}.old`; `chmod 600 {file}`;"
-        " `ssh-keygen -p -m PKCS8 -N '' -f {file}`",
-    ),
-    (
-        rb".*BEGIN TRUSTED",
-        "it is a TRUSTED CERTIFICATE",
-        "`mv {file} {file}.old`; `openssl x509 -in {file}.old -out {file}`",
-    ),
-    (
-        rb".*BEGIN ([\w ]+)-+\s+M(?!.*END \1-)",
-        "it ends in the middle",
-        "copy the whole file again",
-    ),
-    (
-        rb".*BEGIN [\w ]*REQUEST-",
-        "it is a signing request",
-        "have your CA sign it, and put the answer here",
-    ),
-)
 _TOOLS = {CERTIFICATE: "x509", KEY: "pkey", REQUEST: "req"}
 
 
@@ -109,12 +55,66 @@ def has_certificate(data: bytes) -> bool:
 def explain(data: bytes, wanted: str) -> tuple[str, str]:
     """Why there is no ``wanted`` in ``data``, such as a certificate, and what to do."""
     message = f"is not a {wanted}" if wanted == REQUEST else f"is not a PEM {wanted}"
-    for pattern, kind, hint in _FILE_FORMATS:
-        is_kind = re.match(pattern, normalize_pem(data), re.DOTALL)
-        if is_kind and not kind.endswith(f" a {wanted}"):
-            return f"{message}: {kind}", hint.replace("{tool}", _TOOLS[wanted])
+    for pattern, diagnosis, hint in _file_formats(wanted):
+        if re.match(pattern, normalize_pem(data), re.DOTALL):
+            return f"{message}: {diagnosis}", hint
     block = wanted.upper().replace("SIGNING", "CERTIFICATE")
     return message, f"it must contain a -----BEGIN {block}----- block"
+
+
+def _file_formats(wanted: str) -> Iterator[tuple[bytes, str, str]]:
+    """Yield (pattern, diagnosis, hint) for each format that is mistaken for ``wanted``.
+
+    The first match counts. Each hint is a template for ``format_hint``. The commands
+    rename the file first, because `openssl pkey` truncates its input if the output is
+    the same file.
+    """
+    rename = "`mv {file} {file}.old`"
+    convert = "-in {file}.old -out {file}"
+    yield rb"\s*\Z", "it is empty", "put the right file here"
+    yield (
+        _DER + rb"\x02\x01\x03",
+        "it is PKCS#12",
+        rename + "; `openssl pkcs12 -in {file}.old -nokeys -out {stem}.pem`;"
+        " `openssl pkcs12 -in {file}.old -nocerts -nodes -out {stem}-key.pem`",
+    )
+    yield (
+        _DER + rb"\x06\x09\x2a\x86\x48",
+        "it is PKCS#7",
+        f"{rename}; `openssl pkcs7 -inform DER -print_certs {convert}`",
+    )
+    yield (
+        _DER,
+        "it is DER",
+        f"{rename}; `openssl {_TOOLS[wanted]} -inform DER {convert}`",
+    )
+    yield (
+        rb".*BEGIN PKCS ?#?7",
+        "it is PKCS#7",
+        f"{rename}; `openssl pkcs7 -print_certs {convert}`",
+    )
+    yield (
+        rb".*BEGIN OPENSSH PRIVATE",
+        "it is a private key in OpenSSH's format",
+        "`cp -p {file} {file}.old`; `chmod 600 {file}`;"
+        " `ssh-keygen -p -m PKCS8 -N '' -f {file}`",
+    )
+    yield (
+        rb".*BEGIN TRUSTED",
+        "it is a TRUSTED CERTIFICATE",
+        f"{rename}; `openssl x509 {convert}`",
+    )
+    yield (
+        rb".*BEGIN ([\w ]+)-+\s+M(?!.*END \1-)",
+        "it ends in the middle",
+        "copy the whole file again",
+    )
+    if wanted != REQUEST:
+        yield (
+            rb".*BEGIN [\w ]*REQUEST-",
+            "it is a signing request",
+            "have your CA sign it, and put the answer here",
+        )
 
 
 def format_hint(hint: str, file: Path) -> str:
