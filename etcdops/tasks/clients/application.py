@@ -183,9 +183,11 @@ def from_options(
         )
     except ValidationError as error:
         first_error = error.errors()[0]
+        # Prefer a validator's own exception, whose text pydantic prefixes in "msg".
+        reason = first_error.get("ctx", {}).get("error", first_error["msg"])
         raise UsageError(
             f"{first_error['input']!r} cannot be the {first_error['loc'][0]} of an application",
-            hint=first_error["msg"].removeprefix("Value error, "),
+            hint=str(reason),
         ) from None
     reserved = {ROOT, config.auth.user, *config.names}
     if name in reserved or name.startswith("etcdops"):
