@@ -1,14 +1,14 @@
-"""How fast are backup and restore, and how many bytes do they move? Beside the way by
-hand, measured in the same run on three hosts.
+"""Benchmark the time and network traffic of backup and restore on three hosts.
 
     ./inv dev.bench --what=backup [--size=MIB]   # or: python bench/backup.py ROUNDS MIB
 
-By hand, a backup is `etcdctl snapshot save` and `scp`. A restore is `scp` and `etcdutl
-snapshot restore` on all hosts side by side, then stop, two renames and start.
+The baseline is the manual procedure, measured in the same run. A manual backup is
+`etcdctl snapshot save` and `scp`. A manual restore is `scp` and `etcdutl snapshot
+restore` on all hosts in parallel, followed by a stop, two renames and a start.
 
-The first part has data that packs to an eighth, and measures each thing once. The
-second has data that does not pack, and compares the medians of ROUNDS rounds with
-those of the last release that sent all data plain.
+The first part uses data that compresses to an eighth of its size, and measures each
+operation once. The second part uses incompressible data, and compares the medians of
+ROUNDS rounds with etcdops 0.1.0, which did not compress its transfers.
 """
 
 from __future__ import annotations
@@ -39,18 +39,20 @@ from etcdops.tasks.lab import lab_tasks  # noqa: E402
 from etcdops.tasks.lab.network import BRIDGE  # noqa: E402
 
 RELEASED = "254640c6"  # 0.1.0
-INCOMING = "etcdops-in"  # a device for what the hosts send: tc limits only what leaves
+# tc limits only outgoing traffic, so incoming traffic is redirected through this
+# device.
+INCOMING = "etcdops-in"
 ETCDCTL = (
     "etcdctl --cacert=/etc/etcd/ssl/ca.pem --cert=/etc/etcd/ssl/server.pem"
     " --key=/etc/etcd/ssl/server-key.pem"
 )
 LOCAL = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379 --command-timeout=60s"
-# A hundred of these are a value. Only their ids are random.
+# Each value consists of 100 of these records. Only their IDs are random.
 RECORD = (
     "{'uid':'%s','kind':'Pod','namespace':'shop','phase':'Running',"
     "'image':'registry.example/shop:1.2'}"
 )
-PUTS = 100  # in one transaction
+PUTS = 100  # per transaction
 WRITE = """
 while :; do
     ETCDCTL --endpoints=ENDPOINTS --command-timeout=1s --dial-timeout=200ms put /probe 1 >/dev/null 2>&1 &&
@@ -73,8 +75,15 @@ SWAP = (
 
 @dataclass(frozen=True)
 class Cost:
-    """``time_to_serve``: seconds until the cluster served again, or else until the end.
-    ``cpu``: seconds, here and on all hosts. ``link``: bytes, both ways."""
+    """The resources that one operation used.
+
+    Attributes:
+        seconds: The wall-clock time.
+        time_to_serve: Seconds until the cluster served again, or the same as
+            ``seconds`` if the operation does not report that.
+        cpu: CPU seconds on this machine and all hosts.
+        link: Bytes transferred to and from the hosts.
+    """
 
     seconds: float
     time_to_serve: float
@@ -93,11 +102,10 @@ class BackupBench(Bench):
 
     @property
     def names(self) -> list[str]:
-        """Its members."""
         return [member.name for member in self.config.members]
 
     def fill_with_text(self, size: int) -> None:
-        """Values of 10 kB that pack to an eighth."""
+        """Fill the database with 10 kB values that compress to an eighth."""
         for batch in range(size // MIB):  # each adds more than a MiB
             if batch % 5 == 0 and self._database_size() >= size:
                 return
@@ -105,7 +113,7 @@ class BackupBench(Bench):
             self.ssh(self.names[0], f"{LOCAL} txn", f"\n{puts}\n\n")
 
     def fill_with_noise(self, size: int) -> None:
-        """Values of 1 MiB that do not pack."""
+        """Fill the database with incompressible 1 MiB values."""
         put = f"head -c {MIB} /dev/urandom | {LOCAL} put /fill/$n || exit"
         self.ssh(self.names[0], f"for n in $(seq {size // MIB}); do {put}; done")
 
@@ -114,21 +122,21 @@ class BackupBench(Bench):
         return int(json.loads(status)[0]["Status"]["dbSizeInUse"])
 
     def ssh(self, name: str, command: str, stdin: str = "") -> str:
-        """The output of a command on a host."""
+        """Run a command on a host and return its output."""
         argv = ["ssh", "-F", str(self._ssh), name, command]
         return subprocess.run(
             argv, check=True, input=stdin, stdout=subprocess.PIPE, text=True
         ).stdout
 
     def all(self, command: str, *names: str) -> None:
-        """A command on several hosts, side by side."""
+        """Run a command in parallel on the named hosts, or on all of them."""
         run_parallel(
             [["ssh", "-F", self._ssh, name, command] for name in names or self.names]
         )
 
     @property
     def saved(self) -> Path:
-        """The backup that was made by hand."""
+        """The path of the manual backup."""
         return self._work_dir / "floor.db"
 
     def manual_backup(self) -> None:
@@ -141,7 +149,7 @@ class BackupBench(Bench):
         self.manual_swap()
 
     def manual_stage(self) -> None:
-        """The restored data beside the old, on every host."""
+        """Restore the snapshot next to the current data directory on every host."""
         token = f"floor-{time.time():.0f}"
         urls = {
             member.name: member.peer_endpoint.url("https")
@@ -160,13 +168,13 @@ class BackupBench(Bench):
         )
 
     def manual_swap(self) -> None:
-        """Stop, two renames, start. systemctl returns when etcd serves."""
+        """Stop etcd, swap the data directories, start it and wait until it serves."""
         self.all("systemctl stop etcd", *self.names[1:])
         self.all("systemctl stop etcd", self.names[0])
         self.all(f"{SWAP} && systemctl start etcd")
 
     def project(self, name: str, code: Path = ROOT) -> Project:
-        """A project for these hosts, with a store of its own."""
+        """Create a project directory for these hosts, with its own store."""
         directory = self._work_dir / name
         directory.mkdir()
         (directory / "config.yaml").write_text(
@@ -179,7 +187,10 @@ class BackupBench(Bench):
         return Project(directory / "config.yaml", code)
 
     def measure(self, work: Callable[[], float | None]) -> Cost:
-        """``work`` may return when the cluster served again."""
+        """Run ``work`` and return its cost.
+
+        ``work`` may return the monotonic time at which the cluster served again.
+        """
         cpu = -self._host_cpu_seconds() - local_cpu_seconds()
         link = -link_bytes()
         started = time.monotonic()
@@ -195,8 +206,10 @@ class BackupBench(Bench):
 
     @contextmanager
     def writer(self) -> Iterator[list[float]]:
-        """Writes to the cluster all the time; afterwards the list holds the longest
-        time without a write."""
+        """Write to the cluster continuously while the block runs.
+
+        Afterward, the yielded list holds the longest gap between successful writes.
+        """
         endpoints = ",".join(self.config.client_urls)
         argv = [
             "ssh",
@@ -207,9 +220,9 @@ class BackupBench(Bench):
         ]
         gap: list[float] = []
         with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
-            time.sleep(1)  # a gap has writes before it
+            time.sleep(1)  # collect some writes before the gap
             yield gap
-            time.sleep(1)  # and after it
+            time.sleep(1)  # and some after it
             process.terminate()
             times = [float(line) for line in process.communicate()[0].split()]
         gap.append(max(late - early for early, late in itertools.pairwise(times)))
@@ -217,14 +230,16 @@ class BackupBench(Bench):
 
 @dataclass(frozen=True)
 class Project:
-    """A config.yaml, and the checkout of etcdops that works with it."""
+    """A config.yaml and the etcdops checkout to run it with."""
 
     config: Path
     code: Path
 
     def inv(self, *arguments: str) -> float | None:
-        """Returns when it has reported a restored cluster, which it has checked by
-        then."""
+        """Run a task, and return when it reported a completed restore, if it did.
+
+        The result is a monotonic time. The task has checked the cluster by then.
+        """
         main = "from etcdops.cli import main; main()"
         argv = [sys.executable, "-c", main, "-f", str(self.config), *arguments]
         served = None
@@ -270,14 +285,14 @@ def local_cpu_seconds() -> float:
 
 
 def link_bytes() -> int:
-    """The counters of the bridge leave out what the hosts send each other."""
+    """Return the bytes sent to and from the hosts, excluding traffic between them."""
     counters = Path("/sys/class/net", BRIDGE, "statistics")
     return sum(int((counters / name).read_text()) for name in ("rx_bytes", "tx_bytes"))
 
 
 @contextmanager
 def limited_link(megabits: int) -> Iterator[None]:
-    """Limit each direction between this machine and the hosts."""
+    """Limit the bandwidth between this machine and the hosts, in each direction."""
     tbf = f"root tbf rate {megabits}mbit burst 128k latency 50ms"
     try:
         for command in (
@@ -311,7 +326,7 @@ def heading(title: str) -> None:
 
 
 def print_medians(what: str, *costs: Cost) -> Cost:
-    """Print the medians."""
+    """Print and return the median of each figure."""
     cost = Cost(*map(statistics.median, zip(*map(astuple, costs), strict=True)))
     print(f"{what:<42} {cost}", flush=True)
     return cost
@@ -377,11 +392,14 @@ def measure_incompressible(
 
 
 def downtime(bench: BackupBench, project: Project) -> None:
-    """Apart from the rest, because the writer takes much of a processor."""
+    """Measure the write downtime of a restore.
+
+    This is a separate measurement because the writer uses a lot of CPU.
+    """
     bench.manual_stage()
     with bench.writer() as by_hand:
         bench.manual_swap()
-    project.inv("deploy")  # the hosts still have the record of the old cluster
+    project.inv("deploy")  # the hosts still record the old cluster's identity
     with bench.writer() as ours:
         project.restore()
     print(f"without writes: by hand {by_hand[0]:.1f} s, inv restore {ours[0]:.1f} s")
@@ -389,7 +407,7 @@ def downtime(bench: BackupBench, project: Project) -> None:
 
 
 def main() -> None:
-    """Print what each thing costs, then each ratio beside its limit."""
+    """Print the cost of each operation, and each ratio next to its limit."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 3
     size = (int(sys.argv[2]) if len(sys.argv) > 2 else 300) * MIB
     os.environ.pop("ETCDOPS_CONFIG", None)

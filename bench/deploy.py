@@ -1,13 +1,19 @@
-"""How fast is the main job? Ratios against a floor measured in the same run, on the
-lab's hosts.
+"""Benchmark deploy and health on lab hosts against plain shell equivalents.
 
     ./inv dev.bench            # or: python bench/deploy.py [ROUNDS]
 
-(a) floor.sh, a hand-tuned parallel ssh script; (b) `inv deploy` on fresh hosts; (c)
-`inv deploy` with nothing to do; (d) `inv health` against the same etcdctl call over
-plain ssh; (e) what lock and record add: (c) less `inv deploy --dry-run`, which has
-neither and looks at the same; (f) one look of the gate, over open connections. But for
-(f) whole processes, alternating, medians.
+The baseline, called the *floor*, is measured in the same run. The measurements are:
+
+(a) floor.sh, a hand-tuned parallel ssh script.
+(b) `inv deploy` on fresh hosts.
+(c) `inv deploy` with nothing to do.
+(d) `inv health`, compared with the same etcdctl call over plain ssh.
+(e) The overhead of the lock and the run record: (c) minus `inv deploy --dry-run`, which
+    inspects the same things but has neither.
+(f) One poll of the health gate, over open connections.
+
+All except (f) time entire processes. The measurements are interleaved, and their
+medians are reported.
 """
 
 from __future__ import annotations
@@ -46,14 +52,14 @@ HEALTH = (
 
 
 class Bench:
-    """One lab of ``hosts`` hosts, and what is measured on it."""
+    """A lab with the given number of hosts, and the operations to measure on it."""
 
     def __init__(self, directory: Path, hosts: int) -> None:
         self._run = Run(lab_tasks.CONFIG)
         lab = lab_tasks.open_lab(self._run)
         if owner := lab.other_owner:
             raise SystemExit(f"the lab belongs to {owner}; delete it: inv lab.down")
-        lab.down()  # hosts that are not measured would take their part of this machine
+        lab.down()  # leftover hosts would compete for this machine's resources
         lab_tasks.up(self._run, hosts, "", plain=True)
         machines = lab_tasks.open_lab(self._run).status()
         lab_tasks.CONFIG.write_text(config_text(machines, *self._release()))
@@ -70,8 +76,7 @@ class Bench:
         )
 
     def prepare(self) -> None:
-        """A first deploy; its result, taken from the hosts, is what the floor puts in
-        place."""
+        """Deploy once, and save the resulting files for floor.sh to install."""
         self.reset()
         self.deploy()
         for name in self._names:
@@ -86,7 +91,7 @@ class Bench:
             (self._work_dir / f"{name}.tar").write_bytes(self._payload(host_files))
 
     def floor(self) -> None:
-        """(a)"""
+        """Deploy with floor.sh (a)."""
         self._run_quietly(
             [
                 ROOT / "bench" / "floor.sh",
@@ -98,23 +103,23 @@ class Bench:
         )
 
     def deploy(self) -> None:
-        """(b) on fresh hosts, (c) with nothing to do."""
+        """Run `inv deploy`: (b) on fresh hosts, and (c) on deployed ones."""
         self._run_quietly([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy"])
 
     def dry_run(self) -> None:
-        """(c) without lock and record."""
+        """Run (c) without the lock and the run record."""
         self._run_quietly([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy", "--dry-run"])
 
     def gate(self) -> None:
-        """(f)"""
+        """Poll the health gate (f)."""
         health_gate.wait_healthy(self._run)
 
     def health(self) -> None:
-        """(d)"""
+        """Run `inv health` (d)."""
         self._run_quietly([ROOT / "inv", "-f", lab_tasks.CONFIG, "health"])
 
     def plain_health(self) -> None:
-        """The floor of (d): every member asked by ssh, side by side."""
+        """Query every member in parallel over plain ssh, as the baseline for (d)."""
         running = [
             subprocess.Popen(
                 ["ssh", "-F", self._ssh, name, HEALTH], stdout=subprocess.DEVNULL
@@ -125,7 +130,7 @@ class Bench:
             raise SystemExit("etcdctl endpoint health over ssh failed")
 
     def reset(self) -> None:
-        """Hosts as they were before the first deploy."""
+        """Reset the hosts to their state before the first deploy."""
         self._run.fleet.all(lambda host: host.run(RESET, check=False))
 
     def _release(self) -> tuple[str, Path]:
@@ -141,7 +146,7 @@ class Bench:
         )
 
     def _payload(self, host_files: bytes) -> bytes:
-        """The host's files as a first start wants them, and the release."""
+        """Return a tar archive of the release and the files for a first start."""
         archive = Path(self.config.release.archive)
         digest = subprocess.run(
             ["sha256sum", archive], stdout=subprocess.PIPE, text=True, check=True
@@ -178,14 +183,14 @@ class Bench:
 
 
 def seconds(work: Callable[[], None]) -> float:
-    """How long ``work`` takes."""
+    """Return the wall-clock time of ``work``."""
     started = time.monotonic()
     work()
     return time.monotonic() - started
 
 
 def measure(directory: Path, hosts: int, rounds: int) -> dict[str, float]:
-    """The medians of ``rounds`` rounds on a lab of ``hosts`` hosts."""
+    """Print and return the median timings on a lab with ``hosts`` hosts."""
     bench = Bench(directory, hosts)
     bench.prepare()
     bench.reset()
@@ -213,7 +218,7 @@ def measure(directory: Path, hosts: int, rounds: int) -> dict[str, float]:
 
 
 def main() -> None:
-    """Print the medians, then each ratio beside its limit."""
+    """Print the medians, then each ratio next to its limit."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 5
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as name:

@@ -1,9 +1,10 @@
-"""What does it cost to read one key out of a snapshot of 1 GiB, and to list millions?
+"""Benchmark reading one key from a 1 GiB snapshot, and listing millions of keys.
 
     ./inv dev.bench --what=file      # or: python bench/file.py ROUNDS
 
-It needs no lab. The goal for one key is 1.5 times the time of snapshot.verify, and 150
-MiB. For five million keys it is 250 MiB, and ten times the time of half a million.
+No lab is needed. Reading one key should take at most 1.5 times as long as
+snapshot.verify, and 150 MiB of memory. Listing five million keys should take at most
+ten times as long as listing half a million, and 250 MiB of memory.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from etcdops.recovery.replay.etcd_requests import root_request  # noqa: E402
 from etcdops.remote.runs.run import Run  # noqa: E402
 from etcdops.tasks.lab import archives  # noqa: E402
 
-OBJECTS = 524_288  # two in each page of 4 KiB
+OBJECTS = 524_288  # two per 4 KiB page
 KEY_PREFIX = "/registry/example.com/widgets/shop/"
 COMMANDS = (
     "snapshot.verify",
@@ -41,7 +42,7 @@ LISTINGS = ("keys", "snapshot.sizes")
 
 
 def sessions(number: int) -> Iterator[bytes]:
-    """Small keys in one folder, which are not written in the order of their names."""
+    """Yield puts of small keys with a common prefix, in scrambled key order."""
     for counter in range(number):
         key = b"/app/sessions/%016x" % (counter * 0x9E3779B97F4A7C15 % 2**64)
         yield root_request("put", (1, key), (2, b"v" * 20))
@@ -72,7 +73,7 @@ def write_snapshot(file: Path, requests: Iterator[bytes]) -> None:
 
 
 def measure(command: str, directory: str) -> tuple[float, float, float]:
-    """Seconds on the clock, seconds of the processor, and MiB of memory."""
+    """Return a command's wall-clock seconds, CPU seconds and peak memory in MiB."""
     argv = [str(ROOT / "inv"), *command.split(), "--snapshot=large.db"]
     started = time.monotonic()
     process = subprocess.Popen(argv, cwd=directory, stdout=subprocess.DEVNULL)

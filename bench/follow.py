@@ -1,11 +1,12 @@
-"""What does backup --follow cost a host, and how much would be lost?
+"""Benchmark the load that ``backup --follow`` puts on a host, and its lag.
 
     ./inv dev.bench --what=follow      # or: python bench/follow.py
 
-One member with 125 MiB of data gets 100 puts of 300 random bytes a second, for two
-minutes. It measures the processor time of all that the archiver runs on the host, with
-its sshd; how long etcd computes hashes for it; and how old the end of the WAL archive
-is at most.
+One member with 125 MiB of data receives 100 puts per second, each of 300 random bytes,
+for two minutes. The benchmark measures the CPU time of the archiver's processes on the
+host, including their sshd; the time that etcd spends computing hashes for the archiver;
+and the maximum age of the end of the WAL archive, which is how much a disaster would
+lose.
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ from etcdops.tasks.lab import lab_tasks  # noqa: E402
 
 SECONDS = 120
 CLIENTS = 4
-LARGE_VALUES = 32_000  # of 3,600 bytes
+LARGE_VALUES = 32_000  # 3,600 bytes each
 WRITES_PER_SECOND = 100
-# The clock ticks of the script, with its children, and of the sshd that has started it.
+# Prints the CPU clock ticks of the archiver's host script, its children and its sshd.
 TICKS = r"""
 timeout=$(pgrep -f '^timeout -k 5 86400')
 for pid in $(pgrep -P "$timeout") $(ps -o ppid= -p "$timeout"); do
@@ -47,14 +48,15 @@ done
 
 
 class FollowBench(HistoryBench):
-    """A lab of one host whose WAL is archived."""
+    """A one-host lab whose WAL is archived."""
 
     def write_evenly(self, client: int) -> None:
         connection = self.connect()
         interval = CLIENTS / WRITES_PER_SECOND
         started = time.monotonic()
         for number in range(int(SECONDS / interval)):
-            # counted from the start, so that a slow write does not lower the rate
+            # Sleep until this write is due. The schedule is relative to the start, so
+            # that a slow write does not lower the rate.
             time.sleep(max(started + number * interval - time.monotonic(), 0))
             key = to_base64(b"/fill/%d/%d" % (client, number))
             send_request(
@@ -66,7 +68,7 @@ class FollowBench(HistoryBench):
         return sum(map(int, done.stdout.split())) / os.sysconf("SC_CLK_TCK")
 
     def hashes(self) -> tuple[float, float]:
-        """For how many seconds etcd has computed a HashKV so far, and how often."""
+        """Return the total duration and number of etcd's HashKV calls so far."""
         connection = self.connect()
         connection.request("GET", "/metrics")
         metrics = connection.getresponse().read().decode()
@@ -90,7 +92,7 @@ def main() -> None:
         store = LocalStore(Path(name, "store"))
         for key, value in (("dir", store.where), ("continuous.keep", "7d")):
             subprocess.run([*inv, "config", f"backup.{key}", value], check=True)
-        # the lab may have had another cluster
+        # Start a new timeline, since the lab may have had a different cluster before.
         subprocess.run([*inv, "backup", "--new-timeline"], check=True)
         archiver = subprocess.Popen([*inv, "backup", "--follow"])
         try:
@@ -102,9 +104,11 @@ def main() -> None:
 
 
 def measure(bench: FollowBench, store: LocalStore) -> None:
-    for _ in range(SECONDS):  # the first segment comes only after a backup
+    # The archiver takes a backup before it stores the first segment.
+    for _ in range(SECONDS):
         if archived_files(store):
             break
+        # Poll, because the archiver is a separate process that sends no notification.
         time.sleep(1)
     hashing_before, hashes_before = bench.hashes()
     before = bench.seconds_on_host()
@@ -113,10 +117,11 @@ def measure(bench: FollowBench, store: LocalStore) -> None:
     with ThreadPoolExecutor(CLIENTS) as pool:
         clients = [pool.submit(bench.write_evenly, number) for number in range(CLIENTS)]
         while not all(client.done() for client in clients):
-            # a segment's time is rounded up
+            # A segment's time is rounded up, so subtract a second for the worst case.
             end = archived_files(store)[-1].end.time.timestamp() - 1
             oldest = max(oldest, time.time() - end)
-            time.sleep(0.1)  # the precision of that age
+            # This sampling interval limits the precision of the measured age.
+            time.sleep(0.1)
     for client in clients:
         client.result()
     seconds = time.monotonic() - started

@@ -1,13 +1,17 @@
-"""What does it cost the control machine to find a deletion that only the WAL has, to
-undo it, and to restore a cluster from the WAL archive?
+"""Benchmark the control machine's cost of working with the WAL archive.
 
     ./inv dev.bench --what=past      # or: python bench/past.py
 
-One member gets 430,000 puts of 200 bytes in 97,000 requests, which is a WAL of about
-100 MiB. With ETCDOPS_BENCH_TIMES=10, large transactions make it ten times as long. Then
-keys are deleted, and the history is compacted. At last the database grows to 300 MiB,
-and gets a backup and a short WAL. It measures each command once: the processor time and
-the memory of all its processes. Beside each restore stands what etcd itself needs.
+The operations are finding a deletion that only the WAL records, undoing it, and
+restoring a cluster from the WAL archive.
+
+One member receives 430,000 puts of 200 bytes in 97,000 requests, which produces about
+100 MiB of WAL. With ETCDOPS_BENCH_TIMES=10, large transactions make the WAL ten times
+as long. Some keys are then deleted and the history is compacted. Finally, the database
+is grown to 300 MiB and backed up, and a short WAL is added.
+
+Each command is measured once, for the CPU time and memory of all its processes. Each
+restore is compared with doing the same work with etcd's own binaries.
 """
 
 from __future__ import annotations
@@ -49,12 +53,12 @@ from etcdops.tasks.lab import lab_tasks  # noqa: E402
 
 REQUESTS = 95_500
 PUTS = 215_000
-PUTS_PER_TRANSACTION = 125  # puts in a transaction
+PUTS_PER_TRANSACTION = 125
 CLIENTS = 8
-KEYS = 200_000  # then the same ones are written again
+KEYS = 200_000  # distinct keys; further puts overwrite them
 VALUE = b"v" * 200
-LARGE_VALUES = 64_000  # of 3,600 bytes, which fill the database to 300 MiB
-# sockets in its working directory
+LARGE_VALUES = 64_000  # 3,600 bytes each; grows the database to 300 MiB
+# Unix sockets in etcd's working directory.
 PEER = "unix://localhost:1"
 CLIENT = "unix://localhost:2"
 
@@ -64,13 +68,13 @@ def to_base64(data: bytes) -> str:
 
 
 def keys_of(request: int) -> range:
-    """Every fourth request is a transaction of six puts, and the others are one."""
+    """Return a request's key numbers: six for every fourth request, otherwise one."""
     first = request // 4 * 9 + request % 4
     return range(first, first + (6 if request % 4 == 3 else 1))
 
 
 class HistoryBench(Bench):
-    """A lab of one host with a long WAL."""
+    """A one-host lab with a long WAL."""
 
     def connect(self) -> http.client.HTTPSConnection:
         pki = self.config.resolve(self.config.pki.dir)
@@ -80,7 +84,7 @@ class HistoryBench(Bench):
         return http.client.HTTPSConnection(address, 2379, context=tls, timeout=600)
 
     def write(self, requests: Sequence[range], value: bytes = VALUE) -> None:
-        """Each request puts the keys with these numbers."""
+        """Send one request for each range, which puts the keys with those numbers."""
         connection = self.connect()
         for keys in requests:
             puts = [
@@ -97,7 +101,7 @@ class HistoryBench(Bench):
                 send_request(connection, "txn", {"success": steps})
 
     def fill(self, times: int, archive: Callable[[], None]) -> int:
-        """Returns the last revision before the deletion."""
+        """Write the history and delete some keys; return the revision before that."""
         requests = list(map(keys_of, range(REQUESTS)))
         parts = [requests[first::CLIENTS] for first in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:
@@ -138,7 +142,8 @@ def send_request(
 
 
 def memory_of(pid: int) -> int:
-    """KiB that a process and all below it have in memory, with the mapped files."""
+    """Return the resident memory of a process tree in KiB, including mapped files."""
+    # The process may have just exited.
     with suppress(OSError, IndexError):
         own = Path(f"/proc/{pid}/status").read_text().split("VmRSS:")[1].split()[0]
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
@@ -149,8 +154,10 @@ def memory_of(pid: int) -> int:
 def measure_program(
     name: str, argv: Sequence[str | Path], directory: Path, until: bytes = b""
 ) -> float:
-    """Print the processor time and the memory of a program, and return the first. It is
-    killed when it has said ``until``."""
+    """Run a program, print its CPU time and peak memory, and return the CPU time.
+
+    If ``until`` is given, kill the program as soon as its output contains that text.
+    """
     memory = 0
     with tempfile.NamedTemporaryFile() as file:
         output_file = Path(file.name)
@@ -160,7 +167,9 @@ def measure_program(
             memory = max(memory, memory_of(process.pid))
             if until and not is_done and (is_done := until in output_file.read_bytes()):
                 process.kill()
-            time.sleep(0.05)  # Linux keeps no peak for a tree of processes, so sample
+            # Sample periodically, because Linux records no peak memory for a process
+            # tree.
+            time.sleep(0.05)
         _, process.returncode, usage = ended
         if process.returncode and not is_done:
             raise SystemExit(f"{name} has failed:\n{output_file.read_text()}")
@@ -193,7 +202,7 @@ def append_to_wal(data: Path, requests: Iterable[bytes]) -> int:
 
 
 def compare_with_etcd(run: Run, store: LocalStore, directory: Path) -> None:
-    """Restore the newest backup and the WAL after it: with etcd alone, and with us."""
+    """Compare etcdops with plain etcd on restoring the newest backup and its WAL."""
     bin_dir = Path(EtcdLocator(run, directory).find(run.config.cluster.version).bin_dir)
     backup = max(store.manifests(), key=by_age)
     data = directory / "default.etcd"
@@ -242,8 +251,8 @@ def measure_all(bench: HistoryBench, directory: Path, times: int) -> None:
         with closing(Archiver(run, store, print)) as archiver:
             archiver.copy()
 
-    measure("backup", "--new-timeline")  # the lab may have had another cluster
-    archive()  # which begins with a backup
+    measure("backup", "--new-timeline")  # the lab may have had a different cluster
+    archive()  # the archiver starts with a backup
     before = f"--revision={bench.fill(times, archive)}"
     compare_with_etcd(run, store, directory)
     measure("snapshot.changes", "--since=2")

@@ -1,10 +1,10 @@
-"""What does it cost to plan with up to a year of hourly backups?
+"""Benchmark recovery planning with up to a year of hourly backups.
 
     ./inv dev.bench --what=plan      # or: python bench/plan.py ROUNDS
 
-It needs no lab. Each backup has 60 recorded times, and the WAL archive has a bundle for
-each hour. All figures are seconds of the processor, and each includes the catalog. The
-goal is a plan in less than 2 s, and twice the time for twice the backups.
+No lab is needed. Each backup has 60 recorded revision times, and the WAL archive has
+one bundle per hour. All figures are CPU seconds and include building the catalog.
+Planning should take less than 2 s and scale linearly with the number of backups.
 """
 
 from __future__ import annotations
@@ -44,7 +44,10 @@ ID = "c1"
 
 
 def hourly_backups(snapshot: Path) -> list[Manifest]:
-    """Only the first one describes the snapshot. After it comes a write a minute."""
+    """Return a year of hourly manifests, assuming one write per minute.
+
+    Only the first manifest has the actual revision of ``snapshot``.
+    """
     info = verify_snapshot(snapshot)
     size = snapshot.stat().st_size
     first = NOW - timedelta(hours=SIZES[-1])
@@ -123,7 +126,7 @@ def jobs(listing: Listing, file: Path) -> dict[str, Callable[[], object]]:
 
 
 def seconds_of(job: Callable[[], object]) -> float:
-    before = sum(os.times()[:4])  # with those of the children
+    before = sum(os.times()[:4])  # includes child processes
     job()
     return sum(os.times()[:4]) - before
 
@@ -131,7 +134,7 @@ def seconds_of(job: Callable[[], object]) -> float:
 def main(rounds: int) -> None:
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as directory, socket.socket() as lost_host:
-        lost_host.bind(("127.0.0.1", 0))  # it refuses connections
+        lost_host.bind(("127.0.0.1", 0))  # bound but not listening: refuses connections
         address, port = lost_host.getsockname()
         member = {
             "name": "etcd01",

@@ -1,7 +1,7 @@
-"""The tasks of a developer of etcdops: `inv test` and `inv dev.*`.
+"""Tasks for etcdops developers: `inv test` and `inv dev.*`.
 
-tasks.py loads this package by another name than ``dev``, so its modules import each
-other relatively.
+tasks.py loads this package under a name other than ``dev``, so its modules must use
+relative imports.
 """
 
 from __future__ import annotations

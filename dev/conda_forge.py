@@ -1,7 +1,7 @@
-"""Installs packages of conda-forge: `python -m dev.conda_forge FOLDER NAME==VERSION`.
+"""Install conda-forge packages: `python -m dev.conda_forge DIR NAME==VERSION`.
 
-It is a program of its own because rattler's threads never end, and the tests move their
-process between namespaces.
+This runs as a separate process because rattler's threads never exit, and they would
+keep the test process from switching namespaces.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import rattler
 
 
 async def install(directory: Path, packages: Sequence[str]) -> None:
-    """``directory`` appears when all is in it."""
+    """Install the packages into ``directory``, which appears only when complete."""
     directory.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=directory.parent) as work:
         cache = Path(work, "cache")
@@ -32,7 +32,7 @@ async def install(directory: Path, packages: Sequence[str]) -> None:
             new,
             cache_dir=cache,
             show_progress=False,
-            # some programs have their folder written into them
+            # Some programs have their installation path built in.
             alternative_target_prefix=directory.absolute(),
         )
         new.rename(directory)

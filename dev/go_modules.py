@@ -1,5 +1,4 @@
-"""Build programs from Go modules, such as a release of etcd that this machine cannot
-get otherwise."""
+"""Build binaries from Go modules, such as etcd releases that cannot be downloaded."""
 
 from __future__ import annotations
 
@@ -10,14 +9,17 @@ from pathlib import Path
 from etcdops.tasks.lab import archives
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 
-# Go's instructions install it there, and sudo's PATH does not have it
+# Go's official installation directory, which is not on sudo's PATH.
 GO_BIN_DIR = "/usr/local/go/bin"
 BUILD_TIMEOUT = 900.0
 
 
 def obtain_etcd(version: str, report: Callable[[str], None]) -> Path:
-    """The archive of an etcd release: ready, downloaded, from Debian's packages, or
-    else built from its modules."""
+    """Return the release archive for an etcd version.
+
+    Use a cached archive, a download or Debian's packages if possible. Otherwise, build
+    the release from its Go modules.
+    """
     return archives.obtain(version, report, _build_etcd if find_go() else None)
 
 
@@ -36,12 +38,12 @@ def _build_etcd(version: str, directory: Path) -> Path:
 
 
 def find_go() -> str | None:
-    """Where Go is on this machine, or None."""
+    """Return the path of the go binary, or None if it is not installed."""
     return shutil.which("go", path=f"{ENVIRONMENT['PATH']}:{GO_BIN_DIR}")
 
 
 def versions(module: str) -> list[str]:
-    """The published versions of a module, the oldest first, such as 3.7.0-rc.0."""
+    """Return a module's published versions, such as 3.7.0-rc.0, oldest first."""
     output = run(
         [
             "env",
@@ -60,17 +62,17 @@ def versions(module: str) -> list[str]:
 def build(
     directory: Path, modules: Mapping[str, str], packages: Sequence[str], *, log: Path
 ) -> Path:
-    """Build ``packages`` in ``directory``, and return the folder with the programs.
-    ``modules``: the version of each.
+    """Build ``packages`` in ``directory``, and return the directory of binaries.
 
-    `go install MODULE@VERSION` refuses modules with replace lines, so a module of our
-    own requires them.
+    ``modules`` maps each required module to its version. `go install MODULE@VERSION`
+    rejects modules with replace directives, so a temporary module requires them
+    instead.
     """
     requires = "".join(
         f"require {module} v{version}\n" for module, version in modules.items()
     )
     (directory / "go.mod").write_text(f"module lab\n\ngo 1.21\n\n{requires}")
-    # lets go complete go.mod and go.sum
+    # -mod=mod lets go complete go.mod and go.sum.
     environment = ["CGO_ENABLED=0", "GOFLAGS=-mod=mod", "GOWORK=off"]
     argv = [
         find_go() or "go",

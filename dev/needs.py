@@ -1,4 +1,4 @@
-"""What the tests need of this machine: install it, or say which tests cannot run."""
+"""Detect and install the tests' prerequisites, and list the tests that cannot run."""
 
 from __future__ import annotations
 
@@ -19,17 +19,16 @@ NO_SSHD_SERVICE = Path("/etc/ssh/sshd_not_to_be_run")
 
 @dataclass(frozen=True)
 class Machine:
-    """What decides which tests can run here."""
+    """The properties of a machine that determine which tests it can run."""
 
     is_linux: bool
     is_root: bool
-    has_namespaces: bool  # not in most containers, nor for ordinary users of Ubuntu
+    has_namespaces: bool  # false in most containers, and for non-root on Ubuntu
     has_apt: bool  # Debian or Ubuntu
     has_sshd: bool
 
     @classmethod
     def detect(cls) -> Machine:
-        """This machine."""
         return cls(
             is_linux=sys.platform == "linux",
             is_root=os.geteuid() == 0,
@@ -41,7 +40,7 @@ class Machine:
 
 @dataclass(frozen=True)
 class SkippedTests:
-    """The tests with one mark, and what this machine lacks for them."""
+    """The tests with a given pytest mark, and the prerequisite they are missing."""
 
     mark: str
     tests: str
@@ -49,7 +48,7 @@ class SkippedTests:
 
 
 def skipped_tests(machine: Machine) -> list[SkippedTests]:
-    """The tests that cannot run on this machine, each with the first thing it lacks."""
+    """Return the groups of tests that cannot run, each with its first unmet need."""
     has = {
         "Linux": machine.is_linux,
         "root": machine.is_root,
@@ -72,9 +71,9 @@ def skipped_tests(machine: Machine) -> list[SkippedTests]:
 
 
 def install_sshd(machine: Machine, report: Callable[[str], None]) -> None:
-    """Install sshd if it is missing and this machine lets us, but not as a service.
+    """Install sshd if it is missing and can be installed, without starting it.
 
-    Tests install all other programs by themselves, when they need them.
+    The tests install all other programs on demand.
     """
     if machine.has_sshd or not (machine.is_root and machine.has_apt):
         return

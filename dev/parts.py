@@ -1,4 +1,8 @@
-"""The slow tests in parts of equal length, packed by the seconds that were measured."""
+"""Split the slow tests into parts of similar duration, using measured run times.
+
+Each part is run separately with `inv test --part=N/M`. A *bundle* is a group of tests
+from one file that is assigned to a part as a unit.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +18,15 @@ from etcdops.paths import ROOT
 
 # {"tests/lab/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
-# So many parts take less than ``MAX_PART_SECONDS`` seconds each.
+# With this many parts, each takes less than ``MAX_PART_SECONDS``.
 PARTS = 18
 MAX_PART_SECONDS = 12 * 60
-# Three workers, each with its own hosts: with real hosts, a test waits half of the
-# time. Four workers make two cores so busy that etcd misses its elections.
+# Each worker has its own hosts, and a test on real hosts spends half its time waiting.
+# Four workers would overload two cores, causing etcd election timeouts.
 WORKERS = 3
-# Tests of one file share their set-up, so they stay together for up to so many seconds.
+# Tests in one file share their setup, so bundle them up to this total duration.
 BUNDLE_SECONDS = 150
-UNMEASURED_SECONDS = 30  # for a test that is not in the file yet
+UNMEASURED_SECONDS = 30  # assumed for a test that is not in SECONDS_FILE
 CRASH_MATRIX = "tests/chaos/test_crash.py"
 
 Seconds = Mapping[str, int]
@@ -30,14 +34,14 @@ Seconds = Mapping[str, int]
 
 @dataclass(frozen=True)
 class Part:
-    """One of several parts, such as 2/8."""
+    """One part of the slow tests, such as 2/8."""
 
     number: int
     of: int
 
     @classmethod
     def parse(cls, text: str) -> Part:
-        """``UsageError`` unless ``text`` is like 2/8."""
+        """Parse text such as 2/8; raise ``UsageError`` if it is invalid."""
         match = re.fullmatch(r"([0-9]{1,2})/([0-9]{1,2})", text)
         if not match or not 1 <= int(match[1]) <= int(match[2]):
             raise UsageError(
@@ -50,14 +54,14 @@ class Part:
         return f"{self.number}/{self.of}"
 
     def tests(self, seconds: Seconds) -> Seconds:
-        """Those of these tests that are in this part."""
+        """Return the subset of the tests that belongs to this part."""
         return pack(seconds, self.of)[self.number - 1]
 
 
 def pack(seconds: Seconds, count: int) -> list[dict[str, int]]:
-    """Deal the tests out to ``count`` parts, each bundle to the shortest part so far.
+    """Distribute the tests over ``count`` parts, each bundle to the shortest part.
 
-    The crash matrix comes first, so that every part has some of its kills.
+    The crash matrix is distributed first, so that every part gets some of its cases.
     """
     parts: list[dict[str, int]] = [{} for _ in range(count)]
     for bundle in sorted(_bundles(seconds), key=_packing_order):
@@ -97,12 +101,12 @@ def one_case_each(tests: Iterable[str], rotation: int) -> set[str]:
 
 
 def file_of(test: str) -> str:
-    """``tests/lab/test_who.py`` for ``tests/lab/test_who.py::test_who_writes_most``."""
+    """Return the file of a pytest node ID, such as ``tests/lab/test_who.py``."""
     return test.partition("::")[0]
 
 
 def by_file(seconds: Seconds) -> dict[str, int]:
-    """How long the tests of each file take together."""
+    """Return the total duration of the tests in each file."""
     return {
         file: sum(seconds[test] for test in tests)
         for file, tests in groupby(sorted(seconds), key=file_of)
@@ -110,9 +114,9 @@ def by_file(seconds: Seconds) -> dict[str, int]:
 
 
 def duration(seconds: Seconds) -> int:
-    """How long the workers need for these tests.
+    """Estimate the wall-clock time for the workers to run these tests.
 
-    One worker runs all tests of a file, and the longest files come first.
+    One worker runs all the tests of a file, and the longest files run first.
     """
     workers = [0] * WORKERS
     for length in sorted(by_file(seconds).values(), reverse=True):
@@ -121,17 +125,17 @@ def duration(seconds: Seconds) -> int:
 
 
 def seconds_of(tests: Iterable[str]) -> dict[str, int]:
-    """How long each of these slow tests takes."""
+    """Return the expected duration of each of these slow tests."""
     measured = read_seconds()
     return {test: measured.get(test, UNMEASURED_SECONDS) for test in tests}
 
 
 def read_seconds() -> dict[str, int]:
-    """The seconds that were measured for slow tests, and for those on real hosts."""
+    """Return the measured durations of the slow tests and the tests on real hosts."""
     seconds: dict[str, int] = json.loads(SECONDS_FILE.read_text())
     return seconds
 
 
 def write_seconds(seconds: Seconds) -> None:
-    """Replace the file, with one test on a line."""
+    """Overwrite ``SECONDS_FILE``, with one test per line."""
     SECONDS_FILE.write_text(json.dumps(seconds, indent=0, sort_keys=True) + "\n")

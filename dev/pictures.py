@@ -1,5 +1,4 @@
-"""dev.pictures: draw the pictures of terminals in docs/images, from what the tasks
-print in the lab."""
+"""dev.pictures: render the terminal images in docs/images from real lab output."""
 
 from __future__ import annotations
 
@@ -26,9 +25,9 @@ if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
 IMAGES_DIR = ROOT / "docs" / "images"
-WIDTH = 100  # characters, in all pictures, so that the letters have the same size
-TASK_TIMEOUT = 300  # for one task
-SCENE_SECONDS = 4  # in a film
+WIDTH = 100  # columns; the same in every image, to keep the font size uniform
+TASK_TIMEOUT = 300  # seconds
+SCENE_SECONDS = 4  # per command in an animation
 RECORD_SECONDS = 65
 WRITE_KEYS = r"""
 export ETCDCTL_CACERT=/etc/etcd/ssl/ca.pem ETCDCTL_CERT=/etc/etcd/ssl/client.pem
@@ -41,8 +40,7 @@ for first in $(seq 1 100 10412); do
 done
 """
 
-# The template of rich names fonts by URL, and every reader of a page would download
-# them.
+# rich's own template references fonts by URL, which every reader would download.
 TEMPLATE = """\
 <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}"
   width="{width}" height="{height}" role="img">
@@ -81,17 +79,16 @@ ANSI = [
 
 
 def draw_all(run: Run) -> None:
-    """Make a new lab, deploy a cluster, and draw what each task prints. Then delete the
-    lab.
+    """Create a lab, deploy a cluster, render the tasks' output, and delete the lab.
 
-    The hosts and the certificates are new, so the pictures show a first run.
+    The hosts and certificates are new, so the images show a first run.
     """
     lab = lab_tasks.open_lab(run)
     lab.down()
     lab_tasks.up(run, 3, "", plain=True)
     try:
         with tempfile.TemporaryDirectory() as directory:
-            # messages name the program as it was typed
+            # Messages show the program name as typed, which should be ./inv.
             Path(directory, "inv").symlink_to(ROOT / "inv")
             _draw_in(run, Path(directory) / "config.yaml")
     finally:
@@ -127,7 +124,7 @@ def _draw_in(run: Run, config: Path) -> None:
 
 
 def _draw_undo(run: Run, config: Path) -> None:
-    """The film of the README: keys are deleted, found and brought back."""
+    """Render the README's animation of deleting, finding and restoring keys."""
     from etcdops.remote.runs.run import Run
 
     cluster = Run(config, run.ui)
@@ -137,9 +134,10 @@ def _draw_undo(run: Run, config: Path) -> None:
         )
     finally:
         cluster.close()
-    # so that only what follows is in the history
+    # Compact, so that the history contains only the deletion below.
     _output(config, ["compact", "--keep=0"])
-    # the hosts record each minute what snapshot.changes needs to name a client
+    # Wait for the hosts' once-a-minute timer to run. snapshot.changes needs its record
+    # to name the client. RECORD_SECONDS covers one full interval.
     time.sleep(RECORD_SECONDS)
     scenes = ["del /school/ --prefix --yes", "snapshot.changes"]
     shown = [(command, _output(config, command.split())) for command in scenes]
@@ -155,7 +153,7 @@ def _draw_undo(run: Run, config: Path) -> None:
 
 
 def _without_steps(output: str) -> str:
-    """Without the steps that a task goes through."""
+    """Return ``output`` without the task's progress lines."""
     lines = output.splitlines()
     return "\n".join(line for line in lines if not re.search("==> |^    prod", line))
 
@@ -170,7 +168,7 @@ def _draw(run: Run, config: Path, name: str, argv: Sequence[str]) -> None:
 
 
 def _output(config: Path, argv: Sequence[str]) -> str:
-    """What the task leaves on a terminal, with its colours."""
+    """Run a task in a pseudo-terminal and return its visible output, with colors."""
     reader, terminal = os.openpty()
     termios.tcsetwinsize(terminal, (24, WIDTH))
     process = subprocess.Popen(
@@ -179,15 +177,15 @@ def _output(config: Path, argv: Sequence[str]) -> str:
         stdin=subprocess.DEVNULL,
         stdout=terminal,
         stderr=terminal,
-        cwd=config.parent,  # then the commands in messages need no -f
+        cwd=config.parent,  # so that suggested commands need no -f
     )
     os.close(terminal)
     received = b""
-    with suppress(OSError):  # EIO: the task has ended
+    with suppress(OSError):  # EIO means that the task has exited
         while chunk := os.read(reader, 65536):
             received += chunk
     os.close(reader)
-    # the sign of life is erased with a carriage return
+    # Drop the spinner, which erases itself with a carriage return.
     lines = [line.rpartition("\r")[2] for line in received.decode().split("\r\n")]
     output = "\n".join(lines).replace(f"{config.parent}/", "")
     if process.wait() not in {0, 3}:
@@ -198,20 +196,18 @@ def _output(config: Path, argv: Sequence[str]) -> str:
 
 
 def picture(command: str, output: str) -> str:
-    """An SVG of a terminal with ``command`` at its prompt, and ``output`` with its ANSI
-    styles below."""
+    """Return an SVG of a terminal that shows ``command`` and its ANSI ``output``."""
     return _terminal([_scene(command, output)])
 
 
 def animation(scenes: Sequence[tuple[str, str]]) -> str:
-    """An SVG of a terminal in which one command after the other appears with its
-    output, again and again."""
+    """Return a looping SVG that reveals each command and its output in turn."""
     shown = [_scene(command, output) for command, output in scenes]
     svg = _terminal(shown)
     first = 0
     for number, scene in enumerate(shown):
         for line in range(first, first + len(scene)):
-            # rich names the line of each text in this attribute
+            # rich puts each <text> element's line number in its clip-path attribute.
             svg = re.sub(
                 rf'<text (?=[^>]*-line-{line}\)")', f'<text data-scene="{number}" ', svg
             )
@@ -228,8 +224,7 @@ def animation(scenes: Sequence[tuple[str, str]]) -> str:
 
 
 def _scene(command: str, output: str) -> list[Text]:
-    """The lines of a command at its prompt, with what it prints. Long ones are wrapped,
-    as a terminal does it."""
+    """Return the lines of a prompt and its output, wrapped to the terminal width."""
     from rich.console import Console
     from rich.text import Text
 
@@ -239,7 +234,7 @@ def _scene(command: str, output: str) -> list[Text]:
         lines.extend(line.wrap(Console(), WIDTH) or [line])
     while lines and not lines[-1]:
         lines.pop()
-    # the empty line makes room for letters such as g in the last one
+    # The trailing empty line leaves room for descenders in the last line.
     return [Text.assemble(("$ ", "green"), (command, "bold")), *lines, Text()]
 
 

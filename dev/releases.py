@@ -1,5 +1,4 @@
-"""dev.releases: which releases of etcd are new, what changes with them, and what to
-change in etcdops."""
+"""dev.releases: find new etcd releases and report how they affect etcdops."""
 
 from __future__ import annotations
 
@@ -32,10 +31,10 @@ from . import go_modules
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
-SERVER = "go.etcd.io/etcd/server/v3"  # the module exists since 3.5
+SERVER = "go.etcd.io/etcd/server/v3"  # available since etcd 3.5
 START_TIMEOUT = 30.0
 TESTS = ("tests/unit/etcd", "tests/lab/test_messages.py", "tests/lab/test_upgrade.py")
-# What is compared, and where etcdops depends on it.
+# The kinds of things to compare, and where etcdops depends on each.
 USED_IN = {
     "flag": "etcdops/formats/etcd/flags.py",
     "metric": "templates/monitoring/ and etcdops/tasks/monitoring/",
@@ -44,11 +43,10 @@ USED_IN = {
 
 
 def review(run: Run, *, update: bool) -> None:
-    """Compare new releases with those in ``releases.LATEST_PATCHES``, and complete the list of
-    official SHA-256 sums.
+    """Compare new etcd releases with the known ones, and add missing checksums.
 
-    With ``update``, write the new ones into ``LATEST_PATCHES``, and run ``TESTS``, which take
-    their versions from there.
+    With ``update``, also write the new versions to ``releases.LATEST_PATCHES`` and run
+    ``TESTS``, which read their versions from there.
     """
     run.ui.step("Ask for the releases of etcd")
     new = newer_than(releases.LATEST_PATCHES, go_modules.versions(SERVER))
@@ -89,11 +87,10 @@ def review(run: Run, *, update: bool) -> None:
 
 
 def newer_than(newest: dict[str, str], published: Iterable[str]) -> dict[str, str]:
-    """The newest published release of each minor, and the known one that it follows:
-    {"3.7.4": "3.7.3"}.
+    """Map the latest new release of each minor version to its known predecessor.
 
-    A new minor follows the newest release of all. Alphas and release candidates do not
-    count.
+    An example result is {"3.7.4": "3.7.3"}. For a new minor version, the predecessor is
+    the newest known release overall. Prereleases are ignored.
     """
     last: dict[str, str] = {}
     for version in sorted(
@@ -113,8 +110,10 @@ def newer_than(newest: dict[str, str], published: Iterable[str]) -> dict[str, st
 
 
 def with_newest(table: str, new: dict[str, str]) -> str:
-    """The text of releases.py with the new releases in ``LATEST_PATCHES``, but for those of a
-    new minor."""
+    """Return the source of releases.py with ``LATEST_PATCHES`` updated.
+
+    New minor versions are not added.
+    """
     for version, known in new.items():
         table = table.replace(
             f'"{minor(version)}": "{known}"', f'"{minor(version)}": "{version}"'
@@ -125,7 +124,7 @@ def with_newest(table: str, new: dict[str, str]) -> str:
 def differences(
     before: dict[str, set[str]], after: dict[str, set[str]]
 ) -> Iterator[str]:
-    """What a release has no more, or has anew, and the files to look at."""
+    """Yield what a release removed or added, with the files to review."""
     for kind, where in USED_IN.items():
         for change, texts in (
             ("no", before[kind] - after[kind]),
@@ -136,10 +135,9 @@ def differences(
 
 
 def _describe(archive: Path) -> dict[str, set[str]]:
-    """The flags of a release with their defaults, its metrics, and which of
-    ``messages`` its programs contain."""
+    """Return a release's flags with their defaults, metrics and known messages."""
     with tempfile.TemporaryDirectory() as scratch, tarfile.open(archive) as tar:
-        # Debian 12's Python 3.11.2 has no filters
+        # Debian 12's Python 3.11.2 has no extraction filters.
         tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(scratch)  # noqa: S202
         (directory,) = Path(scratch).iterdir()
@@ -162,9 +160,9 @@ def _describe(archive: Path) -> dict[str, set[str]]:
 
 
 def _known_messages_in(code: bytes) -> set[str]:
-    """The texts of ``messages`` that programs contain.
+    """Return the patterns from ``messages`` that occur in the binaries' ``code``.
 
-    Where they print a number, their code has ``%d``.
+    ``%d`` in a format string is treated as a number.
     """
     code = code.replace(b"%d", b"0")
     texts = [
@@ -179,7 +177,7 @@ def _known_messages_in(code: bytes) -> set[str]:
 
 
 def _metrics(directory: Path) -> str:
-    """What a new member answers on loopback."""
+    """Start a temporary member on the loopback interface and return its metrics."""
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{free.getsockname()[1]}"
@@ -195,10 +193,11 @@ def _metrics(directory: Path) -> str:
     try:
         deadline = time.monotonic() + START_TIMEOUT
         while time.monotonic() < deadline:
+            # Requests fail until etcd is ready.
             with contextlib.suppress(OpsError):
                 open_url(f"{url}/health").close()
                 return fetch_text(f"{url}/metrics")
-            time.sleep(0.1)  # it does not listen yet
+            time.sleep(0.1)  # avoid a busy loop
         raise OpsError(f"etcd did not start within {START_TIMEOUT:g} s")
     finally:
         process.kill()
@@ -206,9 +205,9 @@ def _metrics(directory: Path) -> str:
 
 
 def add_sums(release_url: str) -> int:
-    """Add the official SHA-256 sums that we lack, from the release pages of etcd.
+    """Add the missing official SHA-256 sums from etcd's release pages.
 
-    Returns how many.
+    Return how many were added.
     """
     known = release_archives.official_checksums()
     sums: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""inv test: which tests run, and how pytest is started for them."""
+"""inv test: select the tests to run, and start pytest for them."""
 
 from __future__ import annotations
 
@@ -27,40 +27,40 @@ from .parts import MAX_PART_SECONDS, PARTS, WORKERS, Part
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
-# The tiers are the folders of tests/. tests/conftest.py decides their order.
+# Each tier is a directory in tests/. tests/conftest.py determines their order.
 WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")
 WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux", "arm64")
-QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # what runs without a flag
+QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # the default tiers
 QUICK_MINUTES = 8
-# pyproject.toml says what each of these marks means
+# These marks are described in pyproject.toml.
 SLOW_MARKS = ("slow", "fault", "third_party")
 IS_SLOW = f"({' or '.join(SLOW_MARKS)})"
 WITH_SLOW_TESTS = ("stores", "chaos", "lab")
-# If more tests of a run fail, that is no bad luck, and none is run again.
+# More failures than this are unlikely to be flakiness, so none of them is retried.
 MAX_FLAKY = 4
 TESTS_FAILED = 1  # pytest's exit code
 
-# The tests of a file share hosts, so they stay on one worker, in our order.
+# The tests in a file share hosts, so keep them on one worker and in their order.
 PARALLEL_OPTIONS = (
     f"--numprocesses={WORKERS}",
     "--dist=loadfile",
     "--no-loadscope-reorder",
 )
-# A part takes a sample of what takes hours in the tier chaos.
+# Slow runs only sample the chaos tier, which takes hours in full.
 SAMPLES = {"ETCDOPS_CRASH_SAMPLE": "2", "ETCDOPS_WALK_SECONDS": "240"}
 SEEDS = ("ETCDOPS_SEED", "ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
 
 
 @dataclass(frozen=True)
 class Selection:
-    """The tests of a run: those in some tiers, the slow ones or the others."""
+    """A set of tests: either the slow or the regular tests of some tiers."""
 
     tiers: Sequence[str]
     is_slow: bool = False
 
     @classmethod
     def of_tier(cls, tier: str) -> Selection:
-        """``UsageError`` if there is no such tier."""
+        """Return the selection for a tier; raise ``UsageError`` if it is unknown."""
         known = (*WITHOUT_HOSTS, *WITH_HOSTS)
         if tier not in known:
             raise UsageError(
@@ -71,7 +71,7 @@ class Selection:
     def arguments(
         self, skipped_tests: Sequence[SkippedTests], extra_args: Sequence[str]
     ) -> list[str]:
-        """The arguments for pytest. Tests that ``extra_args`` name replace the tiers."""
+        """Return pytest's arguments. Test paths in ``extra_args`` replace the tiers."""
         conditions = [f"not {tests.mark}" for tests in skipped_tests]
         if _selects_tests(extra_args):
             return [*_marks([IS_SLOW] if self.is_slow else []), *extra_args]
@@ -83,7 +83,7 @@ class Selection:
 
     @property
     def needs_hosts(self) -> bool:
-        """Whether the run is of no use without real hosts."""
+        """Whether the selection is pointless without real hosts."""
         return self.is_slow or set(self.tiers) <= set(WITH_HOSTS)
 
 
@@ -142,9 +142,10 @@ def _test_scenarios(run: Run) -> int:
 
 
 def _test_slow(run: Run, selection: str) -> int:
-    """Run the slow tests that the pytest option ``selection`` selects.
+    """Run the slow tests chosen by the pytest option ``selection``.
 
-    The commit seeds the kills and the walks, so a retry repeats the first attempt.
+    The commit ID seeds the crash tests and random walks, so that a retry reproduces the
+    first attempt.
     """
     seeds = dict.fromkeys(SEEDS, str(_commit() % 10**6 + 1))
     for name, value in (SAMPLES | seeds).items():
@@ -153,13 +154,13 @@ def _test_slow(run: Run, selection: str) -> int:
 
 
 def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
-    """Run pytest, and then alone each test that has failed.
+    """Run pytest, then retry each failed test on its own if only a few failed.
 
-    With nine members on two processors, etcd now and then misses an election.
+    With nine members on two cores, etcd occasionally hits an election timeout.
     """
     with tempfile.TemporaryDirectory() as cache:
         code = _pytest(run, [f"--override-ini=cache_dir={cache}", *arguments])
-        # With words such as -x, the tests after a failure may not have run.
+        # With extra arguments such as -x, the tests after a failure may not have run.
         if code != TESTS_FAILED or run.words:
             return code
         failed = list(json.loads(Path(cache, "v/cache/lastfailed").read_text()))
@@ -171,12 +172,12 @@ def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
 
 
 def are_flaky(failed: Sequence[str], passes_alone: Callable[[str], bool]) -> bool:
-    """Whether these are only a few tests, and each passes at its second try."""
+    """Return whether only a few tests failed and each passes when retried."""
     return 0 < len(failed) <= MAX_FLAKY and all(map(passes_alone, failed))
 
 
 def _commit() -> int:
-    """The first digits of the commit that is checked out; 0 in a copy without git."""
+    """Return the first 32 bits of the current commit ID, or 0 without git."""
     try:
         argv = ["git", "rev-parse", "HEAD"]
         digits = subprocess.check_output(argv, cwd=ROOT, stderr=subprocess.DEVNULL)
@@ -186,8 +187,7 @@ def _commit() -> int:
 
 
 def _prepare(run: Run, selection: Selection) -> list[str]:
-    """Install what the tests need, say which cannot run here, and return the arguments
-    for pytest."""
+    """Install prerequisites, report skipped tests, and return pytest's arguments."""
     needs.install_sshd(Machine.detect(), run.ui.line)
     skipped_tests = needs.skipped_tests(Machine.detect())
     for tests in skipped_tests:
@@ -204,9 +204,9 @@ def _prepare(run: Run, selection: Selection) -> list[str]:
 
 
 def _pytest(run: Run, arguments: Sequence[str]) -> int:
-    """Run pytest to its end, also after Ctrl-C: it deletes its hosts then."""
+    """Run pytest and wait for it, even after Ctrl-C, so that it can clean up."""
     run.ui.step(shlex.join(["pytest", *arguments]))
-    # or each of the many processes compiles all that it loads
+    # Without a bytecode cache, each of the many subprocesses recompiles its imports.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     pytest = subprocess.Popen([sys.executable, "-m", "pytest", *arguments], cwd=ROOT)
     # The terminal sends Ctrl-C to pytest as well.

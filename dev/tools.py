@@ -1,5 +1,4 @@
-"""dev.bench, dev.mutants, dev.lock and dev.format: each starts a program of a lock file
-or of bench/."""
+"""dev.bench, dev.mutants, dev.lock and dev.format, which wrap external tools."""
 
 from __future__ import annotations
 
@@ -31,8 +30,8 @@ LOCK = ROOT / "requirements.lock"
 EXTRAS_LOCK = ROOT / "requirements-extras.lock"
 WITHOUT_AGE_LOCK = ROOT / "requirements-without-age.lock"
 MUTANTS_LOCK = ROOT / "requirements-mutants.lock"
-# The machines of users, as uv names them. Each must find a wheel of every package: few
-# can compile one.
+# The supported platforms, in uv's notation. Each needs a wheel of every package,
+# because few users can compile one.
 PLATFORMS = (
     "x86_64-apple-darwin",
     "aarch64-apple-darwin",
@@ -44,7 +43,7 @@ PLATFORMS = (
 
 
 def bench(run: Run, what: str, rounds: int, size: int) -> None:
-    """Run a program of bench/, which prints medians and ratios."""
+    """Run one of the benchmarks in bench/."""
     known = sorted(path.stem for path in (ROOT / "bench").glob("*.py"))
     if what not in known:
         raise UsageError(
@@ -58,7 +57,7 @@ def bench(run: Run, what: str, rounds: int, size: int) -> None:
 
 
 def mutants(run: Run, only: str, again: bool) -> None:
-    """Run the quick tests against each mutant: see tests/mutants/plugin.py."""
+    """Run the quick tests against each mutant; see tests/mutants/plugin.py."""
     install(run)
     call(
         [
@@ -142,7 +141,7 @@ def _require_wheels(work: Path) -> None:
         "--quiet",
         "--no-deps",
         "--only-binary=:all:",
-        # It has no wheel for musl. Without a compiler, it installs as pure Python.
+        # This has no wheel for musl, but installs as pure Python without a compiler.
         "--no-binary=google-crc32c",
         "--python-version=3.11",
         WITHOUT_AGE_LOCK.name,

@@ -1,4 +1,4 @@
-"""The build of the single-file executable, which contains its own Python.
+"""Build the single-file executable, which contains its own Python.
 
 The file is launcher.sh followed by a ZIP archive, the *payload*. The payload holds the
 *tree*: a Python from conda-forge with the etcdops wheel installed in the usual way. On

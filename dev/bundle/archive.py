@@ -27,7 +27,7 @@ BLOCK = 4096  # bytes; a file occupies a multiple of this
 
 
 def compress(tree: Path) -> bytes:
-    """Return the payload. It does not depend on the dates or the modes of the files."""
+    """Return the payload, which is independent of the files' times and modes."""
     payload = io.BytesIO()
     with ZipFile(payload, "w") as archive:
         for path in sorted(path for path in tree.rglob("*") if path.is_file()):

@@ -29,7 +29,8 @@ DIST = ROOT / "dist"
 PAYLOAD = Path(__file__).with_name("payload")
 SITE_PACKAGES = f"{interpreter.STDLIB}/site-packages"
 MAX_SIZE = 60_000_000  # bytes
-# boto3 describes every service of AWS. S3 and its credential providers need only these.
+# boto3 ships a model for every AWS service. S3 and its credential providers need only
+# these.
 AWS_SERVICES = {"s3", "signin", "sso", "sso-oidc", "sts"}
 IMPORT_EVERYTHING = """
 import boto3, etcdops, importlib, pkgutil, pyrage, pytest, testinfra
@@ -84,7 +85,10 @@ def _require_tools(machine: str) -> None:
 
 
 def _strip(machine: str) -> str:
-    """Return the program that removes debug information, most of Python's size."""
+    """Return the strip command for ``machine``.
+
+    Debug information makes up most of Python's size.
+    """
     return "strip" if machine == platform.machine() else f"{machine}-linux-gnu-strip"
 
 
@@ -108,7 +112,7 @@ def _install_packages(machine: str, tree: Path, work: Path) -> None:
         ]
     )
     shutil.unpack_archive(wheel, site, "zip")
-    # The scripts, and thus their hashes in RECORD, name the Python of this machine.
+    # The scripts, and thus their hashes in RECORD, embed this machine's Python path.
     shutil.rmtree(site / "bin")
     for record in site.glob("*.dist-info/RECORD"):
         record.unlink()
@@ -151,7 +155,7 @@ def _native_tree(work: Path) -> Path:
 
 
 def _compile(tree: Path, native_tree: Path) -> None:
-    """Add bytecode that stays valid whatever dates the unpacked files get."""
+    """Compile bytecode that stays valid regardless of the unpacked files' times."""
     python = [str(native_tree / "bin/python"), "-IB"]
     options = ["-q", "--invalidation-mode=unchecked-hash", "-s", str(tree)]
     call([*python, "-m", "compileall", *options, str(tree / "lib")])

@@ -1,4 +1,4 @@
-"""What the native code in the tree needs from the machine that runs it."""
+"""Check which system libraries the native code in the tree depends on."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from .python_lock import GLIBC
 
-# glibc and the runtime of GCC, which apt and dnf themselves need
+# glibc and the GCC runtime are always installed, since apt and dnf depend on them.
 SYSTEM_LIBRARY = re.compile(
     r"(ld-linux.*|lib(c|dl|m|pthread|rt|util|gcc_s|stdc\+\+))\.so\.\d"
 )
@@ -19,7 +19,7 @@ SYSTEM_LIBRARY = re.compile(
 
 @dataclass(frozen=True)
 class Linkage:
-    """The libraries that an ELF file loads, where it looks, and the glibc it needs."""
+    """An ELF file's required libraries, library search path and minimum glibc."""
 
     libraries: list[str]
     search_path: list[str]

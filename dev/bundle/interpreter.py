@@ -17,11 +17,11 @@ OMITTED = shutil.ignore_patterns(
     *("__pycache__", "*.orig", "config-3.*", "site-packages", "_sysconfigdata_*conda*"),
     *("ensurepip", "idlelib", "pydoc_data", "turtle*", "venv"),
     *("test", "_test*", "_ctypes_test*", "_xxtest*", "xx*"),
-    # These would need further libraries. The module uuid works without _uuid.
+    # These would need additional libraries. The uuid module works without _uuid.
     *("curses", "_curses*", "readline.*", "tkinter", "_tkinter*", "_uuid.*"),
 )
-# Replaces the directory in which conda-forge built the packages, below /home/conda.
-# OpenSSL loads its configuration and modules from there, so only root may create it.
+# Replaces conda-forge's build directory below /home/conda. OpenSSL loads its
+# configuration and modules from this path, so it must be one that only root can create.
 PREFIX = b"/nonexistent"
 SYSTEM_TZPATH = "/usr/share/zoneinfo:/usr/lib/zoneinfo:/usr/share/lib/zoneinfo"
 
@@ -44,8 +44,9 @@ def assemble(packages: Sequence[Path], tree: Path) -> None:
     (settings,) = (tree / STDLIB).glob("_sysconfigdata_*.py")
     with settings.open("a") as file:
         file.write(f"build_time_vars['TZPATH'] = {SYSTEM_TZPATH!r}\n")
-    # Python searches every directory above its executable for this archive, and takes
-    # its standard library from the first that has one. That must not be /tmp.
+    # Python searches every directory above its executable for this archive, and loads
+    # its standard library from the first match. An empty archive ends the search before
+    # it reaches /tmp.
     ZipFile(tree / f"lib/python{PYTHON.replace('.', '')}.zip", "w").close()
 
 

@@ -1,4 +1,4 @@
-"""The manual page with the licenses of everything in the tree."""
+"""Generate the manual page with the licenses of everything in the tree."""
 
 from __future__ import annotations
 

@@ -14,10 +14,10 @@ from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError
 
 PYTHON = "3.13"
-GLIBC = "2.28"  # of RHEL 8
-# conda's platform for each value of `uname -m`
+GLIBC = "2.28"  # the version in RHEL 8
+# The conda platform for each value of `uname -m`.
 PLATFORMS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
-# The other dependencies of Python serve only modules that the tree omits.
+# Python's other dependencies are needed only by modules that the tree omits.
 PACKAGES = (
     "bzip2",
     "libexpat",

@@ -1,9 +1,10 @@
-"""Certificate authorities and the certificates that they issue. ``pki.keystore`` reads
-and writes the files.
+"""Create certificate authorities, and issue and check certificates in memory.
 
-They differ in three ways from what people usually make by hand with cfssl: each member
-has a key pair for each role, all certificates also name 127.0.0.1, and none is valid
-for longer than its CA.
+``pki.keystore`` reads and writes the files.
+
+The certificates differ from a typical manual cfssl setup in three ways: each member has
+a separate key pair for each role, server and peer certificates are also valid for
+127.0.0.1, and no certificate outlives its CA.
 """
 
 from __future__ import annotations
@@ -56,27 +57,26 @@ USAGES = {
     "client": (Usage.CLIENT_AUTH,),
 }
 
-# Go refuses a certificate with an empty label in a DNS name; a name that ends in a
-# number is an IP address.
+# Go rejects a certificate whose DNS name has an empty label. A name whose last label is
+# a number counts as an IP address.
 _HOST_NAME = re.compile(
     r"(?!(?:.*\.)?\d+$)\w(?:[\w-]*\w)?(?:\.\w(?:[\w-]*\w)?)*", re.ASCII
 )
 
-# As Go finds a block. Unlike `cryptography`, and so unlike pem_file.py, it allows empty
-# lines in it.
+# Matches a PEM block the way Go does. Unlike `cryptography` and pem_file.py, Go allows
+# empty lines inside a block.
 _BLOCK = re.compile(
     rb"^-----BEGIN ([A-Z0-9 ]+)-----[ \t\r]*$.*?^-----END \1-----[ \t\r]*$",
     re.MULTILINE | re.DOTALL,
 )
 KeyKind = Literal["ecdsa-p256", "rsa-2048"]
 
-# The clocks of the hosts differ, and a new certificate must be valid on all of them at
-# once.
+# A new certificate must be valid immediately on every host, despite clock skew.
 BACKDATE = timedelta(minutes=5)
 
 # The arguments are in the order of RFC 5280, 4.2.1.3.
 _SIGN = x509.KeyUsage(True, False, False, False, False, False, False, False, False)
-# of an RSA key
+# For RSA keys.
 _SIGN_AND_ENCIPHER = x509.KeyUsage(
     True, False, True, False, False, False, False, False, False
 )
@@ -90,13 +90,17 @@ UNUSABLE_CA_HINT = (
 
 @dataclass(frozen=True)
 class LeafRequest:
-    """What a certificate is for: ``name`` becomes its common name, ``addresses`` are
-    IPs or host names.
+    """The specification of a leaf certificate.
 
-    ``exact_names``: an existing certificate must not have other names, and that of a
-    client must have this subject. ``for_gateway``: its subject has no common name,
-    because etcd's JSON gateway refuses clients with one once authentication is on.
-    ``key``: of a signing request; without one, the certificate gets a new key.
+    Attributes:
+        name: The common name (CN).
+        addresses: The IP addresses and host names that the certificate must cover.
+        exact_names: Reject an existing certificate that has additional names or, for a
+            client, a different CN.
+        for_gateway: Put ``name`` in the organization (O) and omit the CN. With
+            authentication on, etcd's JSON gateway rejects client certificates with a
+            CN.
+        key: The public key from a signing request, or None to generate a new key.
     """
 
     role: Role
@@ -108,12 +112,12 @@ class LeafRequest:
 
     @property
     def subject(self) -> x509.Name:
-        """The name as the CN, or as the O for the JSON gateway."""
+        """The subject, with the name as its CN, or as its O for the JSON gateway."""
         kind = NameOID.ORGANIZATION_NAME if self.for_gateway else NameOID.COMMON_NAME
         return x509.Name([x509.NameAttribute(kind, self.name)])
 
     def common_name_mismatch(self, common_name: str) -> str:
-        """Why etcd would take a client with this name for another user, or ''."""
+        """Return why this CN would log the client in as the wrong user, or ''."""
         wanted = "" if self.for_gateway else self.name
         if self.role != "client" or not self.exact_names or common_name == wanted:
             return ""
@@ -123,11 +127,10 @@ class LeafRequest:
 
     @cached_property
     def sans(self) -> frozenset[str]:
-        """All names and addresses of the member. A client certificate has none, and
-        works from anywhere.
+        """The subject alternative names: all of the member's names and addresses.
 
-        etcd also rejects a peer that connects from an address that its certificate does
-        not name.
+        etcd also checks them against the source address of a connecting peer. A client
+        certificate has none and works from any address.
         """
         if self.role == "client":
             return frozenset()
@@ -137,17 +140,17 @@ class LeafRequest:
 
     @property
     def extensions(self) -> list[x509.ExtensionType]:
-        """The usages and names, for the certificate or for a signing request."""
+        """The extended key usages and SANs, for a certificate or signing request."""
         usages = x509.ExtendedKeyUsage(USAGES[self.role])
         names = [general_name(text) for text in sorted(self.sans)]
         return [usages, x509.SubjectAlternativeName(names)] if names else [usages]
 
     def with_names_of(self, certificate_pem: bytes) -> LeafRequest:
-        """The request for a new certificate that has also the names of an old one, so
-        that no client is refused.
+        """Return a request that also covers the names in an existing certificate.
 
-        If the member has moved, the old certificate's addresses are left out: other
-        hosts may get them.
+        Clients may still be using those names. If the member has moved, the old IP
+        addresses are dropped, because they may be reassigned to other hosts. A request
+        with ``exact_names`` is returned unchanged.
         """
         if self.exact_names or not self.sans:
             return self
@@ -164,10 +167,10 @@ class LeafRequest:
 
 @dataclass(frozen=True)
 class CertPair:
-    """A certificate (the issuing intermediates may follow it) and its private key, both
-    PEM.
+    """A certificate and its private key, both in PEM format.
 
-    The key is empty if it is elsewhere, and only a signing request came here.
+    Intermediate CAs may follow the certificate. The key is empty if the certificate was
+    issued for a signing request whose key is kept elsewhere.
     """
 
     certificate_pem: bytes
@@ -175,9 +178,9 @@ class CertPair:
 
     @property
     def pem(self) -> bytes:
-        """Both in one file, so that one rename replaces them together.
+        """The certificate and key as a single file, from which etcd reads both.
 
-        etcd reads certificate and key from it.
+        This allows one rename to replace them atomically.
         """
         return (
             normalize_pem(self.certificate_pem).rstrip()
@@ -188,11 +191,14 @@ class CertPair:
 
 @dataclass(frozen=True)
 class CA:
-    """A certificate authority, with its key if that is here.
+    """A certificate authority and, if available, its private key.
 
-    ``certificate_pem`` may hold several certificates: a chain, or the old and the new
-    CA during a rotation. All are trusted. ``issuers`` are those that belong to the key;
-    without a key, every CA among them.
+    Attributes:
+        certificate_pem: One or more certificates, such as a chain, or the old and new
+            CAs during a rotation. All of them are trusted.
+        bundle: The parsed certificates.
+        issuers: The usable CA certificates that match the key, or all usable ones if
+            there is no key.
     """
 
     certificate_pem: bytes
@@ -204,10 +210,10 @@ class CA:
     def create(
         cls, common_name: str, kind: KeyKind, lifetime: timedelta, now: datetime
     ) -> CA:
-        """A new self-signed CA, which cannot sign other CAs."""
+        """Create a self-signed CA that cannot sign intermediate CAs."""
         key = _new_key(kind)
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
-        latest = datetime.max.replace(tzinfo=UTC)  # in X.509, too
+        latest = datetime.max.replace(tzinfo=UTC)  # also the latest date in X.509
         builder = _builder(
             subject,
             subject,
@@ -224,7 +230,7 @@ class CA:
     @cache
     def load(cls, certificate_pem: bytes, key_pem: bytes | None) -> CA:
         pem = normalize_pem(certificate_pem)
-        if b"PRIVATE KEY-----" in pem:  # it would be copied to every host
+        if b"PRIVATE KEY-----" in pem:
             raise PemError(
                 "certificate",
                 "holds a private key, and this file is copied to every host",
@@ -260,14 +266,15 @@ class CA:
             raise PemError(
                 "certificate", why_invalid_issuer(matching[0]), UNUSABLE_CA_HINT
             )
-        # A running cluster has the file as it is, with any text between the
-        # certificates. So it changes only if etcd would find something else in it.
+        # Keep the file byte for byte, including any text between the certificates,
+        # since a running cluster has it in that form. Rewrite it only if etcd would
+        # parse it differently.
         if _BLOCK.findall(certificate_pem) != [b"CERTIFICATE"] * len(bundle):
             certificate_pem = to_pem(bundle)
         return cls(certificate_pem, key_pem, bundle, issuers)
 
     def issuer(self, now: datetime) -> x509.Certificate:
-        """The certificate that issues now; ``PemError`` if none is valid."""
+        """Return the first currently valid issuer, or raise ``PemError``."""
         for issuer in self.issuers:
             if not validity_error(issuer, now):
                 return issuer
@@ -281,8 +288,11 @@ class CA:
         )
 
     def issuer_for(self, request: LeafRequest, now: datetime) -> x509.Certificate:
-        """The certificate that issues now; ``PemError`` if the key is here, and its
-        name constraints forbid a name of ``request``."""
+        """Return the current issuer after checking that it may sign ``request``.
+
+        Raise ``PemError`` if its name constraints forbid one of the requested names.
+        The constraints are checked only if the CA's key is available.
+        """
         issuer = self.issuer(now)
         if self.key_pem and (forbidden := forbidden_names(issuer, request.sans)):
             raise PemError(
@@ -301,10 +311,11 @@ class CA:
         now: datetime,
         replaces: Iterable[int] = (),
     ) -> CertPair:
-        """A certificate for the key of the request, or for a new one, with the
-        intermediate CAs after it. It is not valid for longer than the CA.
+        """Issue a certificate, followed by any intermediate CAs.
 
-        ``replaces``: the serial numbers of older certificates.
+        A new key is generated unless the request has one. The certificate expires no
+        later than the CA. Its serial number marks it as newer than the serial numbers
+        in ``replaces``.
         """
         if self.key_pem is None:
             raise PemError("key", "is missing", "put the private key of this CA here")
@@ -336,7 +347,7 @@ class CA:
         return CertPair(to_pem([certificate, *self._intermediates(issuer)]), key_pem)
 
     def _intermediates(self, issuer: x509.Certificate) -> list[x509.Certificate]:
-        """The intermediate CAs, which clients need that trust only the root."""
+        """Return the intermediate CAs, for clients that trust only the root."""
         chain: list[x509.Certificate] = []
         while issuer.subject != issuer.issuer and issuer not in chain:
             chain.append(issuer)
@@ -345,9 +356,9 @@ class CA:
         return chain
 
     def _required_sans(self, request: LeafRequest) -> frozenset[str]:
-        """The names that a certificate must have.
+        """Return the names that an existing certificate must cover.
 
-        If none can be issued here, the member's addresses are enough.
+        Without the CA's key it cannot be reissued, so the member's addresses suffice.
         """
         if self.key_pem is not None:
             return request.sans
@@ -361,10 +372,10 @@ class CA:
             return False
 
     def why_unusable(self, pair: CertPair, request: LeafRequest, now: datetime) -> str:
-        """Why ``pair`` cannot be used for ``request`` now, or ''.
+        """Return why ``pair`` does not currently satisfy ``request``, or ''.
 
-        Type of key, common name and lifetime may differ from the configuration: a valid
-        certificate is kept.
+        A valid certificate is accepted even if its key type, lifetime or CN differs
+        from the configuration. The CN matters only for a client with ``exact_names``.
         """
         try:
             certificate = read_certificate(pair.certificate_pem)
@@ -426,7 +437,7 @@ def _builder(
     end: datetime,
     extensions: Sequence[x509.ExtensionType],
 ) -> x509.CertificateBuilder:
-    """A certificate that only lacks the serial number and the signature."""
+    """Return a certificate builder that needs only a serial number and a signature."""
     builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -442,8 +453,11 @@ def _builder(
 
 
 def _authority_key_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """The key identifier in the CA, which other tools may have computed in another
-    way."""
+    """Return the authority key identifier for certificates signed by ``issuer``.
+
+    Prefer the identifier stored in the CA, because the tool that created the CA may
+    have computed it differently.
+    """
     identifier = extension(
         issuer, x509.SubjectKeyIdentifier
     ) or x509.SubjectKeyIdentifier.from_public_key(issuer.public_key())

@@ -1,15 +1,18 @@
-"""Replaces the CAs in ``pki.dir`` by new ones, in three stages. The files show which
-stage has been reached.
+"""Replace the CAs in ``pki.dir`` without interrupting trust between members.
 
-    trust                        every member learns to trust both CAs, in ca.pem and
-                                 peer-ca.pem; the old ones still issue
-    leaves                       the new CAs issue all certificates again
-    retire                       every member stops trusting the old CAs
+A rotation has three stages:
 
-    next/                        the new CAs: each key until it issues, each certificate
-                                 until it is trusted alone
-    old/                         the old CAs, unchanged
-    retired-20261128T151200Z/    the name of old/ when all is done
+    trust     Every member trusts both the old and the new CAs, in ca.pem and
+              peer-ca.pem. The old CAs still issue.
+    leaves    The new CAs reissue every certificate.
+    retire    Every member stops trusting the old CAs.
+
+The current stage is derived from the contents of these directories:
+
+    next/                        The new CAs. A key moves out when its CA starts to
+                                 issue, and a certificate when only it is trusted.
+    old/                         Unmodified copies of the old CAs.
+    retired-20261128T151200Z/    old/, renamed when the rotation is complete.
 """
 
 from __future__ import annotations
@@ -33,12 +36,13 @@ from etcdops.pki.read_certificate import PARSE_ERRORS, read_certificate, to_pem
 
 RolloverStage = Literal["", "trust", "leaves", "retire"]
 STAGES: tuple[RolloverStage, ...] = ("trust", "leaves", "retire")
-# in this order: a lone CA for clients would be taken for the user's own
+# The peer CA comes first, because a client CA on its own would be mistaken for a
+# user-supplied CA.
 CA_STEMS = (PEER_CA, CLIENT_CA)
 
 
 def current_stage(directory: Path) -> RolloverStage:
-    """The stage of the rotation in ``directory``, '' if none is under way."""
+    """Return the stage of the rotation in ``directory``, or '' if there is none."""
     if any((directory / NEXT).glob("*ca-key.pem")):
         return "trust"
     if any((directory / NEXT).glob("*ca.pem")):
@@ -47,7 +51,7 @@ def current_stage(directory: Path) -> RolloverStage:
 
 
 class CaRollover:
-    """The steps of a rotation. Each can be interrupted anywhere and repeated."""
+    """The file operations of a CA rotation. Each is safe to interrupt and repeat."""
 
     def __init__(self, keystore: Keystore) -> None:
         self.directory = keystore.directory
@@ -60,9 +64,8 @@ class CaRollover:
         return current_stage(self.directory)
 
     def old_ca_expired(self, now: datetime) -> bool:
-        """Whether an old CA has expired, so that no certificate from it is accepted any
-        more."""
-        # the one for clients is copied last
+        """Return whether an old CA has expired, invalidating its certificates."""
+        # The client CA is copied last, so its presence means that old/ is complete.
         is_copied = self._old.certificate(CLIENT_CA).exists()
         directory = self._old if is_copied else self._files
         for _, ca in directory.cas():
@@ -71,12 +74,12 @@ class CaRollover:
         return False
 
     def add_new_cas(self, now: datetime, given: CA | None = None) -> list[FileAction]:
-        """Make the new CAs, and put old and new ones into ca.pem and peer-ca.pem.
+        """Create the new CAs and add them to ca.pem and peer-ca.pem.
 
-        ``given`` becomes the CA for clients; that for members is always made here.
+        ``given``, if any, becomes the new client CA. The peer CA is always generated.
         """
-        ca_name_suffix = f" {now:%Y-%m-%d}"  # tells users which CA is which
-        # one made by hand gets its .gitignore, so that next/ needs none
+        ca_name_suffix = f" {now:%Y-%m-%d}"  # to tell old and new CAs apart
+        # Give a manually created pki.dir its .gitignore, which also covers next/.
         atomic_file.create_secret_dir(self.directory)
         if given:
             atomic_file.create_secret_dir(self._next.directory)
@@ -102,7 +105,7 @@ class CaRollover:
     def _copy_old_ca(self, stem: str) -> None:
         """Copy the old CA to old/.
 
-        The certificate comes last, and shows that the copy is complete.
+        The certificate is written last, so its presence marks the copy as complete.
         """
         if self._old.certificate(stem).exists():
             return
@@ -112,35 +115,37 @@ class CaRollover:
         atomic_file.write(self._old.pair(stem, certificate, key))
 
     def _write_both_cas(self, stem: str) -> None:
-        """Put both CAs into one file.
+        """Write the old and the new CA to the same certificate file.
 
-        The old one comes first, because without a key the first is the issuer.
+        The old CA comes first, because the first one is the issuer if there is no key.
         """
         old = normalize_pem(self._old.certificate(stem).read_bytes())
         new = self._next.certificate(stem).read_bytes()
         both = old.rstrip() + b"\n" + new
         files = [NewFile(self._files.certificate(stem), both, 0o644)]
         key = self._old.read(self._old.key(stem))
-        # the user's own CA signed for both roles
+        # A single user-supplied CA served both roles, so the peer CA has no key file
+        # yet.
         if key is not None and not self._files.key(stem).exists():
             files.append(NewFile(self._files.key(stem), key, 0o600))
         atomic_file.write(files)
 
     def issue_with_new_cas(self) -> None:
-        """From here on the new CAs issue, and all certificates of the old ones must be
-        replaced."""
+        """Switch to the new CAs' keys, after which every leaf must be reissued."""
         for stem in CA_STEMS:
             self._move(self._next.key(stem), self._files.key(stem))
 
     def trust_only_new_cas(self) -> None:
         for stem in CA_STEMS:
             self._move(self._next.certificate(stem), self._files.certificate(stem))
-        with contextlib.suppress(OSError):  # files of a killed run may be left in it
+        with contextlib.suppress(OSError):  # a killed run may have left files in it
             self._next.directory.rmdir()
 
     def retire_old_cas(self, now: datetime) -> Path:
-        """Rename old/ when no member trusts the old CAs any more; returns the new
-        path."""
+        """Rename old/ and return its new path.
+
+        Call this only when no member trusts the old CAs.
+        """
         retired = self.directory / f"retired-{now:%Y%m%dT%H%M%SZ}"
         self._move(self._old.directory, retired)
         return retired
@@ -151,38 +156,38 @@ class CaRollover:
                 atomic_file.move(path, to)
 
     def new_issuer(self, now: datetime) -> x509.Certificate:
-        """The new CA for clients, in any stage."""
+        """Return the new client CA's certificate, in any stage."""
         ca = self._next.load_ca(CLIENT_CA) or self._files.load_ca(CLIENT_CA)
-        assert ca  # the first stage has made it
+        assert ca  # created in the first stage
         return ca.issuer(now)
 
     @property
     def new_cas(self) -> dict[str, CA]:
-        """The new CAs, until they issue."""
+        """The new CAs, as long as they are in next/."""
         return {stem: ca for stem, ca in self._next.cas() if ca}
 
     @property
     def old_cas(self) -> dict[str, CA]:
-        """The old CAs, without those whose key is elsewhere."""
+        """The old CAs whose keys are available."""
         return {stem: ca for stem, ca in self._old.cas() if ca and ca.key_pem}
 
 
 def is_generated_ca(ca: x509.Certificate) -> bool:
-    """Whether gen-ca or rotate-ca has made this CA for clients."""
+    """Return whether the name marks this client CA as one that etcdops generated."""
     return ca.subject.rfc4514_string().startswith(f"CN={COMMON_NAMES[CLIENT_CA]}")
 
 
 def cas_created_after(issuers: Sequence[bytes], bundle: bytes) -> bytes:
-    """The CAs in ``bundle`` that a rotation has made after all ``issuers``.
+    """Return the CAs in ``bundle`` that a rotation created after all ``issuers``.
 
-    Others are the user's own business.
+    CAs from any other source are the user's responsibility and are ignored.
     """
     try:
         last = max(read_certificate(issuer).not_valid_before_utc for issuer in issuers)
         cas = x509.load_pem_x509_certificates(bundle)
     except PARSE_ERRORS:
         return b""
-    # a date follows: see ``add_new_cas``
+    # The trailing space precedes the date that ``add_new_cas`` appends to the name.
     names = tuple(f"CN={name} " for name in COMMON_NAMES.values())
     return to_pem(
         ca

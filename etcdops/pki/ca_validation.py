@@ -1,8 +1,8 @@
-"""Which CAs etcd refuses, and which names a CA may not sign.
+"""Detect CAs that etcd would reject, and names that a CA may not sign.
 
-etcd uses Go's crypto/x509, which refuses some CAs that OpenSSL and `cryptography` take.
-Only a connection would show that, and the first one is made when all hosts have been
-changed.
+etcd uses Go's crypto/x509, which rejects some CAs that OpenSSL and `cryptography`
+accept. Without these checks, the problem would surface only at the first connection,
+after every host has been changed.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ USAGE_NAMES = {
 KNOWN_EXTENSIONS = {
     f"2.5.29.{number}" for number in (14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54)
 }
-KNOWN_EXTENSIONS.add("1.3.6.1.5.5.7.1.1")  # where to ask about the CA
-# in name constraints
+KNOWN_EXTENSIONS.add("1.3.6.1.5.5.7.1.1")  # Authority Information Access
+# The name types that Go supports in name constraints.
 KNOWN_NAMES = (
     x509.DNSName,
     x509.IPAddress,
@@ -36,9 +36,9 @@ KNOWN_NAMES = (
 
 
 def unsupported_curve(certificate: x509.Certificate) -> str:
-    """The name of the elliptic curve if Go does not know it.
+    """Return the name of the key's elliptic curve if Go does not support it, or ''.
 
-    etcd does not start with such a certificate in a file.
+    etcd does not start if one of its files contains such a certificate.
     """
     key = certificate.public_key()
     return (
@@ -52,7 +52,7 @@ def unsupported_curve(certificate: x509.Certificate) -> str:
 def missing_usages(
     certificate: x509.Certificate, needed: Iterable[x509.ObjectIdentifier]
 ) -> str:
-    """Those of the extended key usages ``needed`` that it does not have, in words."""
+    """Describe the ``needed`` extended key usages that the certificate is missing."""
     usages = extension(certificate, x509.ExtendedKeyUsage)
     if usages is None or Usage.ANY_EXTENDED_KEY_USAGE in usages:
         return ""
@@ -60,7 +60,7 @@ def missing_usages(
 
 
 def why_invalid_issuer(ca: x509.Certificate) -> str:
-    """Why etcd accepts no certificate from this CA, or ''."""
+    """Return why etcd would reject every certificate from this CA, or ''."""
     basic = extension(ca, x509.BasicConstraints)
     usage = extension(ca, x509.KeyUsage)
     if not (basic and basic.ca) or (usage and not usage.key_cert_sign):
@@ -99,9 +99,9 @@ def _is_known(extension: x509.Extension[x509.ExtensionType]) -> bool:
 
 
 def forbidden_names(ca: x509.Certificate, names: Iterable[str]) -> list[str]:
-    """Those of ``names`` that the CA may not put into a certificate.
+    """Return the ``names`` that the CA's name constraints forbid.
 
-    One such name makes the whole one invalid.
+    A single forbidden name invalidates the entire certificate.
     """
     constraints = extension(ca, x509.NameConstraints)
     if constraints is None:
@@ -116,7 +116,7 @@ def forbidden_names(ca: x509.Certificate, names: Iterable[str]) -> list[str]:
 
 
 def _is_in_subtrees(name: str, subtrees: Iterable[x509.GeneralName]) -> bool | None:
-    """Whether a name is in one of the ``subtrees``; None if none is for its kind."""
+    """Return whether ``name`` is in any subtree, or None if none is of its type."""
     kind = type(general_name(name))
     same_kind = [subtree for subtree in subtrees if isinstance(subtree, kind)]
     if not same_kind:
@@ -125,10 +125,10 @@ def _is_in_subtrees(name: str, subtrees: Iterable[x509.GeneralName]) -> bool | N
 
 
 def _contains(subtree: str, name: str) -> bool:
-    """Whether a name is in a network, or in a domain."""
+    """Return whether ``name`` is within the network or domain ``subtree``."""
     if is_ip_address(name):
         return ipaddress.ip_address(name) in ipaddress.ip_network(subtree)
-    domain = subtree.lower()  # with a dot before it, only what is below it
+    domain = subtree.lower()  # a leading dot matches only subdomains
     if not domain or name == domain:
         return True
     return name.endswith(f".{domain.removeprefix('.')}")

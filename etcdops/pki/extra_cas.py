@@ -1,8 +1,10 @@
-"""CAs that the members trust besides those that etcdops issues with, such as that of a
-company. Each is a file in pki.dir/trusted, or for peers in pki.dir/trusted-peers.
+"""Additional CAs that the members trust but that etcdops does not issue from.
 
-They are not in ca.pem, because `inv rotate-ca` replaces all of that file, and because a
-lone ca.pem counts for peers, too.
+A typical example is a company CA. Each is a file in pki.dir/trusted (for clients) or
+pki.dir/trusted-peers (for peers).
+
+They are kept out of ca.pem because `inv rotate-ca` replaces that entire file, and
+because ca.pem also applies to peers if there is no peer-ca.pem.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ def read_all(pki: PkiDir, directory: str) -> list[x509.Certificate]:
 
 
 def parse_file(content: bytes, path: Path) -> list[x509.Certificate]:
-    """``UsageError`` if etcd would not start with this in its file of CAs."""
+    """Return the CAs in a file; raise ``UsageError`` if etcd could not load them."""
     pem = normalize_pem(content)
     cas = certificates_in(pem)
     if not cas or len(cas) != pem.count(b"BEGIN CERTIFICATE"):
@@ -52,7 +54,7 @@ def parse_file(content: bytes, path: Path) -> list[x509.Certificate]:
 
 
 def certificates_in(pem: bytes | None) -> list[x509.Certificate]:
-    """Those that can be read, whatever else somebody has put into the file."""
+    """Return the readable certificates in ``pem``, skipping any other content."""
     certificates = []
     for block in _BLOCK.findall(pem or b""):
         with suppress(*PARSE_ERRORS):
@@ -70,14 +72,20 @@ def fingerprints_in(pem: bytes | None) -> set[str]:
 
 
 def bundle(own: CA, others: list[x509.Certificate]) -> bytes:
-    """The file for the hosts. Without ``others`` it is our own, byte for byte."""
+    """Return the CA file for the hosts: ``own`` followed by ``others``.
+
+    If ``others`` adds nothing, the result is ``own``'s file, byte for byte.
+    """
     new = [ca for ca in dict.fromkeys(others) if ca not in own.bundle]
     pem = own.certificate_pem
     return pem.rstrip() + b"\n" + to_pem(new) if new else pem
 
 
 def file_name(ca: x509.Certificate) -> str:
-    """Such as example-root-3fa1c2d4.pem. Two CAs may have the same subject."""
+    """Return a file name for the CA, such as example-root-3fa1c2d4.pem.
+
+    The fingerprint distinguishes CAs that have the same subject.
+    """
     subject = " ".join(str(part.value) for part in ca.subject)[-60:]
     words = re.findall("[a-z0-9]+", subject.lower())
     return "-".join([*words, ca.fingerprint(hashes.SHA256()).hex()[:8]]) + ".pem"

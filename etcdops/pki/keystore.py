@@ -1,4 +1,9 @@
-"""Makes and renews the certificates in the folder ``pki.dir``, and says why."""
+"""Create and renew the certificates in ``pki.dir``.
+
+For each certificate, ``Keystore`` decides whether to keep, create or renew it, and
+returns the decision and its reason as a ``FileAction``. A dry run reports the same
+actions without writing anything.
+"""
 
 from __future__ import annotations
 
@@ -36,10 +41,10 @@ Action = Literal["keep", "make", "renew", "tighten"]
 
 @dataclass(frozen=True)
 class FileAction:
-    """What to do with a certificate and its key, and why. ``path`` is relative to the
-    folder.
+    """An action on a certificate, key or signing request, and the reason for it.
 
-    ``tighten`` is for a key that others can read.
+    ``path`` is relative to ``pki.dir``. The ``tighten`` action restricts the
+    permissions of a key that other users can access.
     """
 
     path: str
@@ -49,10 +54,22 @@ class FileAction:
 
 @dataclass(frozen=True)
 class MemberPki:
-    """The CAs and certificates of one member; None if one does not exist yet.
+    """The CAs and certificates for one member's host.
 
-    ``client_ca`` and ``peer_ca`` may hold several CAs. The ``issuer`` is the one that
-    signs.
+    A CA or certificate is None if it has yet to be created or renewed.
+
+    Attributes:
+        client_ca: All CAs trusted on the client port.
+        peer_ca: All CAs trusted on the peer port.
+        client_issuer: The certificate in ``client_ca`` that currently issues.
+        peer_issuer: The certificate in ``peer_ca`` that currently issues.
+        revoked: The revocation list.
+        known_cas: Every CA in pki.dir, including unused ones. Not sent to the host.
+        replaced_cas: The CAs that `inv rotate-ca` is replacing. Not sent to the host.
+        other_cas: The extra CAs for either port, which are trusted but never issue.
+        names: The names that the member's certificates cover, or will once issued.
+        newer_on_host: The paths of certificates that the host keeps because its own are
+            newer.
     """
 
     client_ca: bytes | None
@@ -62,46 +79,42 @@ class MemberPki:
     client_issuer: bytes | None = None
     peer_issuer: bytes | None = None
     client: CertPair | None = None
-    revoked: bytes | None = None  # the revocation list for clients
-    # Not for the host: every CA in pki.dir, also unused ones; and those that `inv
-    # rotate-ca` replaces now.
+    revoked: bytes | None = None
     known_cas: bytes = field(default=b"", compare=False)
     replaced_cas: bytes = field(default=b"", compare=False)
-    # in both bundles: those that are only trusted, and issue nothing here
     other_cas: bytes = field(default=b"", compare=False)
-    # that the member's certificates have, or will have
     names: frozenset[str] = field(default=frozenset(), compare=False)
-    # the paths of the certificates that stay as the host has them
     newer_on_host: frozenset[str] = field(default=frozenset(), compare=False)
 
 
 class _Leaf(NamedTuple):
-    """A certificate that there should be, its CA, and what to do with its files."""
+    """A required leaf certificate, its CA, and the actions for its files."""
 
     stem: str
     request: LeafRequest
     ca: CA | None
     items: list[FileAction]
-    kept: CertPair | None = None  # the certificate that stays, with its key
+    kept: CertPair | None = None  # the existing pair, if it is kept
 
 
 @dataclass(frozen=True)
 class Keystore(PkiDir):
-    """The folder ``pki.dir``, and the making of what it lacks.
+    """The ``pki.dir`` directory, with operations to create and renew its contents.
 
-    New certificates and keys are made as in ``settings``. Valid ones are kept, except
-    certificates from before ``since``.
+    Attributes:
+        settings: The key type, lifetimes and names for new certificates.
+        since: Replace certificates issued before this time, even if they are valid.
+        ca_name_suffix: Text to append to the common name of a new CA.
     """
 
     settings: PkiSection
     since: datetime | None = None
-    ca_name_suffix: str = ""  # at the end of the names of new CAs
+    ca_name_suffix: str = ""
 
     def rotating_since(self, now: datetime) -> datetime | None:
-        """When `inv rotate-certs` began to replace all certificates; None if it has
-        ended.
+        """Return when the current certificate rotation started, or None if none has.
 
-        At the latest ``now``: the clock may have been wrong then.
+        The result is capped at ``now``, in case the clock was wrong at the start.
         """
         since = self.since or self._recorded_rotation_start()
         return min(since, now.replace(microsecond=0)) if since else None
@@ -117,16 +130,15 @@ class Keystore(PkiDir):
             ) from None
 
     def for_rotation(self, now: datetime) -> Keystore:
-        """A store that replaces all certificates, or those that an interrupted rotation
-        has not replaced yet."""
+        """Return a keystore that replaces every certificate.
+
+        After an interrupted rotation, it replaces only the remaining ones.
+        """
         since = self.rotating_since(now) or now.replace(microsecond=0)
         return replace(self, since=since)
 
     def start_rotation(self, now: datetime) -> None:
-        """Record that all certificates are being replaced.
-
-        If this run is interrupted, the next one continues.
-        """
+        """Record the start of a rotation, so that an interrupted one can resume."""
         since = self.rotating_since(now)
         assert since is not None  # see ``for_rotation``
         text = f"{since.isoformat()}\n".encode()
@@ -134,14 +146,16 @@ class Keystore(PkiDir):
             atomic_file.write([NewFile(self.directory / ROTATING, text, 0o644)])
 
     def _clamp_rotation_start(self, now: datetime) -> None:
-        """Move the begin of a rotation back to ``now`` if a wrong clock has put it into
-        the future: what is issued now would be replaced again until then."""
+        """Reset the rotation's start to ``now`` if a wrong clock put it in the future.
+
+        Otherwise, each run until then would replace the new certificates again.
+        """
         since = self._recorded_rotation_start()
         if since and since > now:
             self.start_rotation(now)
 
     def finish_rotation(self) -> None:
-        """Record that all certificates are replaced, on the hosts, too."""
+        """Record that every certificate has been replaced, including on the hosts."""
         with atomic_file.locked(self.directory):
             atomic_file.remove(self.directory / ROTATING)
 
@@ -154,13 +168,16 @@ class Keystore(PkiDir):
         on_hosts: Collection[int] = (),
         dry_run: bool = False,
     ) -> list[FileAction]:
-        """Make the ``cas`` that are missing, then the ``leaves`` that are missing or
-        due. Both are named by their stems. An existing CA is never replaced.
+        """Create the missing CAs, then the leaves that are missing or due for renewal.
 
-        ``on_hosts``: the serial numbers of certificates that another copy of the folder
-        may have issued. The new ones are newer than these.
+        An existing CA is never replaced. Return the action for each file.
 
-        Returns what is done with each file; with ``dry_run``, what would be done.
+        Args:
+            leaves: The required leaf certificates, by stem.
+            cas: The stems of the required CAs.
+            on_hosts: Serial numbers that a different copy of pki.dir may have issued.
+                New certificates get a later generation than these.
+            dry_run: Return the actions without performing them.
         """
         if dry_run:
             return [*self._ca_actions(cas, now), *_actions(self._leaves(leaves, now))]
@@ -178,11 +195,11 @@ class Keystore(PkiDir):
             return ca_actions + self._issue_leaves(leaves, now, on_hosts)
 
     def ca_stems(self, *, is_new: bool = False) -> list[str]:
-        """The CAs that there should be.
+        """Return the stems of the CAs that should exist.
 
-        ``is_new``: there is no cluster yet. Then the members get a CA of their own,
-        also beside one that the user has brought, so that none of its other
-        certificates can act as a member.
+        ``is_new`` means that there is no cluster yet. The members then get a separate
+        peer CA even if the user supplied a CA, so that no other certificate from that
+        CA can act as a member.
         """
         if is_new and self.needs_peer_ca:
             return [CLIENT_CA, PEER_CA]
@@ -205,8 +222,8 @@ class Keystore(PkiDir):
     def _create_cas(self, stems: Sequence[str], now: datetime) -> list[FileAction]:
         items = [*self._ca_actions(stems, now)]
         files: list[NewFile] = []
-        # The CA for peers comes first: a lone CA for clients would be taken for the
-        # user's own.
+        # Write the peer CA first, because a client CA on its own would be mistaken for
+        # a user-supplied CA.
         for item in reversed(items):
             stem = item.path.removesuffix(".pem")
             certificate = self.certificate(stem)
@@ -224,12 +241,13 @@ class Keystore(PkiDir):
         now: datetime,
         on_hosts: Collection[int],
     ) -> list[FileAction]:
-        """Issue all certificates first, then write them."""
+        """Issue all certificates in memory before writing any of them."""
         for stem in requests:
             self.accept_signed_certificate(stem)
         leaves = self._leaves(requests, now)
         files: list[NewFile] = []
-        # of all members, because the folder of one may have been deleted
+        # Include the serials of all members, since one member's directory may have been
+        # deleted.
         replaced = revocation.in_use(self.directory).union(on_hosts)
         reissued_dirs = set()
         for leaf in leaves:
@@ -238,7 +256,7 @@ class Keystore(PkiDir):
                 revocation.record_serials(directory)
             if leaf.kept:
                 files += self.normalized_files(leaf.stem, leaf.kept.certificate_pem)
-            elif leaf.ca:  # always: see ``update``
+            elif leaf.ca:  # always true; ``update`` checks it
                 pair = leaf.ca.issue(
                     leaf.request,
                     self.settings.key,
@@ -247,14 +265,16 @@ class Keystore(PkiDir):
                     replaced,
                 )
                 if leaf.stem.startswith(f"{CLIENTS}/"):
-                    # Before it exists: whenever the run is killed, it can be revoked.
+                    # Record the serial before writing the certificate, so that it can
+                    # be revoked even if the run is killed.
                     serials = revocation.serials_of(pair.certificate_pem)
                     revocation.record_serials(directory, serials)
                 elif replaced and directory != self.directory:
                     reissued_dirs.add(directory)
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
         actions = self._write(files, _actions(leaves))
-        # or they would pass for another copy's after somebody has replaced them by hand
+        # Record the new serials too. If the files were later replaced by hand, these
+        # certificates would otherwise appear to come from a different copy of pki.dir.
         for directory in reissued_dirs:
             revocation.record_serials(directory)
         return actions
@@ -262,7 +282,7 @@ class Keystore(PkiDir):
     def _write(
         self, files: Sequence[NewFile], items: list[FileAction]
     ) -> list[FileAction]:
-        """Write ``files``, and make open keys private; returns ``items``."""
+        """Write ``files``, apply the ``tighten`` actions, and return ``items``."""
         atomic_file.write(files)
         for item in items:
             if item.action == "tighten":
@@ -270,10 +290,9 @@ class Keystore(PkiDir):
         return items
 
     def member_files(self, member: Member, now: datetime) -> MemberPki:
-        """The files for the member's host, without those that must be made or renewed
-        first."""
+        """Return the files for the member's host, omitting any yet to be issued."""
         cas = self.cas()
-        # the same one if the user's own CA signs for both
+        # These are the same CA if a user-supplied CA serves both roles.
         client_ca = cas[0].ca
         peer_ca = cas[-1].ca
         leaves = self._leaves(self._requests_of(member), now)
@@ -296,13 +315,12 @@ class Keystore(PkiDir):
         )
 
     def peer_names(self, member: Member, now: datetime) -> frozenset[str]:
-        """The names and addresses in the certificate that the member will have for the
-        other members."""
+        """Return the names and addresses for the member's peer certificate."""
         stem = f"{MEMBERS}/{member.name}/peer"
         return self._leaf(stem, self._requests_of(member)[stem], now).request.sans
 
     def requests(self, members: Sequence[Member]) -> dict[str, LeafRequest]:
-        """The certificates of all members, and that of the operator."""
+        """Return the requests for all members' and the operator's certificates."""
         member_requests = {
             stem: request
             for member in members
@@ -311,8 +329,7 @@ class Keystore(PkiDir):
         return {**member_requests, "client": LeafRequest("client", ROOT)}
 
     def _requests_of(self, member: Member) -> dict[str, LeafRequest]:
-        """The certificates of one member: for its client port, its peer port, and
-        etcdctl on its host."""
+        """Return the requests for a member's client port, peer port and etcdctl."""
         directory = f"{MEMBERS}/{member.name}"
         names = self.settings.names_for(member)
         has_explicit_names = not (member.names is None and self.settings.names is None)
@@ -356,7 +373,7 @@ class Keystore(PkiDir):
     def check(
         self, stem: str, request: LeafRequest, now: datetime
     ) -> tuple[CertPair | None, str]:
-        """The existing certificate with its key, and why it cannot be used."""
+        """Return the existing pair or None, and why it is unusable or ''."""
         certificate = self.read(self.certificate(stem))
         if certificate is None:
             self.refuse_misnamed_files(stem)
@@ -377,7 +394,10 @@ class Keystore(PkiDir):
         return pair, ca.why_unusable(pair, request, now)
 
     def _key_permission_actions(self, stem: str) -> list[FileAction]:
-        """The key if others can read it, as after cp or scp."""
+        """Return a ``tighten`` action if other users can access the key.
+
+        This is common after the key was copied with cp or scp.
+        """
         key = self.key(stem)
         mode = key.stat().st_mode & 0o777 if key.exists() else 0
         if not mode & 0o077:
@@ -388,7 +408,7 @@ class Keystore(PkiDir):
     def _require_issuer(
         self, stem: str, request: LeafRequest, why: str, now: datetime
     ) -> None:
-        """``UsageError`` if there is a CA that cannot issue this certificate."""
+        """Raise ``UsageError`` if the CA exists but cannot issue this certificate."""
         ca_stem, ca = self.issuer(request)
         if ca is None:
             return
@@ -425,11 +445,10 @@ def _actions(leaves: Sequence[_Leaf]) -> list[FileAction]:
 def _renewal_action(
     pair: CertPair, ca: CA, now: datetime, since: datetime | None
 ) -> tuple[Action, str]:
-    """Whether to renew a valid certificate: if it is from before ``since``, or will
-    expire soon.
+    """Decide whether to renew or keep a valid certificate, and give the reason.
 
-    It is kept if a new one would not be valid for longer, or cannot be issued because
-    the CA's key is not here.
+    A certificate issued before ``since`` is always renewed. One that expires soon is
+    renewed only if the CA's key is available and a new certificate would last longer.
     """
     info = inspect(pair.certificate_pem)
     if since and info.not_before < since - BACKDATE:

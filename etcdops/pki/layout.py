@@ -1,20 +1,20 @@
-"""The files in the folder ``pki.dir``.
+"""The layout of the ``pki.dir`` directory, and read access to its files.
 
-    ca.pem, ca-key.pem             the CA for clients, named as cfssl names it
-    peer-ca.pem, peer-ca-key.pem   the CA for peers, so that no client certificate can
-                                   act as a peer
-    trusted/, trusted-peers/       further CAs: see extra_cas.py
-    members/NAME/                  server.pem, peer.pem, client.pem, and their keys
-    clients/NAME/                  an application: see clients/certificate.py
-    client.pem, client-key.pem     the certificate of the user of this machine
-    revoked.crl                    the revocation list, in DER, once an application or
-                                   a member was shut out
-    revoked/                       their folders, since then
-    rotating                       exists while `inv rotate-certs` replaces all
-                                   certificates: when it began
+    ca.pem, ca-key.pem             The client CA, named as cfssl names it.
+    peer-ca.pem, peer-ca-key.pem   The peer CA. It is separate so that no client
+                                   certificate can act as a peer.
+    trusted/, trusted-peers/       Additional trusted CAs; see extra_cas.py.
+    members/NAME/                  server.pem, peer.pem, client.pem and their keys.
+    clients/NAME/                  An application's files; see tasks/clients.
+    client.pem, client-key.pem     The operator's certificate and key.
+    revoked.crl                    The revocation list in DER format, created when
+                                   the first application or member is revoked.
+    revoked/                       The directories of revoked applications and members.
+    rotating                       The start time of `inv rotate-certs`. The file
+                                   exists only until that rotation finishes.
 
-If there is a ca.pem and no peer-ca.pem, it is the user's own CA, and signs for clients
-and peers.
+A ca.pem without a peer-ca.pem is a user-supplied CA that signs for both clients and
+peers.
 """
 
 from __future__ import annotations
@@ -35,22 +35,23 @@ from etcdops.pki.read_certificate import PemError, chain_of, load_key
 
 CLIENT_CA = "ca"
 PEER_CA = "peer-ca"
-# where `inv rotate-ca` keeps the new CAs and the old ones: see ca_rollover
+# Where `inv rotate-ca` keeps the new and the old CAs; see ca_rollover.py.
 NEXT = "next"
 OLD = "old"
 ROTATING = "rotating"
 REVOKED = "revoked.crl"
 MEMBERS = "members"
 CLIENTS = "clients"
-APPLICATION = "application.json"  # in the folder of each
-# Also notes of users, which may show a certificate
+APPLICATION = "application.json"  # in each application's directory
+# Files that are never treated as misnamed certificates. This includes users' notes,
+# which may quote a certificate.
 KNOWN_FILE_NAMES = re.compile(
     r"\..*|((peer-)?ca|server|peer|client)(-requested)?(-key)?\.pem|(?i:readme.*|.*\.md)"
 )
 
 
 def _may_be_misnamed(path: Path, stem: str) -> bool:
-    """Whether somebody may have called the certificate ``stem`` so."""
+    """Return whether ``path`` could be the certificate ``stem`` under a wrong name."""
     if KNOWN_FILE_NAMES.fullmatch(path.name) or not path.is_file():
         return False
     if stem == CLIENT_CA:
@@ -59,7 +60,7 @@ def _may_be_misnamed(path: Path, stem: str) -> bool:
 
 
 class CaFiles(NamedTuple):
-    """A CA and the name of its files; ``ca`` is None if it does not exist yet."""
+    """A CA and the stem of its files; ``ca`` is None if it does not exist yet."""
 
     stem: str
     ca: CA | None
@@ -67,8 +68,11 @@ class CaFiles(NamedTuple):
 
 @dataclass(frozen=True)
 class PkiDir:
-    """The two files of a certificate are named by a ``stem``, such as ``ca`` or
-    ``members/etcd01/peer``."""
+    """A directory of certificates and keys.
+
+    A certificate and its key share a ``stem``, such as ``ca`` or
+    ``members/etcd01/peer``, and are stored as STEM.pem and STEM-key.pem.
+    """
 
     directory: Path
 
@@ -79,12 +83,14 @@ class PkiDir:
         return self.directory / f"{stem}-key.pem"
 
     def read(self, name: str | Path) -> bytes | None:
-        """The content of a file in the folder; None if there is none."""
+        """Return the contents of a file in the directory, or None if it is missing."""
         path = self.directory / name
         try:
             return path.read_bytes()
         except FileNotFoundError:
-            for link in (path, *path.parents):  # a new file would take its place
+            # A dangling link is an error, since a new file would take its target's
+            # place.
+            for link in (path, *path.parents):
                 if link.is_symlink() and not link.exists():
                     raise UsageError(
                         f"{link}: is a link to {link.readlink()}, which does not exist",
@@ -99,15 +105,15 @@ class PkiDir:
             ) from None
 
     def request(self, stem: str) -> Path:
-        """The signing request for a CA whose key is elsewhere."""
+        """Return the path of the signing request for an external CA."""
         return self.directory / f"{stem}.csr"
 
     def requested_key(self, stem: str) -> Path:
-        """The key of that request, until the answer comes."""
+        """Return the path of a signing request's key, used until the CA has signed."""
         return self.directory / f"{stem}-requested-key.pem"
 
     def accept_signed_certificate(self, stem: str) -> None:
-        """Put the key of a request beside the certificate that has answered it."""
+        """Activate a signing request's key if the signed certificate has arrived."""
         certificate = self.read(self.certificate(stem))
         requested = self.requested_key(stem)
         if (
@@ -121,11 +127,15 @@ class PkiDir:
     def read_pair(
         self, stem: str, certificate_pem: bytes
     ) -> tuple[bytes, bytes | None]:
-        """A certificate as etcd reads it, and its key: that of the request if the
-        certificate is the answer."""
+        """Return the certificate in the form that etcd reads, and its key.
+
+        If the certificate was issued for a pending signing request, the key is that
+        request's key.
+        """
         key = None
         for path in (self.requested_key(stem), self.key(stem)):
             key = self.read(path)
+            # An unreadable key is reported later, when the pair is checked.
             with suppress(PemError):
                 if key is not None and (
                     chain := chain_of(load_key(key).public_key(), certificate_pem)
@@ -134,8 +144,10 @@ class PkiDir:
         return certificate_pem, key
 
     def cas(self) -> list[CaFiles]:
-        """The CAs that there should be: the user's own one, else one for clients and
-        one for peers."""
+        """Return the CAs that should exist.
+
+        These are either a single user-supplied CA, or the client CA and the peer CA.
+        """
         peers = self.read(self.certificate(PEER_CA)) or self.read(self.key(PEER_CA))
         if peers or not self.read(self.certificate(CLIENT_CA)):
             stems = [CLIENT_CA, PEER_CA]
@@ -146,16 +158,17 @@ class PkiDir:
         return [CaFiles(stem, self.load_ca(stem)) for stem in stems]
 
     def all_ca_pems(self) -> bytes:
-        """All files of CAs here and one folder below, such as next/ and old/: also
-        those that are not in use."""
+        """Return the contents of all CA files, including those not in use.
+
+        This covers immediate subdirectories too, such as next/ and old/.
+        """
         files = [*self.directory.glob("*ca.pem"), *self.directory.glob("*/*ca.pem")]
         pems = [self.read(path) or b"" for path in files]
         return b"\n".join(map(normalize_pem, pems))
 
     @property
     def needs_peer_ca(self) -> bool:
-        """Whether the user has brought one CA, and it has not signed for members
-        yet."""
+        """Whether there is one user-supplied CA and no member certificates yet."""
         return len(self.cas()) == 1 and not self._members_have_certificates
 
     @property
@@ -164,8 +177,7 @@ class PkiDir:
 
     @property
     def peers_trust_client_ca(self) -> bool:
-        """Whether a certificate for clients also counts between members, because one CA
-        is for both."""
+        """Whether client certificates are also valid for peers, through a shared CA."""
         cas = self.cas()
         clients = cas[0].ca
         members = cas[-1].ca
@@ -191,11 +203,10 @@ class PkiDir:
         )
 
     def refuse_misnamed_files(self, stem: str) -> None:
-        """``UsageError`` if the certificate ``stem`` is missing, and a file beside it
-        may be it.
+        """Raise ``UsageError`` if a file may be the missing certificate ``stem``.
 
-        People's own CAs and the answers of their CAs have all kinds of names. A new one
-        would be made beside them.
+        User-supplied CAs and externally signed certificates come with all sorts of file
+        names. Without this check, a new certificate would be generated next to them.
         """
         certificate = self.certificate(stem)
         what = "the CA" if stem in (CLIENT_CA, PEER_CA) else "the certificate"
@@ -209,8 +220,7 @@ class PkiDir:
                 )
 
     def has_interrupted_write(self, stem: str) -> bool:
-        """Whether a run was killed after it wrote the key of a new CA and before it
-        wrote the certificate."""
+        """Return whether a killed run wrote a new CA's key but not its certificate."""
         certificate = self.certificate(stem)
         return (
             self.key(stem).exists()
@@ -221,23 +231,28 @@ class PkiDir:
     def pair(
         self, stem: str, certificate_pem: bytes, key_pem: bytes | None
     ) -> list[NewFile]:
-        """The key comes first: if a run is killed in between, they do not match, and
-        are made again."""
-        # A link stays, and its file is replaced.
+        """Return the files to write for a certificate and its key.
+
+        The key comes first. If a run is killed between the two writes, the next run
+        finds that they do not match and generates both again.
+        """
+        # Resolve symbolic links, so that the target is replaced and the link is kept.
         certificate = NewFile(self.certificate(stem).resolve(), certificate_pem, 0o644)
         if not key_pem:
             return [certificate]
         return [NewFile(self.key(stem).resolve(), key_pem, 0o600), certificate]
 
     def normalized_files(self, stem: str, certificate_pem: bytes) -> list[NewFile]:
-        """What to write instead of files that etcd and applications cannot read;
-        ``certificate_pem`` is as they can."""
+        """Return replacements for files in a form that etcd and clients cannot read.
+
+        ``certificate_pem`` must already be normalized.
+        """
         key_pem = normalize_pem(self.read(self.key(stem)) or b"")
         return atomic_file.outdated(self.pair(stem, certificate_pem, key_pem))
 
     @contextmanager
     def pem_errors(self, stem: str) -> Iterator[None]:
-        """Name the file in the message of a ``PemError``."""
+        """Convert a ``PemError`` into a ``UsageError`` that names the file."""
         try:
             yield
         except PemError as error:

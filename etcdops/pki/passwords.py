@@ -1,7 +1,7 @@
-"""The passwords that an application has had, in pki.dir.
+"""The password history of each application in pki.dir.
 
-They say which of two passwords is the newer one, which the date of a file cannot:
-every copy has another.
+The history determines which of two passwords is newer. Modification times cannot,
+because they differ in every copy of pki.dir.
 """
 
 from __future__ import annotations
@@ -13,12 +13,15 @@ from etcdops.atomic_file import NewFile
 from etcdops.pki.layout import CLIENTS
 
 PASSWORD = "password"  # noqa: S105 - the name of a file
-FORMER_PASSWORDS = "former-passwords"  # one on a line; etcd takes none of them any more
-OTHER_PASSWORDS = "other-passwords"  # how many another copy of pki.dir has made
+FORMER_PASSWORDS = "former-passwords"  # one per line; all are invalid
+OTHER_PASSWORDS = "other-passwords"  # the number set from other copies of pki.dir
 
 
 def known_passwords(pki: Path, name: str) -> set[bytes]:
-    """Its present password and all earlier ones, also from before a revocation."""
+    """Return the application's current and former passwords.
+
+    This includes passwords from before the application was last revoked.
+    """
     directories = [pki / CLIENTS / name, *pki.glob(f"revoked/{name}-????????T??????Z")]
     files = [
         directory / file
@@ -30,13 +33,13 @@ def known_passwords(pki: Path, name: str) -> set[bytes]:
 
 
 def history(pki: Path, name: str) -> NewFile:
-    """What to write before an application gets a new password."""
+    """Return the history file to write before an application's password changes."""
     lines = [line + b"\n" for line in sorted(known_passwords(pki, name))]
     return NewFile(pki / CLIENTS / name / FORMER_PASSWORDS, b"".join(lines), 0o600)
 
 
 def counts(pki: Path) -> dict[str, int]:
-    """How many passwords each application has had, if it has one."""
+    """Return how many passwords each application has had, for those that use one."""
     names = sorted(file.parent.name for file in pki.glob(f"{CLIENTS}/*/{PASSWORD}"))
     return {
         name: len(known_passwords(pki, name)) + _other_copies_count(pki, name)
@@ -45,8 +48,10 @@ def counts(pki: Path) -> dict[str, int]:
 
 
 def record_predecessors(pki: Path, name: str, count: int) -> None:
-    """Note that the present password has come after ``count`` others, also if another
-    copy of pki.dir has made some of them."""
+    """Record that ``count`` passwords preceded the current one.
+
+    Some of them may have been set from a different copy of pki.dir.
+    """
     others = count + 1 - len(known_passwords(pki, name))
     if others > _other_copies_count(pki, name):
         path = pki / CLIENTS / name / OTHER_PASSWORDS
@@ -55,8 +60,11 @@ def record_predecessors(pki: Path, name: str, count: int) -> None:
 
 
 def _other_copies_count(pki: Path, name: str) -> int:
-    """A damaged number counts as 0. This copy then seems older than it is, so it gets
-    a warning, and cannot replace a newer password in the store."""
+    """Return how many of the passwords were set from other copies of pki.dir.
+
+    A corrupt file counts as 0, which is safe. This copy then appears older than it is,
+    so it triggers a warning and cannot replace a newer password in the store.
+    """
     try:
         return int((pki / CLIENTS / name / OTHER_PASSWORDS).read_bytes())
     except (FileNotFoundError, ValueError):

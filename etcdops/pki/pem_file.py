@@ -1,5 +1,9 @@
-"""PEM files as people save, copy and export them: written as etcd reads them, or named
-by what they are."""
+"""Repair and diagnose user-supplied PEM files.
+
+Editors, copy and paste, and JSON exports often mangle PEM files. ``normalize_pem``
+restores the form that etcd reads. If a file is in a different format altogether,
+``explain`` identifies the format and suggests a conversion.
+"""
 
 from __future__ import annotations
 
@@ -14,26 +18,31 @@ CERTIFICATE = "certificate"
 KEY = "private key"
 REQUEST = "signing request"
 
-# Go finds a block only where a line begins and ends with its marks. `cryptography`
-# wants no empty line in it.
+# Matches a block that both parsers accept. Go requires each marker to be on a line of
+# its own, and `cryptography` rejects empty lines inside a block.
 _BLOCK = re.compile(
     rb"^-----BEGIN ([A-Z0-9 ]+)-----[ \t\r]*\n(?:[ \t]*[^\s-].*\n)+-----END \1-----["
     rb" \t\r]*$",
     re.MULTILINE,
 )
-_DASHES = "[-\u2010-\u2015\u2212]+"  # word processors make long ones
+_DASHES = "[-\u2010-\u2015\u2212]+"  # word processors substitute long dashes
 _ANY_BLOCK = re.compile(rf"BEGIN ([A-Z0-9 ]+?) *{_DASHES}([^:]*?){_DASHES} *END \1")
-_DER = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"  # how a sequence begins
+_DER = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"  # the start of an ASN.1 SEQUENCE
 _TOOLS = {CERTIFICATE: "x509", KEY: "pkey", REQUEST: "req"}
 
 
 def normalize_pem(data: bytes) -> bytes:
-    """``data`` unchanged if etcd finds every block in it, else the blocks alone, with
-    the line breaks that it needs."""
+    """Return ``data`` in a form in which etcd finds every PEM block.
+
+    Well-formed data is returned as is, apart from byte order marks, and so is data that
+    cannot be repaired. Otherwise the result has only the blocks, with correct line
+    breaks.
+    """
     data = data.replace(b"\xef\xbb\xbf-----BEGIN", b"-----BEGIN")
     if data.count(b"-----BEGIN ") == len(_BLOCK.findall(data)) > 0:
         return data
-    text = re.sub(r"\\[rn]", "\n", file_encoding.decode(data))  # JSON has them so
+    # Text copied from JSON has escaped line breaks.
+    text = re.sub(r"\\[rn]", "\n", file_encoding.decode(data))
     blocks = _ANY_BLOCK.findall(text)
     if len(blocks) != text.count("BEGIN "):
         return data
@@ -41,19 +50,23 @@ def normalize_pem(data: bytes) -> bytes:
 
 
 def _format_block(kind: str, body: str) -> str:
-    """A block with the line breaks of PEM."""
+    """Return a PEM block with its body wrapped at 64 columns."""
     lines = re.findall(".{1,64}", re.sub("[^A-Za-z0-9+/=]", "", body))
     return "\n".join([f"-----BEGIN {kind}-----", *lines, f"-----END {kind}-----", ""])
 
 
 def has_certificate(data: bytes) -> bool:
-    """Whether there is a certificate in any form, or something that may be one."""
+    """Return whether ``data`` appears to contain a certificate in any format."""
     any_form = rb"\x30[\x81-\x83]|.*BEGIN (PKCS7|[\w ]*CERTIFICATE)-+\s+M"
     return bool(re.match(any_form, normalize_pem(data), re.DOTALL))
 
 
 def explain(data: bytes, wanted: str) -> tuple[str, str]:
-    """Why there is no ``wanted`` in ``data``, such as a certificate, and what to do."""
+    """Return a message and a hint for ``data`` that is not a valid ``wanted``.
+
+    ``wanted`` is ``CERTIFICATE``, ``KEY`` or ``REQUEST``. The message is phrased to
+    follow a file name. Pass the hint to ``format_hint``.
+    """
     message = f"is not a {wanted}" if wanted == REQUEST else f"is not a PEM {wanted}"
     for pattern, diagnosis, hint in _file_formats(wanted):
         if re.match(pattern, normalize_pem(data), re.DOTALL):
@@ -118,8 +131,10 @@ def _file_formats(wanted: str) -> Iterator[tuple[bytes, str, str]]:
 
 
 def format_hint(hint: str, file: Path) -> str:
-    """``hint`` with the path of the wrong file, and how the names of the certificate
-    and the key begin to which it belongs."""
+    """Fill in the ``{file}`` and ``{stem}`` placeholders of a hint.
+
+    The stem is the path of ``file`` without its extension and any "-key" suffix.
+    """
     stem = file.with_name(file.stem.removesuffix("-key"))
     return hint.format(
         file=shlex.quote(str(file)),

@@ -1,7 +1,6 @@
-"""Reads certificates and keys: names, dates, usages, and who signed them.
+"""Parse certificates and keys, and read their names, dates, usages and signers.
 
-A run looks at the same certificates several times, so the slow functions keep their
-results.
+A run inspects the same certificates several times, so the slow functions are cached.
 """
 
 from __future__ import annotations
@@ -27,13 +26,12 @@ PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519Pri
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
 Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
-CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)  # that Go knows
+CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)  # supported by Go
 PARSE_ERRORS = (ValueError, UnsupportedAlgorithm)
 
 
 class PemError(UsageError):
-    """A certificate or key cannot be used; ``part`` says which file of the two is
-    wrong."""
+    """An unusable certificate or key; ``part`` indicates which of the two it is."""
 
     def __init__(
         self, part: Literal["certificate", "key"], message: str, hint: str
@@ -53,13 +51,13 @@ class CertInfo:
     sans: tuple[str, ...]
 
     def days_left(self, now: datetime) -> int:
-        """Whole days until it expires; negative afterwards."""
+        """Return the number of whole days until expiry; negative once expired."""
         return (self.not_after - now).days
 
 
 @cache
 def read_certificate(pem: bytes) -> x509.Certificate:
-    """The first certificate in ``pem``; one of ``PARSE_ERRORS`` if there is none."""
+    """Return the first certificate in ``pem``, or raise one of ``PARSE_ERRORS``."""
     return x509.load_pem_x509_certificate(normalize_pem(pem))
 
 
@@ -83,10 +81,14 @@ def inspect(certificate_pem: bytes) -> CertInfo:
 
 @cache
 def load_key(pem: bytes) -> PrivateKey:
-    """A private key in PKCS#1, SEC 1 or PKCS#8; ``PemError`` if etcd cannot use it."""
+    """Load a private key in PKCS#1, SEC 1 or PKCS#8 format.
+
+    Raise ``PemError`` if etcd cannot use the key.
+    """
     hint = "put an unencrypted RSA, EC or Ed25519 key in PEM form here"
     try:
-        # The skipped check takes 36 ms. Callers compare the key with its certificate.
+        # Skip RSA validation, which takes 36 ms. Callers compare the key with its
+        # certificate anyway.
         key = serialization.load_pem_private_key(
             normalize_pem(pem), None, unsafe_skip_rsa_key_validation=True
         )
@@ -100,8 +102,10 @@ def load_key(pem: bytes) -> PrivateKey:
 
 
 def chain_of(key: PublicKey, pem: bytes) -> bytes:
-    """``pem`` as etcd reads it: the certificate of ``key`` first, then the others. b''
-    if that is not in it."""
+    """Return ``pem`` with the certificate for ``key`` first, as etcd requires.
+
+    Return b'' if ``pem`` has no certificate for that key.
+    """
     try:
         if read_certificate(pem).public_key() == key:
             return normalize_pem(pem)
@@ -123,7 +127,7 @@ def to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
 
 
 def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
-    """The extension of this kind, or None; ``ValueError`` if it is damaged."""
+    """Return the extension of this type or None; raise ``ValueError`` if corrupt."""
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:
@@ -131,7 +135,7 @@ def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension
 
 
 def validity_error(certificate: x509.Certificate, now: datetime) -> str:
-    """Why it is not valid now, or ''."""
+    """Return why the certificate is not valid at ``now``, or ''."""
     start = certificate.not_valid_before_utc
     end = certificate.not_valid_after_utc
     if now >= end:
@@ -149,7 +153,7 @@ def signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
 
 
 def general_name(text: str) -> x509.GeneralName:
-    """An IP address or host name in the form of a SAN."""
+    """Convert an IP address or host name to a subject alternative name (SAN)."""
     try:
         # The zone of an IPv6 address is not part of a certificate.
         return x509.IPAddress(ipaddress.ip_address(text.partition("%")[0]))
@@ -158,7 +162,7 @@ def general_name(text: str) -> x509.GeneralName:
 
 
 def san_texts(names: Iterable[x509.GeneralName]) -> Iterator[str]:
-    """The addresses and host names, in lower case; etcd ignores other kinds of SAN."""
+    """Return the IP and DNS names in lowercase; etcd ignores other SAN types."""
     return (
         str(name.value).lower()
         for name in names

@@ -1,4 +1,4 @@
-"""When a certificate is renewed, and reported as one that ends soon."""
+"""The threshold for renewing a certificate and reporting that it expires soon."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from etcdops.pki.read_certificate import CertInfo
 
 
 def renew_from(info: CertInfo) -> datetime:
-    """A tenth of its lifetime before the end, which is five weeks for a year.
+    """Return the time from which the certificate is due for renewal.
 
-    At least a day, because some users run the task daily; at most half the lifetime.
+    The margin before expiry is a tenth of the lifetime (five weeks for a one-year
+    certificate). It is at least a day, because some users run the task daily, but never
+    more than half the lifetime.
     """
     lifetime = info.not_after - info.not_before
     margin = max(lifetime / 10, timedelta(days=1))

@@ -1,12 +1,17 @@
-"""The revocation list in pki.dir: the serial numbers that etcd lets in no more.
+"""The certificate revocation list (CRL), and the serial numbers issued so far.
 
-etcd reads the file at every handshake, and compares only serials. So one list is for
-the certificates of several CAs, and anybody may have signed it. It must be DER: etcd
-3.6 refuses every client if it is PEM.
+etcd reads the CRL at every handshake and compares only serial numbers. A single list
+can therefore cover several CAs, and its signature is irrelevant. It must be in DER
+format: given a PEM file, etcd 3.6 rejects every client.
 
-Both ports of a member have the same list. Members from earlier releases have it on
-their client port only, and need a restart to get it on the other one. So its
-issuer says whether that port would let in anybody on the list.
+Both ports of a member use the same list. Members deployed by earlier etcdops releases
+have it only on the client port and need a restart to enable it on the peer port. The
+list's issuer name records whether that is necessary, that is, whether the peer port
+would otherwise accept a listed certificate.
+
+A replaced certificate stays valid until it expires, so revoking an application or a
+member must cover every certificate it ever had. The ``serials`` and ``other-serials``
+files in its directory keep track of them.
 """
 
 from __future__ import annotations
@@ -27,7 +32,7 @@ from etcdops.errors import UsageError
 from etcdops.pki.layout import MEMBERS, REVOKED
 from etcdops.pki.read_certificate import PemError, inspect
 
-LIFETIME = timedelta(days=36500)  # etcd ignores the end
+LIFETIME = timedelta(days=36500)  # etcd ignores the CRL's expiry
 FOR_CLIENTS, FOR_ALL_PORTS = (
     x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     for name in (
@@ -35,15 +40,15 @@ FOR_CLIENTS, FOR_ALL_PORTS = (
         "etcdops revocation list for clients and members",
     )
 )
-# everybody knows this key, and nobody checks the signature
+# A well-known key is fine, because the signature is never verified.
 SIGNER = Ed25519PrivateKey.from_private_bytes(bytes(32))
 SERIALS = "serials"
-OTHER_SERIALS = "other-serials"  # that another copy of pki.dir has issued
-LEAVES = ("server.pem", "peer.pem", "client.pem")  # the folder may have CAs, too
+OTHER_SERIALS = "other-serials"  # issued from other copies of pki.dir
+LEAVES = ("server.pem", "peer.pem", "client.pem")  # excludes any CA files
 
 
 def parse(der: bytes, name: str) -> frozenset[int]:
-    """The serial numbers in a list; ``name`` is its file, for errors."""
+    """Return the serial numbers in a CRL; ``name`` identifies it in errors."""
     return frozenset(revoked.serial_number for revoked in _load(der, name))
 
 
@@ -59,16 +64,18 @@ def _load(der: bytes, name: str) -> x509.CertificateRevocationList:
 
 @functools.cache
 def empty() -> bytes:
-    """The list with nobody on it.
+    """Return an empty CRL.
 
-    It is always the same file, so a host that has it needs no change.
+    The bytes are always the same, so a host that has it needs no change.
     """
     return build_crl((), datetime(2026, 1, 1, tzinfo=UTC))
 
 
 def revoked_only_on_host(on_host: bytes, local: bytes | None) -> frozenset[int]:
-    """The serial numbers on a host's list that are not on the one in pki.dir; a damaged
-    list on the host has none."""
+    """Return the serial numbers on a host's CRL that are not on the local one.
+
+    A corrupt CRL on the host counts as empty.
+    """
     try:
         listed = parse(on_host, "the host's list")
     except UsageError:
@@ -77,30 +84,30 @@ def revoked_only_on_host(on_host: bytes, local: bytes | None) -> frozenset[int]:
 
 
 def read(directory: Path) -> frozenset[int]:
-    """The serial numbers on the list in pki.dir."""
+    """Return the serial numbers on the CRL in pki.dir."""
     path = directory / REVOKED
     return parse(path.read_bytes(), str(path)) if path.exists() else frozenset()
 
 
 def is_revoked(directory: Path, certificate_pem: bytes) -> bool:
-    """Whether a certificate is on the list in pki.dir."""
+    """Return whether the certificate is on the CRL in pki.dir."""
     return not read(directory).isdisjoint(serials_of(certificate_pem))
 
 
 def is_for_members(der: bytes) -> bool:
-    """Whether the peer port would let in somebody on this list."""
+    """Return whether the CRL must also be enforced on the peer port."""
     return _load(der, REVOKED).issuer == FOR_ALL_PORTS
 
 
 def add(
     directory: Path, serials: Collection[int], now: datetime, *, for_members: bool
 ) -> None:
-    """Put serial numbers on the list in pki.dir.
+    """Add serial numbers to the CRL in pki.dir.
 
-    ``for_members``: as for ``is_for_members``.
+    Pass ``for_members`` if the peer port would otherwise accept these certificates.
     """
     path = directory / REVOKED
-    # also while reading, so that no number of another run is lost
+    # Hold the lock while reading too, so that a concurrent run's additions are kept.
     with atomic_file.locked(directory):
         listed = read(directory)
         was_for_members = path.exists() and is_for_members(path.read_bytes())
@@ -113,7 +120,7 @@ def add(
 
 
 def union(first: bytes | None, second: bytes) -> bytes:
-    """A list with everybody who is on one of the two."""
+    """Return a CRL with the serial numbers of both lists."""
     if first is None:
         return second
     serials = parse(first, REVOKED) | parse(second, REVOKED)
@@ -141,7 +148,7 @@ def build_crl(
 
 
 def serials_of(certificate_pem: bytes) -> list[int]:
-    """The serial number of a certificate; none if this is not one."""
+    """Return the certificate's serial number in a list, or [] if it is unreadable."""
     try:
         return [inspect(certificate_pem).serial]
     except PemError:
@@ -149,8 +156,11 @@ def serials_of(certificate_pem: bytes) -> list[int]:
 
 
 def serials_in(directory: Path) -> frozenset[int]:
-    """The serial numbers of all certificates that an application or a member has had;
-    ``directory`` has its files."""
+    """Return the serial numbers that an application or member has ever had.
+
+    ``directory`` holds its files. The result includes recorded serial numbers that were
+    issued from other copies of pki.dir.
+    """
     return issued_in(directory) | _read_serials(directory / OTHER_SERIALS)
 
 
@@ -160,10 +170,10 @@ def _read_serials(path: Path) -> set[int]:
 
 
 def issued_in(directory: Path) -> frozenset[int]:
-    """The serial numbers of all certificates that have been in ``directory``.
+    """Return the serial numbers of the current and former leaves in ``directory``.
 
-    The old certificates work until they expire, so their numbers are kept in the file
-    ``serials``.
+    Replaced certificates stay valid until they expire, so their serial numbers are kept
+    in the ``serials`` file.
     """
     serials = _read_serials(directory / SERIALS)
     for certificate in (directory / name for name in LEAVES):
@@ -173,17 +183,17 @@ def issued_in(directory: Path) -> frozenset[int]:
 
 
 def serials_text(numbers: Collection[int]) -> bytes:
-    """The content of the file ``serials``."""
+    """Format serial numbers for the ``serials`` file."""
     lines = [f"{serial:X}\n" for serial in sorted(numbers)]
     return "".join(lines).encode()
 
 
 def in_use(pki: Path, without: str = "") -> frozenset[int]:
-    """The certificates of the members and of the operator, which must never be on the
-    list.
+    """Return the members' and the operator's serial numbers, never to be revoked.
 
-    One may be for several members, as in an adopted cluster. etcd's JSON gateway uses
-    that of its member.
+    The directory of the member ``without`` is skipped. Several members may share a
+    certificate, as in an adopted cluster, and etcd's JSON gateway connects with its
+    member's certificate.
     """
     members = (
         directory
@@ -196,14 +206,19 @@ def in_use(pki: Path, without: str = "") -> frozenset[int]:
 
 
 def record_serials(directory: Path, extra: Collection[int] = ()) -> None:
-    """Record ``extra`` and those in ``directory`` before another certificate takes the
-    place of one. Lock pki.dir first."""
+    """Record the serial numbers in ``directory``, plus ``extra``.
+
+    Call this before replacing a certificate. The caller must hold the lock on pki.dir.
+    """
     if serials := issued_in(directory).union(extra):
         atomic_file.write([NewFile(directory / SERIALS, serials_text(serials), 0o644)])
 
 
 def record_other_serials(directory: Path, extra: Collection[int]) -> None:
-    """Record those of another copy of pki.dir. Lock pki.dir first."""
+    """Record serial numbers that were issued from a different copy of pki.dir.
+
+    The caller must hold the lock on pki.dir.
+    """
     path = directory / OTHER_SERIALS
     atomic_file.write(
         [NewFile(path, serials_text(_read_serials(path).union(extra)), 0o644)]

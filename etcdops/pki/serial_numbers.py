@@ -1,8 +1,8 @@
-"""Serial numbers that say which of two certificates is the newer one.
+"""Serial numbers that show which of two certificates is newer.
 
-Their dates cannot, because clocks may be wrong. So a serial number consists of a fixed
-mark, a generation, and random bits. A certificate gets a higher generation than all
-that it replaces.
+Validity dates are unreliable for this, because clocks may be wrong. Instead, a serial
+number consists of a fixed marker, a generation counter and random bits. Each
+certificate gets a higher generation than all the certificates it replaces.
 """
 
 from __future__ import annotations
@@ -16,13 +16,17 @@ RANDOM_BITS = 112
 
 
 def next_serial(replaced: Iterable[int]) -> int:
-    """A new serial number that is newer than those ``replaced``."""
+    """Return a new serial number with a higher generation than any in ``replaced``."""
     generation = max(map(generation_of, replaced), default=-1) + 1
     high_bits = (MARK << GENERATION_BITS) + generation
     return (high_bits << RANDOM_BITS) + secrets.randbits(RANDOM_BITS)
 
 
 def generation_of(serial: int) -> int:
-    """0 for a first certificate, and for one of etcdops 0.1.0 or another program."""
+    """Return the generation encoded in a serial number.
+
+    It is 0 for a first certificate, and for one issued by etcdops 0.1.0 or another
+    tool.
+    """
     mark, generation = divmod(serial >> RANDOM_BITS, 1 << GENERATION_BITS)
     return generation if mark == MARK else 0

@@ -1,8 +1,10 @@
-"""Signing requests (CSR): for a key that must not travel, or a CA whose key is
-elsewhere.
+"""Read and write certificate signing requests (CSRs).
 
-The answer is put beside its request, as STEM.pem. Until then, the old certificate and
-its key stay in use.
+They have two uses. An application can submit a request so that its private key never
+leaves its host, and etcdops writes requests when the CA's key is kept elsewhere.
+
+The operator saves the signed certificate next to its request, as STEM.pem. Until then,
+the old certificate and key stay in use.
 """
 
 from __future__ import annotations
@@ -33,11 +35,11 @@ from etcdops.pki.read_certificate import (
 )
 from etcdops.pki.renewal import renew_from
 
-MIN_RSA_BITS = 2048  # bits; Go refuses less than 1024
+MIN_RSA_BITS = 2048  # Go itself rejects fewer than 1024
 
 
 def create(request: LeafRequest, key_pem: bytes) -> bytes:
-    """A request with everything that the certificate must have."""
+    """Return a CSR with the subject and extensions that the certificate needs."""
     builder = x509.CertificateSigningRequestBuilder().subject_name(request.subject)
     for extension in request.extensions:
         builder = builder.add_extension(extension, critical=False)
@@ -45,7 +47,7 @@ def create(request: LeafRequest, key_pem: bytes) -> bytes:
 
 
 def matches_request(csr_pem: bytes, request: LeafRequest) -> bool:
-    """Whether an earlier request still has the right names."""
+    """Return whether an existing CSR has the right subject and extensions."""
     try:
         csr = x509.load_pem_x509_csr(csr_pem)
         extensions = [extension.value for extension in csr.extensions]
@@ -55,8 +57,7 @@ def matches_request(csr_pem: bytes, request: LeafRequest) -> bool:
 
 
 def read_key(csr_pem: bytes, name: str) -> PublicKey:
-    """The key in a request that somebody else has made; ``name`` is its file, for
-    errors."""
+    """Return the public key of a user-supplied CSR; ``name`` is used in errors."""
     try:
         csr = x509.load_pem_x509_csr(normalize_pem(csr_pem))
         key = csr.public_key()
@@ -94,8 +95,10 @@ def update(
     *,
     dry_run: bool = False,
 ) -> list[FileAction]:
-    """Write a request for each certificate that is missing, cannot be used or ends
-    soon. One that waits for its answer is kept."""
+    """Write a CSR for each certificate that is missing, unusable or expiring soon.
+
+    A pending CSR is kept if it still matches.
+    """
     with nullcontext() if dry_run else atomic_file.locked(keystore.directory):
         due = {
             stem: item
@@ -111,7 +114,7 @@ def update(
 def _action(
     keystore: Keystore, stem: str, request: LeafRequest, now: datetime
 ) -> FileAction | None:
-    """What to do with the request for one certificate; None if none is due."""
+    """Return the action for one certificate's CSR, or None if it needs no CSR."""
     pair, why = keystore.check(stem, request, now)
     if pair and not why:
         info = inspect(pair.certificate_pem)
@@ -126,8 +129,8 @@ def _action(
 
 
 def _write(keystore: Keystore, stem: str, request: LeafRequest) -> None:
-    """Write one request, with a new key."""
-    # The answer takes the place of the old certificate.
+    """Write a CSR with a newly generated key."""
+    # Record the old serial now, because the signed certificate will overwrite the file.
     revocation.record_serials(keystore.certificate(stem).parent)
     key = new_key_pem(keystore.settings.key)
     atomic_file.write(

@@ -22,6 +22,7 @@ for variable, location in CA_LOCATIONS:
         os.environ.setdefault(variable, location)
 
 # This lock keeps the launcher of another version from deleting the tree. It is held
-# until the process exits or calls exec.
+# until the process exits or calls exec. It is best effort: failing to lock must not
+# keep the program from starting.
 with suppress(OSError):
     fcntl.flock(os.open(f"{sys.prefix}/in-use", os.O_RDONLY), fcntl.LOCK_SH)

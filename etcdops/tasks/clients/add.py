@@ -1,5 +1,4 @@
-"""client.add: a certificate for one application, its user and role in etcd, and its
-configuration."""
+"""The ``client.add`` task: set up an application's files, etcd user and role."""
 
 from __future__ import annotations
 
@@ -30,11 +29,12 @@ def add(
     *,
     read_only: bool | None = None,
 ) -> None:
-    """Give an application access, or bring an existing one to what is asked for now.
+    """Give an application access, or update an existing one to match the options.
 
-    The files come first: if the run is killed, the next one finds the same password,
-    and continues. Only the record of an existing application comes last, because it
-    says what etcd must still take away.
+    The files are written before etcd is changed, so that a run that follows an
+    interrupted one finds the same password and can continue. The exception is an
+    existing application's record, which is written last because the old record shows
+    which permissions still have to be revoked.
     """
     _require_ca(run)
     keystore = run.keystore
@@ -59,7 +59,9 @@ def add(
     commands = users_and_roles.plan(wanted, access, existing, new_password=is_new)
     contents = application.files(run.config, directory, wanted, password, access.on)
     history = passwords.history(keystore.directory, name)
-    if is_new and history.data:  # it was revoked, and its old folder may be deleted
+    # Keep a revoked application's password history, since its old directory may be
+    # deleted.
+    if is_new and history.data:
         contents.insert(0, history)
     if request:
         contents.append(NewFile(directory / certificate.CSR_FILE, request, 0o644))
@@ -104,8 +106,10 @@ def _require_ca(run: Run) -> None:
 
 
 def _require_matching_pki_dir(run: Run, member: str) -> None:
-    """``Refused`` if pki.dir is an older copy, or that of another cluster: ``member``
-    would not accept a certificate from there."""
+    """Raise ``Refused`` if pki.dir is stale or belongs to a different cluster.
+
+    ``member`` would reject a certificate issued from such a directory.
+    """
     facts = {member: run.fleet.on(member, read_facts)}
     wanted = host_changes.desired_states(run, facts)
     deploy.require_matching_pki_dir(wanted, restarts=True)
@@ -114,18 +118,18 @@ def _require_matching_pki_dir(run: Run, member: str) -> None:
 def _choose_password(
     run: Run, wanted: Application, existing: Application | None
 ) -> tuple[str, bool]:
-    """Its password, '' if it needs none; and whether etcd must be told it."""
+    """Return the password ('' if none is needed) and whether to set it in etcd."""
     if not wanted.kind.uses_gateway:
         return "", False
     stored = application.read_password(run.keystore, wanted.name)
     if not stored:
         return application.generate_password(), True
-    # A run that was killed may have written the file, and not told etcd.
+    # An interrupted run may have written the file without updating etcd.
     return stored, existing is not None and not existing.kind.uses_gateway
 
 
 def _read_request(name: str, directory: Path) -> bytes:
-    """The application's own signing request; ``UsageError`` if it cannot be used."""
+    """Read the application's CSR; raise ``UsageError`` if it is unusable."""
     path = Path(name).expanduser()
     try:
         request = path.read_bytes()

@@ -1,5 +1,8 @@
-"""An application: what its program needs of etcd, what client.add has recorded, and the
-files of its folder."""
+"""Application records, the requirements of known programs, and generated files.
+
+``client.add`` stores an ``Application`` as application.json in pki.dir/clients/NAME,
+next to the endpoints, password and configuration snippet that are derived from it.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +33,17 @@ AccessLevel = Literal["read", "readwrite", "root"]
 
 @dataclass(frozen=True)
 class Program:
-    """What a program needs.
+    """What a known program requires from etcd.
 
-    ``section``: the file with its configuration; templates/clients has a template for
-    it. ``prefix``: how its keys usually begin. ``uses_gateway``: it speaks JSON with
-    etcd's gateway, which takes only users with a password. ``allows_custom_prefix``: whether
-    it can be told to use other keys. ``extra_read_key``: a single key elsewhere.
-    ``extra_write_prefix``: how the keys begin that it has elsewhere, and that no setting
-    moves.
+    Attributes:
+        section: The file name of its configuration snippet, which is rendered from a
+            template in templates/clients.
+        prefix: Its default key prefix.
+        uses_gateway: Whether it connects through etcd's JSON gateway, where users must
+            log in with a password.
+        allows_custom_prefix: Whether it can be configured with a different prefix.
+        extra_read_key: A single key outside the prefix that it reads.
+        extra_write_prefix: A second, fixed prefix that it writes to.
     """
 
     section: str = ""
@@ -50,21 +56,21 @@ class Program:
 
     @property
     def prefixes(self) -> tuple[str, ...]:
-        """How all keys begin that it usually writes."""
+        """The prefixes that the program writes to by default."""
         return tuple(filter(None, (self.prefix, self.extra_write_prefix)))
 
 
 GENERIC_PROGRAM = Program()
 PROGRAMS = {
-    # it reads all keys that begin so, without a slash
+    # APISIX reads its prefix without a trailing slash.
     "apisix": Program("apisix.yaml", "/apisix", uses_gateway=True),
     "calico": Program("calico.env", "/calico/", allows_custom_prefix=False),
     "coredns": Program("Corefile", "/skydns/", "read"),
     "env": Program("etcd.env"),
-    # it compacts, and etcd lets only root do that
+    # Kubernetes compacts the history, which etcd allows only for root.
     "kubernetes": Program("kubeadm.yaml", "/registry/", "root"),
-    # It reads `health` at its start, to see that etcd answers. Woodpecker is its
-    # message queue from 2.6 on.
+    # Milvus reads the key `health` at startup to check that etcd responds. Woodpecker
+    # is its message queue since Milvus 2.6.
     "milvus": Program(
         "milvus.yaml",
         "by-dev/",
@@ -72,12 +78,16 @@ PROGRAMS = {
         extra_write_prefix="woodpecker/",
     ),
     "patroni": Program("patroni.yaml", "/service/", uses_gateway=True),
-    "traefik": Program("traefik.yaml", "traefik", "read"),  # without a slash, as apisix
+    # Like APISIX, Traefik reads its prefix without a trailing slash.
+    "traefik": Program("traefik.yaml", "traefik", "read"),
 }
 
 
 class Application(BaseModel):
-    """Its user in etcd has its name. ``program`` is one of ``PROGRAMS``, or ''."""
+    """An application's stored record.
+
+    ``name`` is also its etcd user name. ``program`` is a key of ``PROGRAMS``, or ''.
+    """
 
     model_config = ConfigDict(frozen=True)
 
@@ -92,7 +102,7 @@ class Application(BaseModel):
 
     @property
     def rights(self) -> AccessLevel:
-        """What it may do with its keys; ``root``: everything."""
+        """The access level for its keys; ``root`` means unrestricted access."""
         return "read" if self.read_only else self.kind.rights
 
     @property
@@ -100,7 +110,7 @@ class Application(BaseModel):
         return ROOT if self.rights == "root" else self.name
 
     def describe(self, auth_is_on: bool) -> str:
-        """What it can do in the cluster, in one line."""
+        """Return a one-line description of the application's permissions."""
         if self.rights == "root":
             return (
                 f"{self.name} can do everything: {self.program} compacts the history,"
@@ -122,8 +132,11 @@ class Application(BaseModel):
 
     @property
     def prefix_warning(self) -> str:
-        """That its prefix also covers keys of others; '' if it ends with a separator,
-        or is usual for its program."""
+        """A warning if the prefix may also match other applications' keys, or ''.
+
+        There is no warning if the prefix ends with a separator, or if the program has a
+        default prefix.
+        """
         if self.kind.prefix or not self.prefix[-1].isalnum():
             return ""
         return (
@@ -140,9 +153,10 @@ def from_options(
     existing: Application | None,
     read_only: bool | None = None,
 ) -> Application:
-    """The application that the operator asks for.
+    """Build an application from the command-line options.
 
-    What is not given is as before, or as usual for the program.
+    Omitted options fall back to the ``existing`` record, then to the program's
+    defaults.
     """
     if name == PROMETHEUS:
         raise UsageError(
@@ -167,7 +181,7 @@ def from_options(
             if existing and existing.program == program
             else profile.prefix
         )
-    # the program reads its keys with a slash at the end, or without one
+    # Add or strip the trailing slash to match how the program reads its keys.
     if profile.prefix:
         prefix = prefix.rstrip("/") + ("/" if profile.prefix.endswith("/") else "")
     if not prefix:
@@ -199,7 +213,7 @@ def from_options(
 
 
 def prefix_error(program: Program, prefix: str) -> str:
-    """Why the program would not find its keys below ``prefix``, or ''."""
+    """Return why the program cannot use ``prefix``, or ''."""
     default_prefix = program.prefix
     if not default_prefix or prefix == default_prefix:
         return ""
@@ -215,7 +229,7 @@ def client_dir(keystore: Keystore, name: str) -> Path:
 
 
 def display_dir(config: Config, name: str) -> str:
-    """The same folder in a message: as it is reached from the current one."""
+    """Return the application's directory as messages show it."""
     return f"{config.display_path(config.pki.dir)}/{CLIENTS}/{name}"
 
 
@@ -224,14 +238,17 @@ def generate_password() -> str:
 
 
 def read_password(keystore: Keystore, name: str) -> str:
-    """'' if it has none."""
+    """Return the application's password, or '' if it has none."""
     return (
         (keystore.read(client_dir(keystore, name) / PASSWORD) or b"").decode().strip()
     )
 
 
 def is_revoked(keystore: Keystore, name: str) -> bool:
-    """An old copy of pki.dir still has the folder of such an application."""
+    """Return whether the application's certificate is revoked.
+
+    A stale copy of pki.dir can still contain the directory of a revoked application.
+    """
     certificate = keystore.read(client_dir(keystore, name) / "client.pem")
     return revocation.is_revoked(keystore.directory, certificate or b"")
 
@@ -247,7 +264,7 @@ def read(keystore: Keystore, name: str) -> Application | None:
         raise UsageError(
             f"{path}: damaged", hint="delete it, then run client.add again"
         ) from None
-    # one folder for both, as on most Macs
+    # On a case-insensitive file system, as on most Macs, both names share a directory.
     if application.name != name and application.name.lower() == name.lower():
         raise UsageError(
             f"{name} has the same folder as the application {application.name}",
@@ -273,7 +290,7 @@ def read_all(keystore: Keystore) -> list[Application]:
 
 
 def find(keystore: Keystore, name: str) -> Application:
-    """The application called ``name``; ``UsageError`` lists all if there is none."""
+    """Return the named application, or raise ``UsageError`` listing the known ones."""
     if application := read(keystore, name):
         return application
     known = ", ".join(application.name for application in read_all(keystore))
@@ -291,7 +308,7 @@ def _endpoints(config: Config, application: Application) -> list[str]:
 
 
 def with_stale_endpoints(config: Config, keystore: Keystore) -> list[str]:
-    """The applications whose files name other members than the present ones."""
+    """Return the applications whose endpoints file does not match config.yaml."""
     return [
         application.name
         for application in read_all(keystore)
@@ -311,13 +328,13 @@ def files(
     password: str,
     auth_is_on: bool,
 ) -> list[NewFile]:
-    """What its ``directory`` has besides the certificates.
+    """Return the files for the application's directory, except the certificates.
 
-    The section has the password only while authentication is on: Patroni 3.0 cannot
-    start with one before.
+    The configuration snippet includes the password only while authentication is on,
+    because Patroni 3.0 fails to start with a password while it is off.
     """
     urls = _endpoints(config, application)
-    # as earlier releases write it, if they can
+    # Omit the default, so that the record matches what earlier releases wrote.
     excluded = None if application.read_only else {"read_only"}
     record = f"{application.model_dump_json(indent=2, exclude=excluded)}\n"
     contents = [

@@ -1,9 +1,9 @@
-"""auth-enable and auth-disable: turn etcd's authentication on without locking anybody
-out, and off again.
+"""The ``auth-enable`` and ``auth-disable`` tasks.
 
-While authentication is off, etcd does not check passwords. So auth-enable tests the
-tasks' access on every member right after it is on, and turns it off again if the test
-fails.
+The main risk of enabling authentication is locking out a client or etcdops itself. etcd
+does not check passwords while authentication is off, so a login cannot be tested in
+advance. Instead, ``auth-enable`` tests its own access on every member immediately
+afterward, and turns authentication off again if the test fails.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from etcdops.remote.runs.run import Run, password_prompt
 from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.tasks.clients import application, lockout_checks, users_and_roles
 
-# temporary, with the role root: it can turn authentication off again
+# A temporary user with the root role, which can turn authentication off again.
 RESCUE_USER = "etcdops-rescue"
 DISABLE_AUTH_SCRIPT = f"""
 client --command-timeout=10s auth disable || exit
@@ -39,17 +39,17 @@ client --command-timeout=10s user delete {RESCUE_USER} || :
 
 
 def _rescue_file(run: Run) -> Path:
-    """Keeps the password of ``RESCUE_USER`` until the tasks' access is tested.
+    """Return the file that holds ``RESCUE_USER``'s password until access is tested.
 
-    Without it, a run that is killed in between could leave a cluster that lets nobody
-    in. It is not needed if the tasks have a user of their own: the operator knows its
-    password.
+    Without this file, a run that is killed before the test could leave everyone locked
+    out. It is not written if ``auth.user`` is set, because the operator knows that
+    user's password.
     """
     return run.keystore.directory / RESCUE_USER
 
 
 def auth_enable(run: Run) -> None:
-    """Turn authentication on, or leave it off if the tasks would have no access."""
+    """Turn authentication on, unless that would lock out etcdops or an application."""
     user = run.credentials
     if denied := _detect_interrupted_lockout(run):
         step = Step.on(
@@ -68,7 +68,7 @@ def auth_enable(run: Run) -> None:
     _, access = users_and_roles.read(run)
     if any(state.on for state in states.values()):
         _test_access(run)
-        # a killed run may have left the temporary user
+        # An interrupted run may have left the rescue user behind.
         delete = _etcdctl_step(run, "user", "delete", RESCUE_USER)
         if (
             RESCUE_USER in access.users
@@ -109,9 +109,9 @@ def auth_enable(run: Run) -> None:
 
 
 def _enable_steps(run: Run, users: Collection[str]) -> list[Step]:
-    """Make the users that the tasks need, turn authentication on, and test it.
+    """Return the steps that create the users, enable authentication and test it.
 
-    ``users`` exist already.
+    ``users`` are the users that already exist.
     """
     rescue = Credentials(RESCUE_USER, secrets.token_urlsafe(24))
 
@@ -149,7 +149,7 @@ def _etcdctl_step(run: Run, *argv: str, stdin: bytes = b"") -> Step:
 
 @contextlib.contextmanager
 def _disable_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
-    """If the block fails, turn authentication off again."""
+    """Turn authentication off again if the block raises an exception."""
     try:
         yield
     except BaseException as error:
@@ -163,7 +163,7 @@ def _disable_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
 
 
 def _detect_interrupted_lockout(run: Run) -> credentials.Denied | None:
-    """How etcd refuses the tasks, if a run was killed before it tested their access."""
+    """Return the login error if an interrupted run has left etcdops locked out."""
     if _rescue_file(run).exists() and auth_state.is_on(run):
         try:
             _test_access(run)
@@ -173,7 +173,7 @@ def _detect_interrupted_lockout(run: Run) -> credentials.Denied | None:
 
 
 def _undo_interrupted_run(run: Run, denied: credentials.Denied) -> None:
-    """Turn authentication off, and end with an error that says why."""
+    """Turn authentication off, then raise an error that explains why."""
     run.ui.step(
         "An earlier run was interrupted, and etcd refuses the login: turn"
         " authentication off again"
@@ -186,7 +186,7 @@ def _undo_interrupted_run(run: Run, denied: credentials.Denied) -> None:
 
 
 def auth_disable(run: Run) -> None:
-    """Turn authentication off. Users and roles stay."""
+    """Turn authentication off, keeping the users and roles."""
     _inspect_healthy_cluster(run)
     if not auth_state.is_on(run):
         run.ui.result("nothing to do: authentication is off")
@@ -222,11 +222,12 @@ def auth_disable(run: Run) -> None:
 def user_commands(
     user: Credentials, rescue: Credentials, users: Collection[str]
 ) -> dict[users_and_roles.Command, bytes]:
-    """The commands that make the users, each with the password that it reads.
+    """Return the commands that set up the users, each mapped to its standard input.
 
-    ``users`` exist already. The tasks' user gets the password that the operator has
-    given, so that it is certain. etcd needs a user root. If there is none yet, it gets
-    a password that nobody knows.
+    ``users`` are the users that already exist. The password of ``user``, which etcdops
+    logs in as, is always set, so that it is sure to match the one that the operator
+    entered. etcd also requires a root user; if there is none and ``user`` is not root,
+    it is created with the random rescue password.
     """
     passwords = {} if ROOT in users else {ROOT: rescue.password}
     if user.user:
@@ -243,7 +244,7 @@ def user_commands(
 
 
 def _inspect_healthy_cluster(run: Run) -> Facts:
-    """Look at every host; ``Refused`` unless the cluster is healthy."""
+    """Return the facts of every host; raise ``Refused`` if the cluster is unhealthy."""
     directory = run.config.backup.schedule.dir
     facts = run.fleet.all(lambda host: read_facts(host, directory))
     health = check_health(run.config.names, views_of(facts).map(View.without_nospace))
@@ -257,18 +258,21 @@ def _inspect_healthy_cluster(run: Run) -> Facts:
 
 
 def _test_access(run: Run) -> None:
-    """``Denied`` unless the tasks have the role root on every member."""
+    """Raise ``Denied`` unless etcdops has the root role on every member."""
     run.fleet.all(lambda host: etcdctl(host, "user", "get", ROOT))
 
 
 def _roll_back_auth(run: Run, rescue: Credentials) -> str:
-    """Turn authentication off as any user that has access, on any member; return what
-    the state is then."""
+    """Try to turn authentication off, and return a hint that states the outcome.
+
+    Each member is tried with both the normal and the rescue login until one succeeds.
+    """
     task_user = run.credentials.user
     with run.interrupts.defer("authentication was being turned off again"):
-        run.reconnect()  # Ctrl-C has closed every connection
+        run.reconnect()  # Ctrl-C may have closed every connection
         for name in run.names:
             for user in (run.credentials, rescue):
+                # If this login or member fails, try the next one.
                 with contextlib.suppress(OpsError):
                     run.fleet[name].run_with_credentials(DISABLE_AUTH_SCRIPT, user=user)
                     _rescue_file(run).unlink(missing_ok=True)

@@ -1,5 +1,4 @@
-"""client.renew, and what else is done for the certificate of an application, in
-pki.dir/clients/NAME."""
+"""Issue and renew applications' certificates, including the ``client.renew`` task."""
 
 from __future__ import annotations
 
@@ -27,13 +26,13 @@ CSR_FILE = "client.csr"
 
 
 def renew(run: Run, name: str = "") -> None:
-    """Renew the certificate of one application, or of all for which it is time."""
+    """Renew the named application's certificate, or all certificates that are due."""
     certificates.require_tls(run)
     keystore = run.keystore
     now = run.now()
     if name:
         clients = [application.find(keystore, name)]
-        keystore = replace(keystore, since=now)  # whatever the age of its certificate
+        keystore = replace(keystore, since=now)  # renew regardless of age
     else:
         clients = application.read_all(keystore)
     pki = run.config.display_path(run.config.pki.dir)
@@ -69,7 +68,7 @@ def renew(run: Run, name: str = "") -> None:
 def plan(
     keystore: Keystore, wanted: Application, now: datetime, csr: bytes = b""
 ) -> Sequence[FileAction]:
-    """What ``issue`` would change."""
+    """Return the changes that ``issue`` would make."""
     items = keystore.update(now, _leaf_request(keystore, wanted, csr), dry_run=True)
     path = f"{CLIENTS}/{wanted.name}/{CLIENT_CA}.pem"
     current = keystore.read(path)
@@ -91,20 +90,20 @@ def plan_all(keystore: Keystore, now: datetime) -> dict[str, Sequence[FileAction
 def issue(keystore: Keystore, wanted: Application, now: datetime) -> None:
     """Write ca.pem, client.pem and client-key.pem for an application.
 
-    A certificate that is good for long is kept.
+    A usable certificate that is not due for renewal is kept.
     """
     keystore.update(now, _leaf_request(keystore, wanted))
     directory = client_dir(keystore, wanted.name)
     with atomic_file.locked(keystore.directory):
-        # Now, because the next certificate may come from a CA elsewhere, and be put
-        # there by hand.
+        # Record the serial now, because the operator may overwrite the file with a
+        # certificate from an external CA.
         revocation.record_serials(directory)
         ca = NewFile(directory / f"{CLIENT_CA}.pem", _ca_pem(keystore), 0o644)
         atomic_file.write([ca])
 
 
 def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:
-    """How long the certificate is valid; None if there is none."""
+    """Return the days until the certificate expires, or None if it is unreadable."""
     try:
         return inspect(
             (client_dir(keystore, name) / "client.pem").read_bytes()
@@ -114,7 +113,7 @@ def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:
 
 
 def _ca_pem(keystore: Keystore) -> bytes:
-    """The CAs of the members, in the form that they get, too."""
+    """Return the client CA file, in the same form that the members receive it."""
     ca = keystore.cas()[0].ca
     return ca.certificate_pem if ca else b""
 
@@ -122,7 +121,11 @@ def _ca_pem(keystore: Keystore) -> bytes:
 def _leaf_request(
     keystore: Keystore, wanted: Application, csr: bytes = b""
 ) -> dict[str, LeafRequest]:
-    """Its name becomes the CN, which is the user in etcd."""
+    """Return the request for the application's certificate, keyed by its stem.
+
+    The name becomes the CN, which etcd uses as the user name, unless the application
+    connects through the JSON gateway.
+    """
     name = wanted.name
     csr_path = client_dir(keystore, name) / CSR_FILE
     csr = csr or keystore.read(csr_path) or b""

@@ -1,4 +1,4 @@
-"""client.list: the applications, their rights, and whether the cluster agrees."""
+"""The ``client.list`` task: list the applications and compare them with etcd."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from etcdops.tasks.clients.users_and_roles import Access
 
 
 def list_(run: Run) -> None:
-    """Show every application.
+    """Show every application with its permissions and certificate expiry.
 
-    If the cluster does not answer, show what is known here, then raise its error.
+    If the cluster does not respond, show the local records anyway, then raise the
+    error. It is only a warning if there are no applications.
     """
     clients = application.read_all(run.keystore)
     access: Access | None = None
@@ -96,7 +97,8 @@ def _sync_status(
         )
     if access is None:
         return "unknown"
-    # client.add helps only if something is missing: it takes no rights away.
+    # Suggest client.add only if something is missing, since it does not remove extra
+    # permissions.
     advice = (
         f"; `inv client.add {client.name}`"
         if users_and_roles.plan(client, access)

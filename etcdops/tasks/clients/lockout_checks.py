@@ -1,5 +1,8 @@
-"""Whom etcd would refuse once authentication is on: our own tasks, scheduled backups,
-and the programs that use it."""
+"""Preflight checks for anything that authentication would lock out.
+
+This covers etcdops itself, scheduled backups, and the applications that use the
+cluster.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +33,7 @@ done
 
 
 def lockouts_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
-    """Why the tasks, or scheduled backups, would have no access without
-    certificates."""
+    """Yield the reasons why etcdops or scheduled backups cannot log in without TLS."""
     if not run.config.auth.user:
         yield Refused(
             "without TLS there are no certificates, so etcdops needs a user and a"
@@ -55,7 +57,7 @@ def lockouts_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
 def task_lockouts(
     run: Run, facts: Facts, states: Mapping[str, AuthState]
 ) -> Iterator[Refused]:
-    """Why the tasks, or scheduled backups, would have no access."""
+    """Yield the reasons why etcdops or scheduled backups would be locked out."""
     user = run.credentials
     tls = run.config.cluster.tls
     needs_certificate = tls and not user.user
@@ -94,11 +96,17 @@ def task_lockouts(
 
 @dataclass(frozen=True)
 class ClusterUsage:
-    """``keys``: the first one below each prefix of a program."""
+    """Evidence of who uses the cluster.
 
-    clients: Sequence[str] = ()  # addresses of other machines that are connected
+    Attributes:
+        clients: The addresses of connected machines, excluding the members' hosts.
+        keys: The first key under each known program's default prefixes, if any.
+        applications: The applications registered in pki.dir.
+    """
+
+    clients: Sequence[str] = ()
     keys: Sequence[str] = ()
-    applications: Sequence[Application] = ()  # that have a certificate from here
+    applications: Sequence[Application] = ()
 
 
 def read_usage(run: Run, facts: Facts) -> ClusterUsage:
@@ -119,13 +127,13 @@ def read_usage(run: Run, facts: Facts) -> ClusterUsage:
 def program_lockouts(
     usage: ClusterUsage, access: Access, own_users: Collection[str] = ()
 ) -> Iterator[Refused]:
-    """The programs that authentication would cut off, each with the order that works.
+    """Yield a refusal for each program that authentication would lock out.
 
-    ``own_users``: the users of the tasks, which no program logs in as.
+    ``own_users`` are the users of etcdops itself, which no program logs in as.
 
-    Keys are enough, even if no other machine is connected: programs also run on the
-    members' own hosts, as Kubernetes does. If the keys are left from a program that is
-    gone, a user for it does no harm.
+    A program counts as present if it has keys, even if no other machine is connected,
+    because programs such as Kubernetes run on the members' own hosts. If the keys are
+    only leftovers, creating a user for them is harmless.
     """
     roles = {
         role
@@ -163,9 +171,9 @@ def program_lockouts(
 
 
 def _may_read(access: Access, roles: Collection[str], key: str) -> bool:
-    """Whether one of the roles is for this key.
+    """Return whether any of the roles has a permission that covers ``key``.
 
-    The role root is for none: its user is another program or a person.
+    The root role does not count, since its user is a person or a different program.
     """
     return any(
         _covers(permission, key.encode())
@@ -178,6 +186,6 @@ def _may_read(access: Access, roles: Collection[str], key: str) -> bool:
 def _covers(permission: Permission, key: bytes) -> bool:
     if not permission.end:
         return key == permission.key
-    if permission.end == b"\0":  # all that follow
+    if permission.end == b"\0":  # every key from permission.key on
         return permission.key <= key
     return permission.key <= key < permission.end

@@ -1,4 +1,4 @@
-"""client.renew --password: a new password for an application."""
+"""``client.renew --password``: replace an application's password."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from etcdops.tasks.clients import application, users_and_roles
 
 
 def renew_password(run: Run, name: str) -> None:
-    """The old password stops working at once: etcd keeps only one for a user.
+    """Generate a new password for the application and set it in etcd.
 
-    The files come first, so that etcd never has a password that nobody knows.
+    The old password stops working immediately, because etcd keeps only one per user.
+    The files are written first, so that etcd never has a password that was not saved.
     """
     certificates.require_tls(run)
     if not name:
@@ -38,7 +39,7 @@ def renew_password(run: Run, name: str) -> None:
     password = application.generate_password()
     directory = application.client_dir(run.keystore, name)
     contents = application.files(run.config, directory, client, password, access.on)
-    # so a restore can tell that the password in a backup is an older one
+    # The history lets a restore recognize the password in a backup as an older one.
     history = passwords.history(run.keystore.directory, name)
     files = atomic_file.outdated([history, *contents])
     write = partial(application.write, run.keystore, files)

@@ -1,5 +1,4 @@
-"""client.revoke: shut an application out, by its user, its role, and a revocation list
-on every member."""
+"""The ``client.revoke`` task: permanently remove an application's access."""
 
 from __future__ import annotations
 
@@ -30,7 +29,11 @@ from etcdops.tasks.deploy import deploy
 
 
 def revoke(run: Run, name: str) -> None:
-    """Each step can be repeated; the application's folder is moved away at the end."""
+    """Delete the application's user and role, and revoke its certificates.
+
+    Every step is safe to repeat. The application's directory is set aside last, so that
+    an interrupted run can be resumed.
+    """
     certificates.require_tls(run)
     keystore = run.keystore
     _refuse_user_added_elsewhere(run, name)
@@ -41,7 +44,7 @@ def revoke(run: Run, name: str) -> None:
     )
     for_members = keystore.peers_trust_client_ca
     plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
-    # An earlier run may have written the list, and this one sends the rest.
+    # An interrupted run may have updated the CRL without sending it to every host.
     resumes = bool(serials) and serials <= revocation.read(keystore.directory)
     preflight.refuse(_refusals(run, plan, resumes=resumes))
     restarts = dict(plan.restart)
@@ -101,10 +104,14 @@ def revoke(run: Run, name: str) -> None:
 
 
 def _refuse_user_added_elsewhere(run: Run, name: str) -> None:
-    """Only the copy of pki.dir that has issued a certificate can revoke it."""
+    """Raise ``UsageError`` if etcd has this user but pki.dir has no files for it.
+
+    Revoking its certificate requires the copy of pki.dir that issued it.
+    """
     if os.path.lexists(application.client_dir(run.keystore, name)):
         return
-    with suppress(HostError, HostsFailed):  # then the name is reported as unknown
+    # If the cluster is unreachable, the caller reports the name as unknown instead.
+    with suppress(HostError, HostsFailed):
         _, access = users_and_roles.read(run, [name])
         if name in users_and_roles.unknown_users(run, access):
             raise UsageError(
@@ -118,17 +125,19 @@ def _refuse_user_added_elsewhere(run: Run, name: str) -> None:
 
 
 def _serials(keystore: Keystore, name: str) -> frozenset[int]:
-    """The serial numbers of the application's certificates. ``UsageError`` if there is
-    no such application."""
+    """Return the serial numbers of all of the application's certificates.
+
+    Raise ``UsageError`` if there is no such application.
+    """
     directory = application.client_dir(keystore, name)
-    # Prometheus has only a certificate, and no record.
+    # Prometheus has a certificate but no application record.
     if name != PROMETHEUS or not revocation.serials_in(directory):
         application.find(keystore, name)
     return revocation.serials_in(directory)
 
 
 def _hosts_without_crl(plan: deploy.DeployPlan, *, for_members: bool) -> list[str]:
-    """The hosts whose etcd reads no revocation list yet: it must restart for that."""
+    """Return the hosts where etcd must restart before it enforces the CRL."""
     needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
     return [
         host for host, facts in plan.facts.items() if not facts.conf.keys() >= needed
@@ -136,10 +145,10 @@ def _hosts_without_crl(plan: deploy.DeployPlan, *, for_members: bool) -> list[st
 
 
 def _is_as_configured(run: Run, plan: deploy.DeployPlan) -> bool:
-    """Whether only the list is missing.
+    """Return whether the hosts match config.yaml, so that only the CRL would change.
 
-    What a newer etcdops changes may come with it: the record of times, and the programs
-    of its timers. No member restarts for that.
+    Changes that come with a newer etcdops are tolerated, because they restart no
+    member: the recorder of revision times, and the scripts that the timers run.
     """
     tolerated = (*revision_times.resources(run.config), DaemonReload())
     return not (plan.restart or plan.certificates) and all(
@@ -150,9 +159,10 @@ def _is_as_configured(run: Run, plan: deploy.DeployPlan) -> bool:
 
 
 def _refusals(run: Run, plan: deploy.DeployPlan, *, resumes: bool) -> Iterator[Refused]:
-    """Why the list must not be sent.
+    """Yield the reasons not to distribute the CRL.
 
-    ``resumes``: it was, to some of the members, by a run that was killed.
+    ``resumes`` means that an interrupted run has already updated the local CRL and may
+    have sent it to some members.
     """
     if setting := revoke_member.custom_crl_setting(run):
         yield Refused(
@@ -180,7 +190,7 @@ def _refusals(run: Run, plan: deploy.DeployPlan, *, resumes: bool) -> Iterator[R
 
 
 def _finish(run: Run, name: str) -> None:
-    """Once the members refuse the certificate, set the application's folder aside."""
+    """Verify the revocation, then set the application's directory aside."""
     keystore = run.keystore
     tested = _verify_revoked(run, name)
     revoke_member.set_aside(
@@ -190,7 +200,11 @@ def _finish(run: Run, name: str) -> None:
 
 
 def _verify_revoked(run: Run, name: str) -> str:
-    """Connect to every member with the revoked certificate, and with a good one."""
+    """Check that every member rejects the revoked certificate but accepts a valid one.
+
+    Return the text to append to the result message. The revoked certificate can be
+    tested only if its key is in pki.dir.
+    """
     directory = application.client_dir(run.keystore, name)
     revoked = directory / "client"
     valid = run.keystore.directory / "client"

@@ -1,5 +1,8 @@
-"""The users and roles of applications in etcd: what there is, and the commands that
-bring what there should be."""
+"""Read etcd's users and roles, and plan the etcdctl commands that update them.
+
+Each application has a user and a role with its own name. An application that needs
+unrestricted access gets the root role instead.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ done
 ADDED_ELSEWHERE_HINT = (
     "if client.add has run with another copy of it, get that: docs/install.md#a-team"
 )
-# as etcd numbers them
+# The values of etcd's Permission.Type enum.
 READ = 0
 READWRITE = 2
 Command = tuple[str, ...]
@@ -39,7 +42,7 @@ Command = tuple[str, ...]
 
 @dataclass(frozen=True)
 class Permission:
-    """A range of keys, and what may be done with them."""
+    """A type of access to a key range; an empty ``end`` means the single ``key``."""
 
     kind: int
     key: bytes
@@ -71,8 +74,13 @@ def required_permissions(application: Application) -> list[Permission]:
 
 @dataclass(frozen=True)
 class Access:
-    """The users with their roles, and the roles with their permissions, as far as they
-    were asked for."""
+    """The cluster's authentication state, limited to the names that were queried.
+
+    Attributes:
+        on: Whether authentication is enabled.
+        users: The roles of each user.
+        roles: The permissions of each role.
+    """
 
     on: bool = False
     users: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -80,8 +88,10 @@ class Access:
 
 
 def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
-    """What the cluster knows of these users, or of all, and the name of the first
-    member that could tell."""
+    """Query the users and roles with these names, or all if ``names`` is empty.
+
+    Return the name of the first member that responded, and its response.
+    """
     script = auth_state.IS_ON_SCRIPT + READ_ACCESS_SCRIPT
     responses = run.fleet.try_all(lambda host: parse(run_client(host, script, *names)))
     if not responses:
@@ -91,7 +101,7 @@ def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
 
 
 def unknown_users(run: Run, access: Access) -> list[str]:
-    """The users that neither etcdops needs itself, nor has added from this pki.dir."""
+    """Return the users that belong to neither etcdops nor a registered application."""
     own = {client.name for client in read_all(run.keystore)}
     return sorted(access.users.keys() - own - {ROOT, PROMETHEUS, run.config.auth.user})
 
@@ -112,7 +122,7 @@ def parse(report: str) -> Access:
 
 
 def _parse_permission(fields: Mapping[str, Any]) -> Permission:
-    """Zero values are left out of etcdctl's JSON."""
+    """Parse a permission from etcdctl's JSON, which omits zero values."""
     return Permission(
         fields.get("permType", 0),
         base64.b64decode(fields.get("key", "")),
@@ -127,11 +137,11 @@ def plan(
     *,
     new_password: bool = False,
 ) -> list[Command]:
-    """The etcdctl commands that give ``wanted`` its user and role, and take away what
-    only ``old`` needed.
+    """Return the etcdctl commands that set up the user and role for ``wanted``.
 
-    Rights that somebody has added by hand stay. ``new_password``: an existing user
-    cannot get a first password, so it is made again.
+    They also revoke whatever only the previous record, ``old``, needed. Permissions
+    that were added by hand are kept. With ``new_password``, an existing user is deleted
+    and recreated, because etcd cannot add a password to a user that has none.
     """
     name = wanted.name
     role = wanted.role
@@ -146,7 +156,7 @@ def plan(
     if name not in access.users or new_password:
         login = "--interactive=false" if wanted.kind.uses_gateway else "--no-password"
         commands.append(("user", "add", name, login))
-    if role == name:  # else it is root, which may do everything
+    if role == name:  # otherwise the role is root, which needs no permissions
         if name not in access.roles:
             commands.append(("role", "add", name))
         for permission in needed:
@@ -171,14 +181,16 @@ def new_password(application: Application) -> Command:
 
 
 def describe(command: Command) -> str:
-    """The command without its flags."""
+    """Return the command for display, without its flags."""
     args = [arg for arg in command if not arg.startswith("--")]
     return f"etcdctl {' '.join(args)}"
 
 
 def conflict_refusals(wanted: Application, access: Access) -> Iterator[Refused]:
-    """Why a user or role that client.add has not made must not become that of the
-    application."""
+    """Yield a refusal if the name is taken by a user or role with other permissions.
+
+    A new application would otherwise inherit those permissions.
+    """
     name = wanted.name
     hint = "choose another name; or delete it first, if nobody uses it"
     if others := _extra_roles(wanted, access):
@@ -196,24 +208,24 @@ def conflict_refusals(wanted: Application, access: Access) -> Iterator[Refused]:
 
 
 def _extra_roles(wanted: Application, access: Access) -> list[str]:
-    """The roles that the user with its name has, and does not need."""
+    """Return the roles that the application's user has but does not need."""
     roles = access.users.get(wanted.name, ())
     return [role for role in roles if role != wanted.role]
 
 
 def _has_extra_permissions(wanted: Application, access: Access) -> bool:
-    """Whether the role with its name may do something that it does not need."""
+    """Return whether the application's role has permissions that it does not need."""
     granted = access.roles.get(wanted.name, ())
     return not set(granted).issubset(required_permissions(wanted))
 
 
 def difference(wanted: Application, access: Access) -> str:
-    """How the cluster differs from what client.add has recorded, or ''."""
+    """Describe how the cluster differs from the application's record, or return ''."""
     if wanted.name not in access.users:
         return "has no user for it"
     granted = access.roles.get(wanted.name, ())
     needed = required_permissions(wanted)
-    # who may read and write keys may read them
+    # Read-write access includes read access.
     reads = [
         replace(permission, kind=READ)
         for permission in granted
@@ -232,7 +244,7 @@ def difference(wanted: Application, access: Access) -> str:
 def step(
     run: Run, member: str, commands: Sequence[Command], password: str = ""
 ) -> Step:
-    """``change`` as a step of a plan."""
+    """Return a plan step that calls ``change``."""
     lines = [f"{member}  {describe(command)}" for command in commands]
     return Step(lines, lambda: change(run, member, commands, password))
 
@@ -240,8 +252,11 @@ def step(
 def change(
     run: Run, member: str, commands: Sequence[Command], password: str = ""
 ) -> None:
-    """Run etcdctl commands on the host of ``member``, one after the other; only `user
-    add` and `user passwd` read the password."""
+    """Run etcdctl commands in order on the host of ``member``.
+
+    Every command gets the password on standard input, but only `user add` and `user
+    passwd` read it.
+    """
     stdin = f"{password}\n".encode()
     for command in commands:
         etcdctl(run.fleet[member], *command, stdin=stdin)

@@ -1,9 +1,11 @@
-"""deploy; and its parts install, distribute and configure, which are tasks of their
-own. start_stop_restart.py has start.
+"""The ``deploy`` task and its partial forms: install, distribute and configure.
 
-``deploy`` lists the phases, and they follow in that order. What is done depends only on
-what the hosts report. So a run that was killed can be repeated, and ends in the same
-state.
+The ``deploy`` function calls the phases in order: inspect the hosts, run the preflight
+checks, plan, change files, start stopped members, restart running members, and check
+the cluster. The ``start`` task, in start_stop_restart.py, reuses some of them.
+
+The plan is derived from the state that the hosts report, not from a record of earlier
+runs, so an interrupted run can be repeated and reaches the same result.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines, plan_lines, run_steps
 from etcdops.tasks.deploy import trust_changes, unused_settings
 
-# applies config.yaml to a timer on these hosts
+# Returns the step that updates a systemd timer on these hosts to match config.yaml.
 TimerUpdate = Callable[[Run, Sequence[str]], Step]
 
 
@@ -61,11 +63,14 @@ def deploy(
     before_first: Callable[[Run], None] = lambda run: None,
     timers: Mapping[str, TimerUpdate] = {},
 ) -> bool:
-    """Bring every host to what config.yaml says. True: a new, empty cluster runs.
+    """Make every host match config.yaml.
 
-    ``rollbacks``: what to do with these members if they do not come back from their
-    restart. ``before_first`` is called before any change if no host has data.
-    ``timers``: by the path of each timer's unit.
+    Return whether this created a new, empty cluster.
+
+    Args:
+        rollbacks: By member name, how to roll back if the member fails to restart.
+        before_first: Called before any change if no host has data yet.
+        timers: The update function for each timer, by the path of its unit file.
     """
     started = time.monotonic()
     facts = inspect_and_check(run, skip_empty=True)
@@ -86,7 +91,8 @@ def deploy(
         return False
     change_hosts(run, plan)
     start_stopped_members(run, plan)
-    # the members that serve now know what the empty hosts need
+    # Hosts without data were skipped. Now that the other members are serving, the
+    # health check can report what those hosts need.
     if len(facts) < len(run.names):
         views = query_members(run)
         raise Unhealthy(str(check_health(run.config.names, views)))
@@ -103,7 +109,10 @@ def deploy(
 def update_timers(
     run: Run, facts: Facts, updates: Mapping[str, TimerUpdate]
 ) -> list[Step]:
-    """The timers of an adopted member wait until deploy has taken it over."""
+    """Return the steps that update the timers already installed on the hosts.
+
+    Adopted members are skipped until deploy has taken them over.
+    """
     deployed = [fact for fact in facts.values() if not fact.runtime.is_adopted]
     steps = []
     for path, update in updates.items():
@@ -113,7 +122,7 @@ def update_timers(
 
 
 def skipped_comparisons(run: Run, facts: Facts) -> Iterator[str]:
-    """What this machine lacks the secrets for."""
+    """Yield what cannot be compared with the hosts because secrets are missing here."""
     if _is_dry_run_without_pki(run, facts):
         yield f"CAs, certificates and revocations: {run.config.pki.dir} is not here"
     if any(paths.BACKUP_TIMER in fact.paths for fact in facts.values()):
@@ -122,23 +131,32 @@ def skipped_comparisons(run: Run, facts: Facts) -> Iterator[str]:
 
 @dataclass(frozen=True)
 class DeployPlan:
-    """What a run will do.
+    """The changes, starts and restarts that a run will perform.
 
-    ``restart_reasons``: why each running member needs a restart, '' if it does not.
+    Attributes:
+        token: The initial cluster token.
+        certificates: One plan line for each certificate to issue in pki.dir.
+        restart_reasons: Why each member needs a restart, or '' if it does not.
+        start: The result of ``members_to_start``.
+        restart: The result of ``members_to_restart``.
+        by_hand: The unmanaged files that the changes would replace.
+        not_compared: The result of ``skipped_comparisons``.
+        with_newer_certificates: The hosts that keep their certificates because they are
+            newer than those in pki.dir.
     """
 
     facts: Facts
     token: str
-    certificates: Sequence[str]  # to make in pki.dir, one line each
+    certificates: Sequence[str]
     changes: Changes
     restart_reasons: Mapping[str, str]
-    start: Mapping[str, str]  # as members_to_start
-    restart: Mapping[str, str]  # as members_to_restart
-    by_hand: Sequence[UnmanagedFile] = ()  # what the changes replace
+    start: Mapping[str, str]
+    restart: Mapping[str, str]
+    by_hand: Sequence[UnmanagedFile] = ()
     firewall: ports.RuleChanges = ports.NO_CHANGES
     timers: Sequence[Step] = ()
     not_compared: Sequence[str] = ()
-    with_newer_certificates: Sequence[str] = ()  # the hosts that keep theirs
+    with_newer_certificates: Sequence[str] = ()
 
     @property
     def joining(self) -> list[str]:
@@ -146,7 +164,7 @@ class DeployPlan:
 
     @property
     def reconfigured(self) -> Facts:
-        """The hosts whose etcd.conf or unit is written."""
+        """The facts of the hosts whose etcd.conf or unit file will be written."""
         return {
             name: self.facts[name]
             for name, changes in self.changes.items()
@@ -155,9 +173,9 @@ class DeployPlan:
 
     @property
     def deferred_changes(self) -> dict[str, list[Change]]:
-        """What each member gets right before its restart.
+        """The changes that each member receives immediately before its restart.
 
-        So a mistake reaches one member, not all.
+        Deferring them limits a bad change to one member.
         """
         deferred_changes = {}
         for name in self.restart:
@@ -191,15 +209,15 @@ class DeployPlan:
         return lines
 
     def lines(self) -> list[str]:
-        """Everything that happens, each line with its place: 'here', or the name of a
-        host."""
+        """Return all plan lines, each prefixed with a host name or 'here'."""
         lines = [
             *host_lines({"here": self.certificates}),
             *self.firewall.add.lines,
             *host_lines(self.host_lines()),
             *self.firewall.remove.lines,
         ]
-        # the program of the backups is among the changes of both
+        # The backup script can be in both the hosts' and the timers' changes; list it
+        # once.
         return lines + [line for line in plan_lines(self.timers) if line not in lines]
 
 
@@ -209,12 +227,15 @@ def inspect_and_check(
     skip_unreachable: bool = False,
     skip_empty: bool = False,
 ) -> Facts:
-    """The facts of every host. ``HostsFailed`` if one does not answer, ``Refused`` if a
-    change would be unsafe.
+    """Read the facts of every host and run the preflight checks.
 
-    ``skip_unreachable``: leave out the hosts that do not answer, unless that is all of them.
-    ``skip_empty``: leave out those without data while the cluster is down, if it can
-    serve without them.
+    Raise ``HostsFailed`` if a host does not respond, and ``Refused`` if a change would
+    be unsafe.
+
+    Args:
+        skip_unreachable: Omit hosts that do not respond, as long as at least one does.
+        skip_empty: Omit hosts without data if the cluster is down and the other members
+            form a quorum.
     """
     run.announce_inspection()
     facts = run.fleet.try_all(read_facts)
@@ -230,10 +251,10 @@ def inspect_and_check(
 
 
 def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:
-    """What to change on each host, and which members to start or restart. Reads
-    pki.dir, and changes nothing.
+    """Plan the changes to each host, and the members to start or restart.
 
-    With only some ``groups``, no member restarts.
+    This reads pki.dir but changes nothing. ``groups`` limits the plan to some resource
+    groups, in which case there is no rolling restart.
     """
     groups = groups or desired.GROUPS
     sends_certificates = desired.distribute in groups
@@ -297,7 +318,10 @@ def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Deplo
 
 
 def _is_dry_run_without_pki(run: Run, facts: Facts) -> bool:
-    """Whether this is a dry run of deploy in a clone that has only config.yaml."""
+    """Return whether this is a dry run of deploy without the cluster's PKI files.
+
+    This happens in a fresh clone that has only config.yaml.
+    """
     has_cas = any(fact.has_data and fact.ca_files for fact in facts.values())
     is_deploy_dry_run = run.dry_run and run.task == "deploy" and run.config.cluster.tls
     return (
@@ -306,7 +330,7 @@ def _is_dry_run_without_pki(run: Run, facts: Facts) -> bool:
 
 
 def _with_host_cas(host_state: desired.DesiredHost) -> desired.DesiredHost:
-    """As if pki.dir had the CAs and the revocation list that the host has."""
+    """Return ``host_state`` as if pki.dir had the host's own CAs and CRL."""
     facts = host_state.facts
     cas = {path: pem.encode() for path, pem in facts.ca_files.items()}
     pki = MemberPki(
@@ -322,7 +346,7 @@ def _with_host_cas(host_state: desired.DesiredHost) -> desired.DesiredHost:
 def members_to_start(
     facts: Facts, restart_reasons: Mapping[str, str]
 ) -> dict[str, str]:
-    """The members that do not serve, with the systemctl command for each."""
+    """Return the members that are not serving, each with its systemctl command."""
     commands = dict.fromkeys(hanging_members(views_of(facts)), "restart")
     for name, fact in facts.items():
         if fact.unit.active != "active":
@@ -334,15 +358,17 @@ def members_to_start(
 def members_to_restart(
     facts: Facts, restart_reasons: Mapping[str, str]
 ) -> dict[str, str]:
-    """The members that serve with old files, with the reason for each. They restart one
-    at a time, in this order."""
+    """Return the serving members that need a restart, each with the reason.
+
+    They are in restart order, with the leader last.
+    """
     start = members_to_start(facts, restart_reasons)
     due = [name for name in facts if name not in start and restart_reasons.get(name)]
     return {name: restart_reasons[name] for name in leader_last(due, views_of(facts))}
 
 
 def _restart_reason(host_state: desired.DesiredHost, changes: Sequence[Change]) -> str:
-    """Why a running member must be restarted, '' if it need not be or does not run."""
+    """Return why a member needs a restart, or '' if it needs none or is down."""
     if not host_state.facts.is_running:
         return ""
     gets_release = host_changes.release_changes(changes)
@@ -351,7 +377,7 @@ def _restart_reason(host_state: desired.DesiredHost, changes: Sequence[Change]) 
 
 
 def _is_new(facts: Facts) -> bool:
-    """Whether no member has certificates yet."""
+    """Return whether no host has data, CA files or an adopted member yet."""
     return not any(
         fact.has_data or fact.runtime.is_adopted or fact.ca_files
         for fact in facts.values()
@@ -364,11 +390,14 @@ def require_matching_pki_dir(
     restarts: bool = False,
     sends_certificates: bool = True,
 ) -> None:
-    """``Refused`` if pki.dir is lost, another cluster's or an older copy: it would cut
-    members off.
+    """Raise ``Refused`` if pki.dir is missing, stale or from a different cluster.
 
-    ``restarts``: the members restart where they need to, so new files do not cut them
-    off. ``sends_certificates``: the certificates in pki.dir are sent to the hosts.
+    Using such a directory would disconnect members from each other.
+
+    Args:
+        restarts: Whether the run restarts members where needed, so that they load new
+            CAs.
+        sends_certificates: Whether the run sends certificates to the hosts.
     """
     trusted_cas = preflight.trusted_cas
     checks = (
@@ -388,16 +417,16 @@ def require_matching_pki_dir(
 
 
 def _has_certificates(run: Run, facts: Facts) -> bool:
-    """Whether any member uses certificates, or will."""
+    """Return whether any member uses or will use certificates."""
     tls = run.config.cluster.tls
     return any(tls_stage.stage_to_keep(fact, tls) for fact in facts.values())
 
 
 def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
-    """Return the plan with the changes of the firewalls.
+    """Test the members' ports, and return the plan with the firewall changes added.
 
-    ``Refused`` if a port would stay closed while members join or restart. Other changes
-    may be repairs, which must not wait for that.
+    Raise ``Refused`` if a port would stay closed while members join or restart. For
+    other changes, only warn, because they may be repairs that must not be blocked.
     """
     if plan.lines():
         ports.check(run, plan.facts, only_warn=not (plan.joining or plan.restart))
@@ -407,7 +436,7 @@ def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
 def issue_certificates(
     run: Run, plan: DeployPlan, *groups: desired.ResourceGroup
 ) -> DeployPlan:
-    """Make the certificates that are missing, and return the plan that sends them."""
+    """Issue any missing or due certificates, and return a plan that sends them."""
     facts = plan.facts
     if run.dry_run or not _has_certificates(run, facts):
         return plan
@@ -419,10 +448,11 @@ def issue_certificates(
 
 
 def record_plan(run: Run, plan: DeployPlan) -> None:
-    """Record the plan, or print it in a dry run.
+    """Report the plan's warnings, then record the plan, or print it in a dry run.
 
-    A dry run also refuses what the run would refuse later: a restart in a cluster of
-    two, a configuration that etcd rejects, a release that cannot be downloaded.
+    A dry run also checks for failures that a real run would hit later: a restart in a
+    two-member cluster, a configuration that etcd rejects, or a release that cannot be
+    downloaded.
     """
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
     host_changes.warn_of_drift(run, plan.reconfigured, plan.by_hand)
@@ -448,7 +478,7 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
 
 
 def closed_client_ports(config: Config, facts: Facts) -> list[str]:
-    """The ports at which members serve clients now, if config.yaml names others."""
+    """Return the client ports in use that will close because config.yaml differs."""
     closed = set()
     for name, fact in facts.items():
         urls = fact.running.get("ETCD_LISTEN_CLIENT_URLS", "")
@@ -458,8 +488,10 @@ def closed_client_ports(config: Config, facts: Facts) -> list[str]:
 
 
 def _test_config(run: Run, plan: DeployPlan) -> Changes:
-    """Test the new configuration of the running members whose hosts have the release
-    already, and return their changes."""
+    """Test the new configuration of running members that already have the release.
+
+    Return the changes of the members that were tested.
+    """
     etcd = {
         name: binary
         for name, fact in plan.facts.items()
@@ -471,7 +503,7 @@ def _test_config(run: Run, plan: DeployPlan) -> Changes:
 
 
 def etcd_binary_path(facts: HostFacts, version: str) -> str:
-    """Where the host of a running member has the etcd of this release, or ''."""
+    """Return the path of this etcd version on a running member's host, or ''."""
     if not facts.is_running:
         return ""
     if version in facts.releases:
@@ -480,15 +512,16 @@ def etcd_binary_path(facts: HostFacts, version: str) -> str:
         return ""
     if facts.runtime.in_container:
         return f"/proc/{facts.unit.pid}/exe"
-    # not if a package has replaced it since: "/usr/bin/etcd (deleted)"
+    # If a package upgrade has replaced the binary, the path reads "/usr/bin/etcd
+    # (deleted)" and is unusable.
     return facts.executable if facts.executable.endswith("/etcd") else ""
 
 
 def change_hosts(run: Run, plan: DeployPlan) -> None:
-    """Send every change but those that a member gets right before its restart.
+    """Apply all changes except those deferred until a member's restart.
 
-    etcd tests its new configuration before any host is changed. Where the release is
-    not installed yet, that is possible only after the first changes.
+    etcd validates the running members' new configuration before any host is changed. On
+    a host that does not have the release yet, this has to wait until it is installed.
     """
     if run.sync.is_unverified and not run.can_confirm:
         trust_changes.refuse_unverified(plan.changes, plan.facts)
@@ -514,12 +547,14 @@ def change_hosts(run: Run, plan: DeployPlan) -> None:
 def _may_precede_restart(
     change: Change, changes: Sequence[Change], adopted: bool
 ) -> bool:
-    """Whether a running member may get this change before its restart: a release, or
-    certificates of the same CAs.
+    """Return whether a running member may receive this change ahead of its restart.
 
-    Certificates must not wait: with expired ones the cluster is not healthy, and no
-    restart would begin. An adopted member is the exception: its certificate and key are
-    two files, which do not match while only one is replaced.
+    This is allowed for a release, and for certificates if the CAs do not change.
+
+    Certificates must not be deferred: if they have expired, the cluster is unhealthy
+    and the rolling restart would never start. An adopted member is the exception,
+    because its certificate and key are separate files that cannot be replaced
+    atomically.
     """
     if isinstance(change.resource, Release):
         return True
@@ -532,8 +567,7 @@ def _may_precede_restart(
 
 
 def start_stopped_members(run: Run, plan: DeployPlan) -> None:
-    """Start the members that are down, side by side, and then restart those that
-    hang."""
+    """Start the members that are down, then restart the unresponsive ones."""
     hanging = hanging_members(views_of(plan.facts))
     stopped = {name: verb for name, verb in plan.start.items() if name not in hanging}
     if stopped:
@@ -546,7 +580,7 @@ def start_stopped_members(run: Run, plan: DeployPlan) -> None:
 def restart_members(
     run: Run, plan: DeployPlan, rollbacks: Mapping[str, Rollback]
 ) -> None:
-    """Restart the members that run with something old, one at a time."""
+    """Restart the members that run with outdated files, one at a time."""
     if not plan.restart:
         return
     warn_of_drop_ins(run, plan.facts)
@@ -555,23 +589,21 @@ def restart_members(
 
 
 def warn_of_drop_ins(run: Run, facts: Facts) -> None:
-    """Name the files that change the unit of etcd: a member may not come back with
-    them."""
+    """Warn about systemd drop-ins for etcd, which may keep a member from restarting."""
     for name, fact in facts.items():
         for path in fact.unit.drop_ins:
             run.ui.warn(str(drop_in_reason(path, name)))
 
 
 def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) -> None:
-    """Wait until the whole cluster is healthy, then record the members that have
-    joined.
+    """Wait until the whole cluster is healthy, then record newly joined members.
 
-    ``keep_settings`` is for ``desired.after_joining``.
+    ``keep_settings`` is passed on to ``desired.after_joining``.
     """
     views = views_of(plan.facts)
     if plan.start or plan.restart or not check_health(run.config.names, views):
         run.ui.step("Check the cluster")
-        # what has ended by itself before may do so again
+        # A member that has crashed before may crash again, so allow a settle time.
         has_failed = any(plan.facts[name].view.has_failed for name in plan.start)
         settle = health_gate.SETTLE_AFTER_FAILURE if has_failed else 0
         views = health_gate.wait_healthy(run, settle=settle)
@@ -589,7 +621,7 @@ def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) ->
 
 
 def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> None:
-    """``is_checked``: the whole cluster is healthy."""
+    """Print the result; ``is_checked`` means that the cluster was found healthy."""
     seconds = time.monotonic() - started
     lines = plan.lines()
     text = f"{'done' if lines else 'nothing to do'} in {seconds:.1f} s"
@@ -611,7 +643,7 @@ def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> N
 
 
 def warn_of_config(run: Run, facts: Facts) -> None:
-    """Say what config.yaml asks for in vain."""
+    """Warn about an even number of members and settings that have no effect."""
     if even := even_size_warning(len(run.config.members)):
         run.ui.warn(f"{even}: an odd number is better")
     unused = unused_settings.find(run, facts)
@@ -622,11 +654,10 @@ def warn_of_config(run: Run, facts: Facts) -> None:
 def change_files(
     run: Run, group: desired.ResourceGroup, *, unattended: bool = False
 ) -> None:
-    """install, distribute or configure: change files on every host, and restart no
-    member.
+    """Run install, distribute or configure: change files without restarting members.
 
-    ``unattended``: skip hosts that do not respond, files that were edited by hand, and
-    changes of trust that need the operator's decision.
+    With ``unattended``, skip unreachable hosts, files that were edited by hand, and
+    trust changes that need the operator's decision.
     """
     if unattended:
         run.sync.require_current()

@@ -1,4 +1,4 @@
-"""What the first deploy of a cluster has to do with the store."""
+"""Check and update the backup store when deploy creates a new cluster."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from etcdops.remote.runs.run import Run
 
 
 def confirm_empty_cluster(run: Run) -> None:
-    """Warn if a restore may be what the operator needs, and ask at a terminal."""
+    """Warn if the operator may have meant to restore instead of deploy.
+
+    If the store has backups, also ask for confirmation when running in a terminal.
+    """
     try:
         with open_repository(run) as repository:
             catalog = repository.catalog()
     except OpsError:
-        return  # ``start_timeline`` reports a store that is down
+        return  # ``start_timeline`` reports an unreachable store later
     where = catalog.listing.where
     creates = "deploy creates a new, empty cluster"
     if catalog.listing.is_missing:

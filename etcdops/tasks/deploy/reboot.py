@@ -1,8 +1,8 @@
-"""reboot: restart the hosts themselves, one after the other, while the cluster serves.
+"""The ``reboot`` task: reboot the hosts one at a time while the cluster serves.
 
-Before the first one, each host gets a note with its boot, which it keeps until all are
-done. So the hosts know how far a run has come that was killed: who still has the boot
-of the note was not rebooted.
+To allow an interrupted run to resume, each host's current boot ID is written to a
+marker file before the first reboot, and the markers are deleted after the last one. A
+host whose boot ID still matches its marker has not been rebooted yet.
 """
 
 from __future__ import annotations
@@ -41,11 +41,9 @@ from etcdops.remote.ssh import Host
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.echo import HiddenArgument
 
-BOOT_TIMEOUT = 1800.0  # seconds: a large server tests its memory first
-BEFORE_COMMAND_TIMEOUT = (
-    7200.0  # seconds for the operator's command, such as an upgrade of packages
-)
-POLL_INTERVAL = 1.0  # seconds between two tries to reach a host that is down
+BOOT_TIMEOUT = 1800.0  # seconds; large servers run a long memory test
+BEFORE_COMMAND_TIMEOUT = 7200.0  # seconds; the command may be a package upgrade
+POLL_INTERVAL = 1.0  # seconds between attempts to reach a rebooting host
 READ_MARKER = r"""
 file=/var/lib/etcdops/reboot
 # after a day it is no longer the same job
@@ -61,10 +59,13 @@ REBOOT = "systemctl --no-block reboot"
 
 
 def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
-    """Reboot the hosts of all members or of these, with commas between them.
+    """Reboot the members' hosts, the leader's last.
 
-    ``if_needed``: only those that ask for it. ``before``: a shell command that runs on
-    each host just before, such as an upgrade of its packages.
+    Args:
+        members: A comma-separated list of members, or '' for all.
+        if_needed: Reboot only the hosts that report needing a reboot.
+        before: A shell command to run on each host just before its reboot, such as a
+            package upgrade.
     """
     selected_names = run.config.selected_names(members)
     facts = run.fleet.try_all(read_facts)
@@ -114,7 +115,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
 
 
 def _refuse_closed_ports(run: Run, names: Sequence[str]) -> None:
-    """``Refused`` if a port is closed, or would be after the boot of these hosts."""
+    """Raise ``Refused`` if a port is closed, or would be after these hosts reboot."""
     reasons = ports.harmful(ports.find_closed(run, run.names))
     hosts = ports.read_firewalls(run, names)
     for error in hosts.errors.values():
@@ -126,7 +127,7 @@ def _refuse_closed_ports(run: Run, names: Sequence[str]) -> None:
 
 @dataclass
 class RebootPlan:
-    """The plan of ``reboot``, with its options."""
+    """The steps of a rolling reboot; ``rebooted`` collects the hosts as they finish."""
 
     run: Run
     facts: Facts
@@ -172,21 +173,22 @@ class RebootPlan:
         if self.if_needed and not fact.wants_reboot:
             run.ui.line(f"{name} needs no reboot")
             return
-        # the operator's command may have deleted or changed files of etcd
+        # The --before command may have deleted or changed etcd's files.
         facts = {**self.facts, name: fact}
         if reasons := [*preflight.restart_safety.unsafe_reboot(facts, [name])]:
             raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
-        wait_until_safe(run, name)  # the operator's command may have taken hours
+        wait_until_safe(run, name)  # the --before command may have taken hours
         _reboot_host(run, name)
         self.rebooted.append(name)
 
 
 def pending_hosts(markers: Mapping[str, str], facts: Facts) -> list[str]:
-    """The hosts that a killed run has not rebooted yet, if it has begun.
+    """Return the hosts that an interrupted run has not rebooted yet.
 
-    It writes the notes to all hosts before it reboots the first.
+    That run wrote all of its markers before the first reboot. If it did not reboot any
+    host, there is nothing to resume and the result is empty.
     """
-    # the notes of older releases begin with {, and stayed when all was done
+    # Ignore the markers of older releases, which start with "{" and were never deleted.
     marked = [name for name, boot in markers.items() if boot and boot[0] != "{"]
     pending = [name for name in marked if markers[name] == facts[name].boot_id]
     return pending if len(pending) < len(marked) else []
@@ -220,16 +222,16 @@ def _run_before_command(run: Run, name: str, command: str) -> None:
 
 
 def _trigger_reboot(host: Host) -> str:
-    """Returns the id of the boot that ends now."""
+    """Request a reboot, and return the boot ID from before it."""
     boot = host.run(READ_BOOT_ID).stdout.strip()
-    with suppress(ConnectionLost):  # it may go down before it has answered
+    with suppress(ConnectionLost):  # the host may go down before it responds
         host.run(REBOOT)
     return boot
 
 
 def _reboot_host(run: Run, name: str) -> None:
     run.ui.step(f"Reboot {name}")
-    # it may have booted since the run began
+    # Use a fresh boot ID, since the host may have rebooted after the run started.
     boot = run.fleet.on(name, _trigger_reboot)
 
     def read_boot_id() -> str:
@@ -239,7 +241,8 @@ def _reboot_host(run: Run, name: str) -> None:
         return responses.get(name, "").strip()
 
     def current_boot() -> str:
-        # A host that is off is silent for minutes, and Ctrl-C must not wait for that.
+        # Connecting to a host that is off can block for minutes. Do it in the
+        # background so that Ctrl-C stays responsive.
         future = in_background(read_boot_id)
         while True:
             run.interrupts.stop_if_interrupted()
@@ -250,7 +253,7 @@ def _reboot_host(run: Run, name: str) -> None:
         f"{name} has not booted yet; it gets up to {BOOT_TIMEOUT / 60:.0f} min, and Ctrl-C ends"
         " the wait"
     )
-    # It boots without us, and may never come back.
+    # Allow Ctrl-C here: the host boots without our help, and may never come back.
     with run.interrupts.allow(f"{name} is still booting"):
         health_gate.wait_until(
             run,
@@ -263,13 +266,17 @@ def _reboot_host(run: Run, name: str) -> None:
 
 
 def _wait_until_serving(run: Run, name: str) -> None:
-    """The ports are tested last, when its network and its firewall are up."""
+    """Wait for a healthy cluster after a reboot, then test the host's ports.
+
+    The ports are tested last, so that the host's network and firewall are up by then.
+    """
     outcome = f"{name} has booted, and no further host was rebooted"
-    ports.read_firewalls(run, [name])  # firewalld answers when it has loaded its rules
+    ports.read_firewalls(run, [name])  # blocks until firewalld has loaded its rules
     try:
         health_gate.wait_healthy(run, settle=health_gate.SETTLE)
     except Unhealthy:
-        ports.require_open(run, run.names, name, outcome)  # that may be the cause
+        # A closed port may be the cause, and makes a more useful error.
+        ports.require_open(run, run.names, name, outcome)
         raise
     ports.require_open(run, run.names, name, outcome)
 

@@ -1,4 +1,4 @@
-"""start, stop and restart: etcd's service on every member."""
+"""The ``start``, ``stop`` and ``restart`` tasks, which control the etcd service."""
 
 from __future__ import annotations
 
@@ -46,8 +46,10 @@ RESTART = "systemctl restart etcd"
 
 
 def start(run: Run, members: Collection[str] = ()) -> None:
-    """Start the members that are down, and wait until the cluster is healthy; with
-    ``members``, only these."""
+    """Start the members that are down, and wait until the cluster is healthy.
+
+    If ``members`` is given, start only those, without waiting for the whole cluster.
+    """
     if members:
         if not start_existing_members(run, (), members) and not run.dry_run:
             run.ui.result(f"nothing to do: etcd runs on {', '.join(members)}")
@@ -61,7 +63,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         start_existing_members(run, {failure.host for failure in error.reasons})
         raise
     if any(fact.runtime.is_adopted for fact in facts.values()):
-        # Adopted members start with their old setup, as they did before.
+        # Start adopted members with their original setup.
         start_existing_members(run, ())
         if not run.dry_run:
             health_gate.wait_healthy(run)
@@ -87,7 +89,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     views = views_of(facts)
     is_stuck = any(view.hangs or view.waits_for_disk for view in views.values())
     if is_stuck and not plan.start:
-        # no restart helps, or there is no quorum for one: it is of no use to wait
+        # Waiting is pointless: either a restart would not help, or there is no quorum
+        # to allow one.
         raise Unhealthy(str(check_health(run.config.names, views)))
     if plan.joining:
         plan = check_ports(run, plan)
@@ -104,8 +107,11 @@ def start(run: Run, members: Collection[str] = ()) -> None:
 
 
 def _is_down_between_releases(config: Config, facts: Facts) -> bool:
-    """Whether a member is down after an upgrade or a downgrade was interrupted. It
-    starts with the release that it has, because the change can only go on with it."""
+    """Return whether a member is down after an interrupted upgrade or downgrade.
+
+    Such a member is started with its installed release, because the change can resume
+    only once it is running.
+    """
     hosts = facts.values()
     return (
         any(any(preflight.host.minor_version_mismatch(config, fact)) for fact in hosts)
@@ -115,13 +121,16 @@ def _is_down_between_releases(config: Config, facts: Facts) -> bool:
 
 
 def _is_down(fact: HostFacts) -> bool:
-    """An etcd that fails at every start has a process whenever systemd tries again."""
+    """Return whether etcd is stopped or still starting.
+
+    A crash-looping etcd has a process whenever systemd retries, so that alone does not
+    show that it is up.
+    """
     return not fact.is_running or fact.unit.active == "activating"
 
 
 def _require_data(facts: Facts) -> None:
-    """``HostsFailed`` if members have lost their data while others, which have theirs,
-    are down."""
+    """Raise ``HostsFailed`` if a member lost its data and an intact one is down."""
     lost = [
         reason
         for fact in facts.values()
@@ -138,11 +147,15 @@ def _require_data(facts: Facts) -> None:
 def start_existing_members(
     run: Run, unavailable: Collection[str], selected_names: Collection[str] = ()
 ) -> bool:
-    """Start the members on all hosts but those that are ``unavailable``, or only the
-    ``selected_names`` ones, as a reboot of their hosts would.
+    """Start stopped members as a reboot would, without changing any files.
 
-    Only members that have been in the cluster before: a first start needs all hosts.
-    One that hangs is restarted. Returns whether there was any of these.
+    Only members that have already joined the cluster are started, because a first start
+    requires all hosts. Unresponsive members are restarted. Return whether there was any
+    member to start or restart.
+
+    Args:
+        unavailable: The hosts to skip.
+        selected_names: If not empty, the only members to start.
     """
     facts = run.fleet.all(
         read_facts, [name for name in run.names if name not in unavailable]
@@ -170,7 +183,7 @@ def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
     run.ui.step(f"Start {', '.join(names)}")
     if has_quorum:
         start_members(run, dict.fromkeys(names, "start"), names)
-    else:  # none would become ready
+    else:  # without a quorum, no member would become ready
         run.fleet.all(
             lambda host: apply.control_etcd(
                 host, "begin", seconds=PEER_RESPONSE_TIMEOUT
@@ -180,10 +193,13 @@ def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
 
 
 def stop(run: Run, members: Sequence[str] = ()) -> None:
-    """Stop these members, for example for work on their hosts, while the others go on;
-    without ``members``, all. The data stays where it is."""
+    """Stop etcd on the given members, or on all if none are given.
+
+    Stopping only some, as for host maintenance, requires that the others keep serving.
+    The data is left in place.
+    """
     if not members:
-        if run.can_confirm:  # else it is refused at once, without a connection
+        if run.can_confirm:  # otherwise confirm() refuses; no need to connect
             run.announce(ClientImpact.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
@@ -210,8 +226,8 @@ def stop_step(run: Run, names: Sequence[str], facts: Facts) -> Step:
 
 def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:
     run.ui.step(f"Stop {', '.join(names)}")
-    # A leader that stops first hands over to another member, and waits 7 s if that one
-    # is stopping too. Once it is alone it does not try.
+    # Stop the leader last. It tries to transfer leadership, and waits 7 s if the target
+    # is stopping too. Once it is alone, it skips the transfer.
     for leads in (False, True):
         run.fleet.all(
             lambda host: apply.control_etcd(host, "stop", seconds=run.timeout),
@@ -220,7 +236,7 @@ def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:
 
 
 def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> None:
-    """``Refused`` if clients could not write without these members."""
+    """Raise ``Refused`` if the cluster needs these members to accept writes."""
     if len(run.names) - len(members) < quorum(len(run.names)):
         raise Refused(
             f"without {', '.join(members)}, the cluster has no quorum",
@@ -232,7 +248,10 @@ def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> N
 
 
 def _require_healthy(run: Run, views: Views, action: str) -> None:
-    """``Refused``, because nothing can be ``action`` while something else is wrong."""
+    """Raise ``Refused`` if the cluster is unhealthy.
+
+    ``action`` is the past participle for the message, such as "stopped".
+    """
     health = check_health(run.config.names, views)
     if not health:
         hint = health.hint("`inv start`", "then run the same command again")
@@ -240,10 +259,10 @@ def _require_healthy(run: Run, views: Views, action: str) -> None:
 
 
 def restart(run: Run, members: str = "") -> None:
-    """Restart the members one at a time, the leader last; the whole cluster must be
-    healthy before and after each.
+    """Restart the members one at a time, the leader last.
 
-    ``members``: only these, with commas between them, each by its name or address.
+    The whole cluster must be healthy before and after each restart. ``members`` limits
+    the restart to a comma-separated list of names or addresses.
     """
     selected_names = run.config.selected_names(members)
     facts = run.fleet.try_all(read_facts)
@@ -251,7 +270,7 @@ def restart(run: Run, members: str = "") -> None:
     _require_deployed(run, facts)
     excluded_hosts.refuse_if_unsafe(run, facts, restart=facts)
     preflight.refuse(preflight.data.members_in_different_clusters(facts))
-    # The hint is to replace a member, which needs a quorum.
+    # This refusal recommends replacing the member, which requires a quorum.
     if any(fact.view.has_quorum for fact in facts.values()):
         preflight.refuse_hosts(
             facts, lambda fact: preflight.data.data_missing(fact, facts)
@@ -259,7 +278,7 @@ def restart(run: Run, members: str = "") -> None:
     views = views_of(facts).map(View.without_nospace)
     names = selected_names or run.names
     hanging = [name for name in hanging_members(views) if name in names]
-    # a member that hangs is restarted first
+    # Unresponsive members are restarted first, so they need not be healthy.
     _require_healthy(run, views.without(hanging), "restarted")
     preflight.refuse(preflight.restart_safety.unsafe_restart(facts, names))
     serving = [name for name in names if name in views and name not in hanging]
@@ -296,8 +315,7 @@ def restart(run: Run, members: str = "") -> None:
 
 
 def _require_deployed(run: Run, facts: Facts) -> None:
-    """``Refused`` if nothing is deployed, or if a host has a member of another
-    cluster."""
+    """Raise ``Refused`` if etcd is not deployed or a host is in a different cluster."""
     if not any(fact.unit.fragment for fact in facts.values()):
         raise Refused(
             "nothing is deployed here",
@@ -309,9 +327,9 @@ def _require_deployed(run: Run, facts: Facts) -> None:
 
 
 def require_running(run: Run, facts: Facts, version: str) -> None:
-    """``Unhealthy`` if a killed upgrade has left a member down with ``version``.
+    """Raise ``Unhealthy`` if an interrupted upgrade has left a member down.
 
-    config.yaml does not have that version yet.
+    ``version`` is the version installed there, which config.yaml does not have yet.
     """
     down = [name for name, fact in facts.items() if not fact.is_running]
     if down:

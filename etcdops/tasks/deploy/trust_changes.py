@@ -1,6 +1,8 @@
-"""The changes of a plan that alter whom the hosts trust: CAs and revocations.
+"""Detect and withhold changes to the hosts' CAs and revocation list.
 
-An unattended run makes them only if it can tell that they are wanted.
+These files determine whom the hosts trust, and deploying them from a stale project
+directory could lock out clients or readmit revoked ones. An unattended run therefore
+changes them only if it can confirm that the change is intended.
 """
 
 from __future__ import annotations
@@ -28,9 +30,10 @@ def affected_hosts(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> li
 def is_new_trust_decision(
     changes: ChangesByHost, facts: Mapping[str, HostFacts]
 ) -> bool:
-    """Return whether the CAs change on more hosts than a minority that missed a deploy.
+    """Return whether the CAs would change on at least half of the hosts.
 
-    The hosts may have received theirs from a directory that did not reach the store.
+    A minority of hosts may simply have missed a deploy. If more hosts differ, their CAs
+    may come from a newer project directory that never reached the store.
     """
     changed = [
         name
@@ -43,7 +46,7 @@ def is_new_trust_decision(
 def without_trust_changes(
     changes: ChangesByHost, hosts: Collection[str]
 ) -> dict[str, list[Change]]:
-    """Return the changes that leave the trust of these hosts as it is."""
+    """Return the changes, minus those to the trust files on ``hosts``."""
     return {
         name: [
             change

@@ -1,4 +1,4 @@
-"""The settings in config.yaml that have no effect, for deploy and doctor."""
+"""Find settings in config.yaml that have no effect, for deploy and doctor."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from etcdops.remote.runs.upkeep_record import UpkeepRecord
 
 REMOVE_HINT = "remove it from config.yaml"
 ONLY_WITH_TLS = re.compile(r"cipher-suites|tls-m..-version|.*-crl-file|.*-allowed-.*")
-# Prints each line of the unit about which systemd complains.
+# Prints each line of the unit file that systemd reports as ignored.
 IGNORED_LINES = r"""
 systemd-analyze verify --man=no "$1" 2>&1 | sed -n "s|^$1:\([0-9]*\): .*gnor.*|\1|p" |
     while read -r number; do sed -n "${number}p" "$1"; done
@@ -34,7 +34,10 @@ systemd-analyze verify --man=no "$1" 2>&1 | sed -n "s|^$1:\([0-9]*\): .*gnor.*|\
 
 @dataclass(frozen=True)
 class UnusedSetting:
-    """``needs_attention``: the operator probably relies on something that is not there."""
+    """A setting that has no effect, with the reason and a remedy.
+
+    ``needs_attention`` means that the operator probably relies on the missing behavior.
+    """
 
     key: str
     why: str
@@ -48,7 +51,10 @@ class UnusedSetting:
 
 
 def find(run: Run, facts: Facts) -> list[UnusedSetting]:
-    """Asks the hosts only about settings that config.yaml has."""
+    """Return all settings that have no effect.
+
+    Additional queries are sent to the hosts only for settings present in config.yaml.
+    """
     config = run.config
     unused = [
         *unused_in_config(config),
@@ -65,7 +71,7 @@ def find(run: Run, facts: Facts) -> list[UnusedSetting]:
         unused += unused_in_unit(config, results.map(lambda result: result.stdout))
     serving = [name for name, fact in facts.items() if fact.view.has_quorum]
     if config.auth.user and serving:
-        with suppress(OpsError):  # a member that does not answer is reported anyway
+        with suppress(OpsError):  # an unresponsive member is reported elsewhere
             if not auth_state.is_on(run.only(serving[:1])):
                 why = "authentication is off"
                 unused.append(UnusedSetting("auth.user", why, "`inv auth-enable`"))
@@ -73,7 +79,7 @@ def find(run: Run, facts: Facts) -> list[UnusedSetting]:
 
 
 def unused_in_config(config: Config) -> Iterator[UnusedSetting]:
-    """Settings that another one overrules."""
+    """Yield the settings that other settings override or make irrelevant."""
     cluster = config.cluster
     if not cluster.tls:
         keys = [f"pki.{key}" for key in sorted(config.pki.model_fields_set - {"dir"})]
@@ -114,7 +120,7 @@ def unused_in_config(config: Config) -> Iterator[UnusedSetting]:
 
 
 def unused_on_hosts(config: Config, facts: Facts) -> Iterator[UnusedSetting]:
-    """Settings for timers that the hosts do not have."""
+    """Yield the settings for timers that are not installed on the hosts."""
     for name, fact in facts.items():
         if config.backup.schedule.model_fields_set and paths.BACKUP not in fact.paths:
             why = "its host has no timer for backups"
@@ -136,7 +142,7 @@ def unused_on_hosts(config: Config, facts: Facts) -> Iterator[UnusedSetting]:
 
 
 def unused_on_control_machine(config: Config) -> Iterator[UnusedSetting]:
-    """Settings for timers and files that the control machine does not have."""
+    """Yield the settings that the control machine's timers and files do not reflect."""
     units = LocalUnits.of(config)
     schedule = "unless another machine does that: `inv upkeep.schedule`"
     if not _runs_upkeep(config):
@@ -162,17 +168,20 @@ def unused_on_control_machine(config: Config) -> Iterator[UnusedSetting]:
 
 
 def _runs_upkeep(config: Config) -> bool:
-    """By its timer, or by other means, such as cron."""
+    """Return whether upkeep has a timer here or has run otherwise, as from cron."""
     return _exists(LocalUnits.of(config).timer) or UpkeepRecord.read(config) is not None
 
 
 def _exists(path: Path) -> bool:
-    """``Path.exists`` raises in a folder of another user, such as $HOME after su."""
+    """Return whether ``path`` exists, without raising ``PermissionError``.
+
+    ``Path.exists`` raises it in another user's directory, such as $HOME after su.
+    """
     return os.access(path, os.F_OK)
 
 
 def _is_missing_text(file: Path, text: str) -> bool:
-    """False if the file cannot be read."""
+    """Return whether ``file`` is readable and does not contain ``text``."""
     with suppress(OSError):
         return text.encode() not in file.read_bytes()
     return False
@@ -210,7 +219,10 @@ def unused_in_firewall(
 def unused_in_unit(
     config: Config, ignored: Mapping[str, str]
 ) -> Iterator[UnusedSetting]:
-    """``ignored``: the lines of the unit that systemd ignores on each host."""
+    """Yield the ``cluster.unit`` settings that systemd ignores.
+
+    ``ignored`` maps each host to the ignored lines of its unit file.
+    """
     for name, lines in ignored.items():
         keys = {line.partition("=")[0] for line in lines.splitlines()}
         for section, settings in config.cluster.unit.items():
