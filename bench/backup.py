@@ -257,7 +257,7 @@ class Project:
                     served = time.monotonic()
         if process.returncode:
             raise SystemExit(
-                f"{arguments[0]} ended with {process.returncode}:\n{output}"
+                f"{arguments[0]} exited with status {process.returncode}:\n{output}"
             )
         return served
 
@@ -322,7 +322,7 @@ def released_code(directory: Path) -> Path:
 
 
 def heading(title: str) -> None:
-    print(f"\n{title:<42} seconds  serves  processor MiB sent", flush=True)
+    print(f"\n{title:<42} seconds  serves        CPU MiB sent", flush=True)
 
 
 def print_medians(what: str, *costs: Cost) -> Cost:
@@ -342,7 +342,7 @@ def measure_compressible(bench: BackupBench, size: int) -> None:
     project.inv("deploy")
     bench.fill_with_text(size)
     measure = bench.measure
-    heading("data that packs")
+    heading("compressible data")
     saved = print_medians("backup by hand", measure(bench.manual_backup))
     backup = print_medians("inv backup", measure(project.backup))
     memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
@@ -357,12 +357,15 @@ def measure_compressible(bench: BackupBench, size: int) -> None:
             "restore by hand, 100 Mbit/s", measure(bench.manual_restore)
         )
     print(f"the database has {bench.saved.stat().st_size / MIB:.0f} MiB")
-    print(f"until the backup, no process here took more than {memory:.0f} MiB")
+    print(
+        "peak memory of any local process, up to and including the backup:"
+        f" {memory:.0f} MiB"
+    )
     ratio("bytes: backup / by hand", backup.link / saved.link, 0.25)
     ratio("bytes: restore / by hand", restore.link / by_hand.link, 0.3)
     ratio("bytes: onto empty hosts / by hand", onto_empty.link / by_hand.link, 0.4)
     ratio(
-        "serves at 100 Mbit/s / by hand",
+        "time to serve at 100 Mbit/s / by hand",
         slow.time_to_serve / slow_by_hand.time_to_serve,
         0.7,
     )
@@ -380,14 +383,14 @@ def measure_incompressible(
         costs.setdefault(f"{name} backup", []).append(bench.measure(project.backup))
         costs.setdefault(f"{name} restore", []).append(bench.measure(project.restore))
         bench.all("rm -rf /var/lib/etcd/aside-*")
-    heading("data that does not pack")
+    heading("incompressible data")
     medians = {what: print_medians(what, *costs[what]) for what in costs}
     print_medians("backup by hand", bench.measure(bench.manual_backup))
     print_medians("restore by hand", bench.measure(bench.manual_restore))
     for task in ("backup", "restore"):
         now, then = medians[f"inv {task}"], medians[f"0.1.0 {task}"]
         ratio(f"seconds: {task} / 0.1.0", now.seconds / then.seconds, 1.15)
-        ratio(f"processor: {task} / 0.1.0", now.cpu / then.cpu, 1.15)
+        ratio(f"CPU: {task} / 0.1.0", now.cpu / then.cpu, 1.15)
     downtime(bench, ours)
 
 
@@ -402,8 +405,8 @@ def downtime(bench: BackupBench, project: Project) -> None:
     project.inv("deploy")  # the hosts still record the old cluster's identity
     with bench.writer() as ours:
         project.restore()
-    print(f"without writes: by hand {by_hand[0]:.1f} s, inv restore {ours[0]:.1f} s")
-    ratio("without writes: restore / by hand", ours[0] / by_hand[0], 1.3)
+    print(f"write downtime: by hand {by_hand[0]:.1f} s, inv restore {ours[0]:.1f} s")
+    ratio("write downtime: restore / by hand", ours[0] / by_hand[0], 1.3)
 
 
 def main() -> None:

@@ -179,7 +179,9 @@ class Bench:
             timeout=300,
         )
         if done.returncode:
-            raise SystemExit(f"{argv[0]} ended with {done.returncode}:\n{done.stdout}")
+            raise SystemExit(
+                f"{argv[0]} exited with status {done.returncode}:\n{done.stdout}"
+            )
 
 
 def seconds(work: Callable[[], None]) -> float:
@@ -244,8 +246,9 @@ def main() -> None:
         " most 2)"
     )
     print(
-        f"growth from 3 to 9 hosts    {growth['deploy']:5.2f} s against"
-        f" {growth['floor']:.2f} s of the floor (at most {growth['floor'] * 1.2:.2f} s)"
+        f"growth from 3 to 9 hosts    {growth['deploy']:5.2f} s, versus"
+        f" {growth['floor']:.2f} s for the floor"
+        f" (at most {growth['floor'] * 1.2:.2f} s)"
     )
 
 

@@ -79,7 +79,7 @@ def measure(command: str, directory: str) -> tuple[float, float, float]:
     process = subprocess.Popen(argv, cwd=directory, stdout=subprocess.DEVNULL)
     _, status, usage = os.wait4(process.pid, 0)
     if status:
-        raise SystemExit(f"{command} has failed")
+        raise SystemExit(f"{command} failed")
     seconds = time.monotonic() - started
     return seconds, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024
 
@@ -96,8 +96,7 @@ def many_keys(rounds: int) -> None:
             for command in LISTINGS:
                 _, cpu, memory = medians(command, directory, rounds)
                 print(
-                    f"{number:9,} keys  processor {cpu:5.1f} s  {memory:3.0f} MiB"
-                    f"  {command}",
+                    f"{number:9,} keys  CPU {cpu:5.1f} s  {memory:3.0f} MiB  {command}",
                     flush=True,
                 )
 
@@ -112,8 +111,8 @@ def one_key(rounds: int) -> None:
             seconds, cpu, memory = medians(command, directory, rounds)
             baseline = baseline or seconds
             print(
-                f"{seconds:5.1f} s  {seconds / baseline:.2f} times  processor"
-                f" {cpu:4.1f} s  {memory:3.0f} MiB  {command}"
+                f"{seconds:5.1f} s  {seconds / baseline:.2f} times  CPU {cpu:4.1f} s "
+                f" {memory:3.0f} MiB  {command}"
             )
 
 

@@ -132,7 +132,7 @@ def measure(bench: FollowBench, store: LocalStore) -> None:
     rate = SECONDS * WRITES_PER_SECOND / seconds
     files = archived_files(store)
     size = sum(file.size for file in files) / (files[-1].end.entry - files[0].first)
-    print(f"{share:6.1%}    of a processor on the host, at {rate:.0f} writes a second")
+    print(f"{share:6.1%}    of a core on the host, at {rate:.0f} writes per second")
     print(f"{hash_share:6.1%}    more in etcd, for {hashes:.0f} hashes")
     print(f"{oldest:6.1f} s  would have been lost at most")
     print(f"{size:6.0f} B  in the store for each write")

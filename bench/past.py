@@ -172,7 +172,7 @@ def measure_program(
             time.sleep(0.05)
         _, process.returncode, usage = ended
         if process.returncode and not is_done:
-            raise SystemExit(f"{name} has failed:\n{output_file.read_text()}")
+            raise SystemExit(f"{name} failed:\n{output_file.read_text()}")
     seconds = usage.ru_utime + usage.ru_stime
     print(f"{seconds:6.1f} s  {memory / 1024:4.0f} MiB  {name}", flush=True)
     return seconds
@@ -232,12 +232,13 @@ def compare_with_etcd(run: Run, store: LocalStore, directory: Path) -> None:
     )
     flags += [f"--listen-peer-urls={PEER}", f"--listen-client-urls={CLIENT}"]
     start = [f"{bin_dir}/etcd", *flags, f"--advertise-client-urls={CLIENT}"]
-    name = f"etcd's own start on {size // MIB} MiB of WAL"
+    name = f"etcd startup with {size // MIB} MiB of WAL"
     starting = measure_program(name, start, directory, until=b"ready to serve client")
     shutil.rmtree(data)
     ours = measure("restore", "latest", "--dry-run")
     print(
-        f"{ours / (restoring + starting):6.1f} times both, {ours / restoring:.1f} times etcdutl"
+        f"{ours / (restoring + starting):6.1f} times both, {ours / restoring:.1f}"
+        " times etcdutl"
     )
 
 

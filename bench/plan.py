@@ -64,7 +64,8 @@ def hourly_backups(snapshot: Path) -> list[Manifest]:
             revision=info.revision + minutes,
             entry=100 + minutes,
             times=tuple(
-                f"{(first + minute * MINUTE).isoformat()} {info.revision + max(minute, 0)}"
+                f"{(first + minute * MINUTE).isoformat()}"
+                f" {info.revision + max(minute, 0)}"
                 for minute in range(minutes - 60, minutes)
             ),
             size=size,
@@ -111,7 +112,7 @@ def jobs(listing: Listing, file: Path) -> dict[str, Callable[[], object]]:
         argv = [str(ROOT / "inv"), "get", "/", "--prefix", f"--at={time.isoformat()}"]
         done = subprocess.run(argv, cwd=file.parent, capture_output=True, text=True)
         if done.returncode or not done.stdout:
-            raise SystemExit(f"inv get has failed: {done.stderr}")
+            raise SystemExit(f"inv get failed: {done.stderr}")
 
     return {
         "latest": lambda: plan(catalog(), Latest()),

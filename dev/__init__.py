@@ -16,16 +16,18 @@ from etcdops.cli.task import Run, exit_on_failure, task
             "lint, unit, ssh, stores, cli, guide, infra, lab, slow, chaos, vagrant,"
             " selinux or arm64"
         ),
-        "part": "One part of the slow tests: 2/18, or commit (the commit chooses)",
+        "part": (
+            "One part of the slow tests: 2/18, or commit (derived from the commit ID)"
+        ),
     },
 )
 def test(run: Run, tier: str = "", part: str = "") -> None:
-    """Run the tests of etcdops (for developers).
+    """Run the etcdops test suite (for developers).
 
         inv test --tier=unit -- -x -k backup
 
-    Without a flag, the quick tests run. It installs what they need, and says which of
-    them cannot run on this machine. The words after -- are given to pytest.
+    Without flags, runs the quick tests. It installs their prerequisites and reports
+    any tests that cannot run on this machine. Arguments after -- go to pytest.
     """
     from .testing import test
 
@@ -38,8 +40,8 @@ def lock(run: Run, upgrade: bool = False) -> None:
 
         inv dev.lock --upgrade
 
-    Without the flag, the locked versions stay if pyproject.toml allows them. With it,
-    the Python of dev.bundle is upgraded, too. If a step fails, no file is changed.
+    Without --upgrade, locked versions are kept if pyproject.toml allows them. With
+    it, the Python in dev.bundle is upgraded too. If a step fails, no file changes.
     """
     from .tools import lock
 
@@ -63,18 +65,18 @@ def bundle_(run: Run, arch: str = "") -> None:
 @task(
     help={
         "what": "deploy, backup, file, past, plan or follow [deploy]",
-        "rounds": "How often each is measured [5]",
-        "size": "MiB of the database, for --what=backup [300]",
+        "rounds": "Number of times to repeat each measurement [5]",
+        "size": "Database size in MiB, for --what=backup [300]",
     }
 )
 def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> None:
-    """Compare the speed with shell scripts, in a new lab.
+    """Benchmark etcdops against shell scripts in a new lab.
 
         inv dev.bench --what=backup
 
-    deploy: deploy and health, with 3 and with 9 hosts, compared with parallel ssh
-    scripts. backup: the time and the bytes of backup and restore, also on a slow
-    link, compared with etcdctl, scp and etcdutl.
+    deploy compares deploy and health with parallel ssh scripts, on 3 and 9 hosts.
+    backup compares the time and traffic of backup and restore with etcdctl, scp and
+    etcdutl, including on a slow link.
     """
     from .tools import bench
 
@@ -83,17 +85,17 @@ def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> Non
 
 @task(
     help={
-        "only": "Only the functions whose names begin so, such as planner._point",
-        "again": "Leave out the mutants that earlier runs have caught",
+        "only": "Only functions whose names start with this, such as planner._point",
+        "again": "Skip the mutants that earlier runs caught",
     }
 )
 def mutants(run: Run, only: str = "", again: bool = False) -> None:
-    """Plant small bugs, and see whether the tests notice.
+    """Run mutation tests to find gaps in the test suite.
 
         inv dev.mutants --again
 
-    mutmut changes the planner, retention and the formats of the WAL archive. Each
-    mutant that survives needs a test, or a reason in tests/mutants/survivors.toml.
+    mutmut mutates the planner, retention and the WAL archive formats. Each
+    surviving mutant needs a test, or a reason in tests/mutants/survivors.toml.
     """
     from .tools import mutants
 
@@ -102,18 +104,16 @@ def mutants(run: Run, only: str = "", again: bool = False) -> None:
 
 @task(
     words=True,
-    help={
-        "update": "Enter them in the tables, and run the tests of upgrades with them"
-    },
+    help={"update": "Add the new releases to the tables, and run the upgrade tests"},
 )
 def releases_(run: Run, update: bool = False) -> None:
-    """Say what changes with new releases of etcd (needs Go).
+    """Show what changes in new etcd releases (needs Go).
 
         inv dev.releases
 
-    Compares flags, defaults, metrics and messages of the newest releases with
-    those that etcdops knows, and adds the official SHA-256 sums that are missing.
-    With --update, the words after -- are given to pytest.
+    Compares the flags, defaults, metrics and messages of the latest releases with
+    those that etcdops knows, and adds any missing official SHA-256 sums. With
+    --update, arguments after -- go to pytest.
     """
     from .releases import review
 
@@ -135,12 +135,12 @@ def format_(run: Run) -> None:
 
 @task()
 def pictures_(run: Run) -> None:
-    """Draw the pictures of the docs, in a new lab.
+    """Regenerate the manual's images in a new lab.
 
         inv dev.pictures
 
-    Runs deploy, status, a dry run and a refusal on new hosts, and writes
-    docs/images/*.svg from what they print.
+    Runs deploy, status, a dry run and a refusal on new hosts, and writes their
+    output to docs/images/*.svg.
     """
     from .pictures import draw_all
 

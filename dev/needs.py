@@ -52,16 +52,16 @@ def skipped_tests(machine: Machine) -> list[SkippedTests]:
     has = {
         "Linux": machine.is_linux,
         "root": machine.is_root,
-        "the right to make namespaces": machine.has_namespaces,
+        "permission to create namespaces": machine.has_namespaces,
         "Debian or Ubuntu": machine.has_apt,
-        "the package openssh-server": machine.has_sshd,
+        "the openssh-server package": machine.has_sshd,
     }
     linux, root, namespaces, apt, sshd = has
     groups = [
         ("hosts", "the tests on real hosts", [linux, apt, root, namespaces]),
-        ("root", "a few tests of disks and shells", [linux, apt, root, namespaces]),
-        ("sshd", "the tests of SSH connections", [linux, sshd, namespaces]),
-        ("linux", "the tests of the hosts' scripts", [linux]),
+        ("root", "a few disk and shell tests", [linux, apt, root, namespaces]),
+        ("sshd", "the SSH connection tests", [linux, sshd, namespaces]),
+        ("linux", "the host script tests", [linux]),
     ]
     return [
         SkippedTests(mark, tests, missing[0])

@@ -46,7 +46,7 @@ class Part:
         if not match or not 1 <= int(match[1]) <= int(match[2]):
             raise UsageError(
                 f"there is no part '{text}'",
-                hint=f"name one from 1/{PARTS} to {PARTS}/{PARTS}, or 'commit'",
+                hint=f"pass a part from 1/{PARTS} to {PARTS}/{PARTS}, or 'commit'",
             )
         return cls(int(match[1]), int(match[2]))
 

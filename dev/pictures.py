@@ -190,7 +190,8 @@ def _output(config: Path, argv: Sequence[str]) -> str:
     output = "\n".join(lines).replace(f"{config.parent}/", "")
     if process.wait() not in {0, 3}:
         raise OpsError(
-            f"'inv {' '.join(argv)}' ended with {process.returncode}: {output.strip()}"
+            f"'inv {' '.join(argv)}' exited with status {process.returncode}:"
+            f" {output.strip()}"
         )
     return output
 

@@ -48,7 +48,7 @@ def review(run: Run, *, update: bool) -> None:
     With ``update``, also write the new versions to ``releases.LATEST_PATCHES`` and run
     ``TESTS``, which read their versions from there.
     """
-    run.ui.step("Ask for the releases of etcd")
+    run.ui.step("List the etcd releases")
     new = newer_than(releases.LATEST_PATCHES, go_modules.versions(SERVER))
     for version, known in new.items():
         run.ui.step(f"Compare etcd {version} with {known}")
@@ -58,14 +58,15 @@ def review(run: Run, *, update: bool) -> None:
         )
         for line in differences(before, after):
             run.ui.result(f"{version}: {line}")
-    run.ui.step(f"Complete {release_archives.OFFICIAL_SUMS.name}")
+    run.ui.step(f"Update {release_archives.OFFICIAL_SUMS.name}")
     try:
         run.ui.line(f"{add_sums(ReleaseSection().url)} new")
     except OpsError as error:
-        run.ui.line(f"not possible from here: {error}")
+        run.ui.line(f"could not update the checksums: {error}")
     if not new:
         run.ui.result(
-            f"etcdops knows the newest releases: {', '.join(releases.LATEST_PATCHES.values())}"
+            "etcdops knows the latest releases:"
+            f" {', '.join(releases.LATEST_PATCHES.values())}"
         )
     elif update:
         table = Path(releases.__file__)
@@ -73,17 +74,18 @@ def review(run: Run, *, update: bool) -> None:
         for version in new:
             if minor(version) not in releases.LATEST_PATCHES:
                 run.ui.result(
-                    f"{version} is of a new minor: enter it and its flags in"
+                    f"{version} is a new minor version: add it and its flags to"
                     f" {table.name} by hand"
                 )
         install(run)
-        run.ui.step(f"Test upgrades; the same again: inv test -- {' '.join(TESTS)}")
+        run.ui.step(f"Test upgrades; to repeat: inv test -- {' '.join(TESTS)}")
         call([sys.executable, "-m", "pytest", *TESTS, *run.words])
         run.ui.result(
-            "the tests passed; name the new releases in docs/limits.md, then inv test"
+            "the tests passed; list the new releases in docs/limits.md, then run inv"
+            " test"
         )
     else:
-        run.ui.result(f"new: {', '.join(new)}; inv dev.releases --update takes them")
+        run.ui.result(f"new: {', '.join(new)}; to add them: inv dev.releases --update")
 
 
 def newer_than(newest: dict[str, str], published: Iterable[str]) -> dict[str, str]:
@@ -127,7 +129,7 @@ def differences(
     """Yield what a release removed or added, with the files to review."""
     for kind, where in USED_IN.items():
         for change, texts in (
-            ("no", before[kind] - after[kind]),
+            ("removed", before[kind] - after[kind]),
             ("new", after[kind] - before[kind]),
         ):
             if texts:

@@ -104,7 +104,9 @@ def _marks(conditions: Sequence[str]) -> list[str]:
 def test(run: Run, tier: str, part: str) -> int:
     """Run the quick tests, one tier or one part, and return pytest's exit code."""
     if tier and part:
-        raise UsageError("--tier and --part exclude each other", hint="give one")
+        raise UsageError(
+            "--tier and --part cannot be combined", hint="pass only one of them"
+        )
     if part:
         return _test_part(run, part)
     if tier == "slow":
@@ -115,7 +117,7 @@ def test(run: Run, tier: str, part: str) -> int:
         return _pytest(run, _prepare(run, Selection.of_tier(tier)))
     if run.words:
         return _pytest(run, _prepare(run, Selection(QUICK)))
-    run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two processors")
+    run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two cores")
     code = _pytest(run, _prepare(run, Selection(QUICK)))
     run.ui.step("More tests, on real hosts")
     run.ui.line("every task, and the most important faults: inv test --tier=lab")
@@ -131,13 +133,13 @@ def _test_part(run: Run, text: str) -> int:
     """Run one part of the slow tests."""
     part = Part(_commit() % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
     minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / part.of)
-    run.ui.step(f"Test part {part}: about {minutes} minutes on two processors")
+    run.ui.step(f"Test part {part}: about {minutes} minutes on two cores")
     return _test_slow(run, f"--part={part}")
 
 
 def _test_scenarios(run: Run) -> int:
     """Run every slow test function with one case, which the commit selects."""
-    run.ui.step("Test every slow scenario: up to two hours on two processors")
+    run.ui.step("Test every slow scenario: up to two hours on two cores")
     return _test_slow(run, f"--rotation={_commit()}")
 
 
@@ -167,7 +169,7 @@ def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
     if not are_flaky(failed, lambda test: _pytest(run, [test]) == 0):
         return code
     for test in failed:
-        run.ui.result(f"unsteady: {test} failed, and then passed alone")
+        run.ui.result(f"flaky: {test} failed, then passed on its own")
     return 0
 
 
@@ -194,11 +196,11 @@ def _prepare(run: Run, selection: Selection) -> list[str]:
         if tests.mark == "hosts" and selection.needs_hosts:
             raise Refused(
                 f"{tests.tests} need {tests.need}",
-                hint="inv test runs those that can run",
+                hint="inv test without flags runs the tests that this machine supports",
                 kind="no-hosts-for-tests",
             )
     for tests in skipped_tests:
-        run.ui.line(f"left out: {tests.tests}, because they need {tests.need}")
+        run.ui.line(f"skipping {tests.tests}, because they need {tests.need}")
     install(run)
     return selection.arguments(skipped_tests, run.words)
 

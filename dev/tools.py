@@ -47,11 +47,13 @@ def bench(run: Run, what: str, rounds: int, size: int) -> None:
     known = sorted(path.stem for path in (ROOT / "bench").glob("*.py"))
     if what not in known:
         raise UsageError(
-            f"there is no measurement of '{what}'",
-            hint=f"there are: {', '.join(known)}",
+            f"there is no benchmark '{what}'",
+            hint=f"benchmarks: {', '.join(known)}",
         )
     if size < 0 or (size and what != "backup"):
-        raise UsageError("--size is a number of MiB, and only for --what=backup")
+        raise UsageError(
+            "--size must be a positive number of MiB, and needs --what=backup"
+        )
     arguments = [str(rounds), str(size)] if size else [str(rounds)]
     call([sys.executable, str(ROOT / "bench" / f"{what}.py"), *arguments], stdout=None)
 

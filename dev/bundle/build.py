@@ -164,7 +164,7 @@ def _compile(tree: Path, native_tree: Path) -> None:
 def _write(path: Path, executable: bytes) -> None:
     if len(executable) > MAX_SIZE:
         raise OpsError(
-            f"the executable has {len(executable)} bytes, but the limit is {MAX_SIZE}"
+            f"the executable is {len(executable)} bytes, but the limit is {MAX_SIZE}"
         )
     checksum = f"{hashlib.sha256(executable).hexdigest()}  {path.name}\n"
     path.parent.mkdir(exist_ok=True)

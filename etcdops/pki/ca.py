@@ -83,8 +83,8 @@ _SIGN_AND_ENCIPHER = x509.KeyUsage(
 _CA_USAGE = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 
 UNUSABLE_CA_HINT = (
-    "use another CA; or move this one and its key to another folder, then create a new"
-    " one: `inv gen-ca`"
+    "use a different CA; or move this CA and its key to another directory, then"
+    " create a new one: `inv gen-ca`"
 )
 
 
@@ -233,7 +233,7 @@ class CA:
         if b"PRIVATE KEY-----" in pem:
             raise PemError(
                 "certificate",
-                "holds a private key, and this file is copied to every host",
+                "contains a private key, but this file is copied to every host",
                 "move the key to the file that ends in -key.pem",
             )
         try:
@@ -253,13 +253,13 @@ class CA:
         if not matching:
             raise PemError(
                 "key",
-                "does not belong to the certificate",
+                "does not match the certificate",
                 "put the private key of this CA here",
             )
         if curve:
             raise PemError(
                 "certificate",
-                f"has a key with an elliptic curve that etcd cannot use: {curve}",
+                f"uses an elliptic curve that etcd does not support: {curve}",
                 UNUSABLE_CA_HINT,
             )
         if not issuers:
@@ -282,9 +282,10 @@ class CA:
         raise PemError(
             "certificate",
             f"the CA {validity_error(last, now)}",
-            "if the clocks of the hosts and of the control machine are right, replace"
+            "if the clocks on the hosts and the control machine are correct, replace"
             " the CA, after which every client needs new files: `inv rotate-ca`; if"
-            " there is no cluster yet, move its files away, then run `inv gen-ca`",
+            " there is no cluster yet, move the CA's files away, then run"
+            " `inv gen-ca`",
         )
 
     def issuer_for(self, request: LeafRequest, now: datetime) -> x509.Certificate:
@@ -381,7 +382,7 @@ class CA:
             certificate = read_certificate(pair.certificate_pem)
             key = request.key or load_key(pair.key_pem).public_key()
             if certificate.public_key() != key:
-                return "its key belongs to another certificate"
+                return "its key does not match the certificate"
             info = inspect(pair.certificate_pem)
         except PemError as error:
             return f"its {error.part} {error.message}"
@@ -404,11 +405,11 @@ class CA:
         extra_names = set(info.sans) - request.sans
         if extra_names and request.exact_names and self.key_pem:
             return (
-                f"it is also valid for {', '.join(sorted(extra_names))}, which config.yaml"
-                " does not name"
+                f"it is also valid for {', '.join(sorted(extra_names))}, which"
+                " config.yaml does not list"
             )
         missing_usage_names = missing_usages(certificate, USAGES[request.role])
-        return f"it is not for {missing_usage_names}" if missing_usage_names else ""
+        return f"it does not allow {missing_usage_names}" if missing_usage_names else ""
 
 
 def new_key_pem(kind: KeyKind) -> bytes:

@@ -65,17 +65,17 @@ def why_invalid_issuer(ca: x509.Certificate) -> str:
     usage = extension(ca, x509.KeyUsage)
     if not (basic and basic.ca) or (usage and not usage.key_cert_sign):
         return (
-            "is not the certificate of a CA: it needs CA:TRUE and the key usage"
+            "is not a CA certificate: it needs CA:TRUE and the key usage"
             " 'certificate sign'"
         )
     if ca.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
-        return "has a type of key that etcd cannot use: RSA-PSS"
+        return "has a key type that etcd does not support: RSA-PSS"
     if not isinstance(ca.public_key(), PublicKey):
-        return "has a type of key that etcd cannot use"
+        return "has a key type that etcd does not support"
     if missing := missing_usages(ca, USAGE_NAMES):
         return (
-            f"is a CA whose extended key usage does not allow {missing}, and members"
-            " need both"
+            f"is a CA whose extended key usage does not allow {missing}, but members"
+            " need both server and client authentication"
         )
     unknown = ", ".join(
         extension.oid.dotted_string
@@ -83,7 +83,7 @@ def why_invalid_issuer(ca: x509.Certificate) -> str:
         if extension.critical and not _is_known(extension)
     )
     if unknown:
-        return f"has a critical extension that etcd does not know: {unknown}"
+        return f"has a critical extension that etcd does not support: {unknown}"
     return ""
 
 

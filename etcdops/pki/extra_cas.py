@@ -47,8 +47,8 @@ def parse_file(content: bytes, path: Path) -> list[x509.Certificate]:
         raise UsageError(f"{path}: {message}", hint=format_hint(hint, path))
     for curve in filter(None, map(unsupported_curve, cas)):
         raise UsageError(
-            f"{path}: has a key with an elliptic curve that etcd cannot use: {curve}",
-            hint="use another CA",
+            f"{path}: uses an elliptic curve that etcd does not support: {curve}",
+            hint="use a different CA",
         )
     return cas
 

@@ -360,7 +360,7 @@ class Keystore(PkiDir):
             self._require_issuer(stem, request, why, now)
             return _Leaf(stem, request, ca, [FileAction(f"{stem}.pem", action, why)])
         if self.normalized_files(stem, pair.certificate_pem):
-            why += ", written again in a form that etcd reads"
+            why += ", rewritten in a form that etcd can read"
         items = [
             FileAction(f"{stem}.pem", action, why),
             *self._key_permission_actions(stem),
@@ -402,7 +402,7 @@ class Keystore(PkiDir):
         mode = key.stat().st_mode & 0o777 if key.exists() else 0
         if not mode & 0o077:
             return []
-        why = f"others can read it: mode {mode:04o} becomes 0600"
+        why = f"other users can access it, so mode {mode:04o} becomes 0600"
         return [FileAction(f"{stem}-key.pem", "tighten", why)]
 
     def _require_issuer(
@@ -425,7 +425,7 @@ class Keystore(PkiDir):
         if csr_path.exists():
             raise UsageError(
                 f"{certificate}: {why}",
-                hint=f"have your CA sign {csr_path}, and put its answer there",
+                hint=f"have your CA sign {csr_path}, and save the result as that .pem",
             )
         raise UsageError(
             f"{self.key(ca_stem)}: the CA's key is missing, but {stem}.pem is needed:"
@@ -452,7 +452,10 @@ def _renewal_action(
     """
     info = inspect(pair.certificate_pem)
     if since and info.not_before < since - BACKDATE:
-        return "renew", f"from before the rotation of {since:%Y-%m-%d %H:%M} UTC"
+        return (
+            "renew",
+            f"issued before the rotation that started {since:%Y-%m-%d %H:%M} UTC",
+        )
     why = _describe_validity(info.not_after, now)
     if (
         now >= renew_from(info)

@@ -94,14 +94,14 @@ class PkiDir:
                 if link.is_symlink() and not link.exists():
                     raise UsageError(
                         f"{link}: is a link to {link.readlink()}, which does not exist",
-                        hint="mount or restore what it links to, or delete the link",
+                        hint="mount or restore the link's target, or delete the link",
                     ) from None
             return None
         except OSError as error:
             culprit = path.parent if isinstance(error, NotADirectoryError) else path
             raise UsageError(
                 f"{culprit}: {error.strerror}",
-                hint="correct that, or set pki.dir in config.yaml to another folder",
+                hint="fix that, or set pki.dir in config.yaml to a different directory",
             ) from None
 
     def request(self, stem: str) -> Path:
@@ -197,8 +197,8 @@ class PkiDir:
         raise UsageError(
             f"{self.key(stem)}: its certificate {stem}.pem is missing",
             hint=(
-                f"put it beside the key, or move the key out of {self.directory} and run"
-                " `inv gen-ca`"
+                "put the certificate next to the key, or move the key out of"
+                f" {self.directory} and run `inv gen-ca`"
             ),
         )
 
@@ -213,10 +213,12 @@ class PkiDir:
         for path in sorted(certificate.parent.glob("*")):
             if _may_be_misnamed(path, stem) and has_certificate(self.read(path) or b""):
                 raise UsageError(
-                    f"{path}: {what} must be called {certificate.name}, and its key"
+                    f"{path}: {what} must be named {certificate.name}, and its key"
                     f" {self.key(stem).name}",
-                    hint="rename them; or move them to another folder if they are"
-                    " something else",
+                    hint=(
+                        "rename the files; or move them to another directory if they"
+                        " are unrelated"
+                    ),
                 )
 
     def has_interrupted_write(self, stem: str) -> bool:

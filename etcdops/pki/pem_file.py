@@ -119,14 +119,14 @@ def _file_formats(wanted: str) -> Iterator[tuple[bytes, str, str]]:
     )
     yield (
         rb".*BEGIN ([\w ]+)-+\s+M(?!.*END \1-)",
-        "it ends in the middle",
+        "it is truncated",
         "copy the whole file again",
     )
     if wanted != REQUEST:
         yield (
             rb".*BEGIN [\w ]*REQUEST-",
             "it is a signing request",
-            "have your CA sign it, and put the answer here",
+            "have your CA sign it, and put the certificate here",
         )
 
 

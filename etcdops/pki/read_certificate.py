@@ -85,7 +85,7 @@ def load_key(pem: bytes) -> PrivateKey:
 
     Raise ``PemError`` if etcd cannot use the key.
     """
-    hint = "put an unencrypted RSA, EC or Ed25519 key in PEM form here"
+    hint = "put an unencrypted RSA, EC or Ed25519 key in PEM format here"
     try:
         # Skip RSA validation, which takes 36 ms. Callers compare the key with its
         # certificate anyway.
@@ -97,7 +97,7 @@ def load_key(pem: bytes) -> PrivateKey:
     except PARSE_ERRORS:
         raise PemError("key", *explain(pem, KEY)) from None
     if not isinstance(key, PrivateKey):
-        raise PemError("key", "is of a type that etcd cannot use", hint)
+        raise PemError("key", "is of a type that etcd does not support", hint)
     return key
 
 

@@ -57,8 +57,8 @@ def _load(der: bytes, name: str) -> x509.CertificateRevocationList:
         return x509.load_der_x509_crl(der)
     except ValueError:
         raise UsageError(
-            f"{name}: is not a revocation list in DER",
-            hint="put back the file from a backup",
+            f"{name}: is not a revocation list in DER format",
+            hint="restore the file from a backup",
         ) from None
 
 

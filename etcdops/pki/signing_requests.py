@@ -69,15 +69,16 @@ def read_key(csr_pem: bytes, name: str) -> PublicKey:
         ) from None
     if not signed:
         raise UsageError(
-            f"{name}: was changed after it was signed", hint="make a new request"
+            f"{name}: its signature is invalid, so it may have been modified",
+            hint="create a new request",
         )
     if isinstance(key, PublicKey) and _is_supported_key(key):
         return key
     raise UsageError(
-        f"{name}: has a type of key that etcd cannot use",
+        f"{name}: has an unsupported key type or size",
         hint=(
-            f"make one with an RSA key of {MIN_RSA_BITS} bits or more, a key for the"
-            " curve P-256, or an Ed25519 key"
+            f"create a request with an RSA key of at least {MIN_RSA_BITS} bits, a"
+            " P-256 key, or an Ed25519 key"
         ),
     )
 

@@ -44,7 +44,7 @@ def add(
     )
     if read_only and wanted.program:
         raise UsageError(
-            f"--read-only does not fit {wanted.program}", hint="leave it out"
+            f"--read-only cannot be used with {wanted.program}", hint="omit --read-only"
         )
     directory = application.client_dir(keystore, name)
     request = _read_request(csr, directory) if csr else b""
@@ -88,7 +88,7 @@ def add(
         return
 
     section = wanted.kind.section
-    copy_note = f"; {section} says where to copy them" if section else ""
+    copy_note = f"; {section} explains where to copy them" if section else ""
     run.ui.result(f"the files that {name} needs are in {shown}{copy_note}")
     run.ui.result(wanted.describe(access.on))
 
@@ -99,8 +99,8 @@ def _require_ca(run: Run) -> None:
         raise UsageError(
             f"{run.config.pki.dir}: there is no CA",
             hint=(
-                "copy the folder from the machine that has deployed the cluster; for a"
-                " new cluster: `inv deploy`"
+                "copy this directory from the machine that deployed the cluster; for"
+                " a new cluster: `inv deploy`"
             ),
         )
 
@@ -136,13 +136,13 @@ def _read_request(name: str, directory: Path) -> bytes:
     except OSError as error:
         raise UsageError(
             f"--csr={name}: {error.strerror or error}",
-            hint="name the file with the request",
+            hint="pass the path of the signing request",
         ) from None
     read_key(request, str(path))
     key = directory / "client-key.pem"
     if key.exists():
         raise UsageError(
-            f"{key}: this application already has a key from here",
+            f"{key}: this application already has a key that was generated here",
             hint="delete this file first",
         )
     return request

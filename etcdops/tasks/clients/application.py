@@ -113,8 +113,8 @@ class Application(BaseModel):
         """Return a one-line description of the application's permissions."""
         if self.rights == "root":
             return (
-                f"{self.name} can do everything: {self.program} compacts the history,"
-                " and only root may do that"
+                f"{self.name} has full access: {self.program} compacts the history,"
+                " which only root may do"
             )
         verb = "read" if self.rights == "read" else "read and write"
         keys = self.prefix
@@ -122,11 +122,11 @@ class Application(BaseModel):
             keys += f" or {self.kind.extra_write_prefix}"
         if self.kind.extra_read_key:
             keys += f", and read the key {self.kind.extra_read_key}"
-        limited = f"{verb} the keys that begin with {keys}, and no others"
+        limited = f"{verb} the keys that start with {keys}, and no others"
         if auth_is_on:
             return f"{self.name} can {limited}"
         return (
-            f"{self.name} can do everything, as every client, because authentication"
+            f"{self.name} has full access, like every client, because authentication"
             f" is off; after auth-enable it can {limited}"
         )
 
@@ -140,7 +140,7 @@ class Application(BaseModel):
         if self.kind.prefix or not self.prefix[-1].isalnum():
             return ""
         return (
-            f"{self.prefix!r} also covers keys such as {self.prefix}2;"
+            f"{self.prefix!r} also matches keys such as {self.prefix}2;"
             f" --prefix={self.prefix}/ does not"
         )
 
@@ -160,7 +160,7 @@ def from_options(
     """
     if name == PROMETHEUS:
         raise UsageError(
-            f"{name} is not added as an application",
+            f"{name} cannot be added as an application",
             hint="to write its certificate, rules and dashboard: `inv monitoring`",
         )
     if read_only is None:
@@ -172,7 +172,7 @@ def from_options(
     if program and program not in PROGRAMS:
         raise UsageError(
             f"--for={program}: unknown program",
-            hint=f"one of {', '.join(PROGRAMS)}; or leave --for out",
+            hint=f"use one of {', '.join(PROGRAMS)}; or omit --for",
         )
     profile = PROGRAMS.get(program, GENERIC_PROGRAM)
     if not prefix:
@@ -187,10 +187,10 @@ def from_options(
     if not prefix:
         raise UsageError(
             "--prefix is missing",
-            hint=f"pass how the keys of {name} begin: --prefix=PREFIX",
+            hint=f"pass the key prefix of {name}: --prefix=PREFIX",
         )
     if why := prefix_error(profile, prefix):
-        raise UsageError(f"--prefix={prefix} does not fit {program}", hint=why)
+        raise UsageError(f"--prefix={prefix} cannot be used with {program}", hint=why)
     try:
         wanted = Application(
             name=name, prefix=prefix, program=program, read_only=read_only
@@ -200,13 +200,14 @@ def from_options(
         # Prefer a validator's own exception, whose text pydantic prefixes in "msg".
         reason = first_error.get("ctx", {}).get("error", first_error["msg"])
         raise UsageError(
-            f"{first_error['input']!r} cannot be the {first_error['loc'][0]} of an application",
+            f"{first_error['input']!r} is not a valid {first_error['loc'][0]} for an"
+            " application",
             hint=str(reason),
         ) from None
     reserved = {ROOT, config.auth.user, *config.names}
     if name in reserved or name.startswith("etcdops"):
         raise UsageError(
-            f"{name} is the name of a member or of a user of etcdops",
+            f"the name {name} is reserved for a member or for a user of etcdops itself",
             hint="choose another name",
         )
     return wanted
@@ -218,9 +219,9 @@ def prefix_error(program: Program, prefix: str) -> str:
     if not default_prefix or prefix == default_prefix:
         return ""
     if not program.allows_custom_prefix:
-        return f"its keys always begin with {default_prefix}"
+        return f"its keys always start with {default_prefix}"
     if prefix.startswith("/") is not default_prefix.startswith("/"):
-        return f"its keys begin as in {default_prefix}: look at the slash"
+        return f"its keys look like {default_prefix}: check the leading slash"
     return ""
 
 
@@ -267,10 +268,10 @@ def read(keystore: Keystore, name: str) -> Application | None:
     # On a case-insensitive file system, as on most Macs, both names share a directory.
     if application.name != name and application.name.lower() == name.lower():
         raise UsageError(
-            f"{name} has the same folder as the application {application.name}",
+            f"{name} would share a directory with the application {application.name}",
             hint=(
-                "write the name like this; a new application needs one that differs in"
-                " more than capitals"
+                "use that spelling; the name of a new application must differ by more"
+                " than case"
             ),
         )
     return application
@@ -295,7 +296,7 @@ def find(keystore: Keystore, name: str) -> Application:
         return application
     known = ", ".join(application.name for application in read_all(keystore))
     raise UsageError(
-        f"no application is called '{name}'",
+        f"there is no application named '{name}'",
         hint=(
             f"applications: {known or 'none'}; to lock out a person who had a copy of"
             " pki/, after which every client needs new files: `inv rotate-ca`"

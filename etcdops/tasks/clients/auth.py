@@ -87,15 +87,15 @@ def auth_enable(run: Run) -> None:
         if client.kind.uses_gateway:
             directory = application.display_dir(run.config, client.name)
             run.ui.warn(
-                f"{client.name} must log in with a password from then on; it is in"
-                f" {directory}/{passwords.PASSWORD}"
+                f"{client.name} must log in with a password once authentication is on;"
+                f" it is in {directory}/{passwords.PASSWORD}"
             )
     question = (
-        f"From then on, cluster {run.config.cluster.name} refuses clients that do not"
-        f" log in as a user of etcd; {login_summary}"
+        f"Cluster {run.config.cluster.name} will reject clients that do not log in as"
+        f" an etcd user; {login_summary}"
     )
     if usage.clients:
-        question += f"; connected now: {', '.join(usage.clients)}"
+        question += f"; currently connected: {', '.join(usage.clients)}"
 
     def ask() -> None:
         credentials.confirm_password(user, password_prompt())
@@ -104,7 +104,8 @@ def auth_enable(run: Run) -> None:
     steps = _enable_steps(run, access.users)
     if execute_plan(run, steps, ask, effects=[NewLogin()]) is not None:
         run.ui.result(
-            f"authentication is on, and tested on {', '.join(run.names)}; {login_summary}"
+            f"authentication is on and was tested on {', '.join(run.names)};"
+            f" {login_summary}"
         )
 
 
@@ -156,7 +157,7 @@ def _disable_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
         outcome = _roll_back_auth(run, rescue)
         if isinstance(error, OpsError):
             raise OpsError(
-                f"authentication was not turned on: {error.summary}", hint=outcome
+                f"could not turn authentication on: {error.summary}", hint=outcome
             ) from None
         run.ui.line(outcome)
         raise
@@ -175,12 +176,12 @@ def _detect_interrupted_lockout(run: Run) -> credentials.Denied | None:
 def _undo_interrupted_run(run: Run, denied: credentials.Denied) -> None:
     """Turn authentication off, then raise an error that explains why."""
     run.ui.step(
-        "An earlier run was interrupted, and etcd refuses the login: turn"
-        " authentication off again"
+        "Turn authentication off again: an earlier run was interrupted, and etcd"
+        " rejects the login"
     )
     rescue = Credentials(RESCUE_USER, _rescue_file(run).read_text().strip())
     raise OpsError(
-        f"an earlier run that was interrupted had turned authentication on: {denied}",
+        f"an earlier, interrupted run had turned authentication on: {denied}",
         hint=_roll_back_auth(run, rescue),
     )
 
@@ -192,13 +193,13 @@ def auth_disable(run: Run) -> None:
         run.ui.result("nothing to do: authentication is off")
         return
     who = (
-        "with a certificate of its CA"
+        "with a certificate from its CA"
         if run.config.cluster.tls
         else "that can reach it"
     )
     question = (
-        f"Every client {who} can read and write all of cluster"
-        f" {run.config.cluster.name} from then on"
+        f"Every client {who} will be able to read and write all keys in cluster"
+        f" {run.config.cluster.name}"
     )
     step = _etcdctl_step(run, "auth", "disable")
     if (
@@ -216,7 +217,7 @@ def auth_disable(run: Run) -> None:
             "authentication was turned off, but is still on for some members",
             hint="`inv status`",
         )
-    run.ui.result("authentication is off; users and roles stay")
+    run.ui.result("authentication is off; users and roles are kept")
 
 
 def user_commands(
@@ -277,7 +278,7 @@ def _roll_back_auth(run: Run, rescue: Credentials) -> str:
                     run.fleet[name].run_with_credentials(DISABLE_AUTH_SCRIPT, user=user)
                     _rescue_file(run).unlink(missing_ok=True)
                     password = (
-                        f"; {task_user} has the password that you gave"
+                        f"; {task_user} has the password that you entered"
                         if task_user
                         else ""
                     )

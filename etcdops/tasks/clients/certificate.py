@@ -43,7 +43,7 @@ def renew(run: Run, name: str = "") -> None:
         run.ui.result(f"renewed {client.name}: copy {directory}/*.pem to its host")
         if client.kind.uses_gateway:
             run.ui.line(
-                "its password stays; for a new one:"
+                "its password is unchanged; for a new one:"
                 f" `inv client.renew {client.name} --password`"
             )
 
@@ -51,7 +51,7 @@ def renew(run: Run, name: str = "") -> None:
     for client in clients:
         if application.is_revoked(keystore, client.name):
             revoked = Refused(
-                f"{client.name} is revoked, so its certificate is not renewed",
+                f"{client.name} is revoked, so its certificate was not renewed",
                 hint=f"to give it access again: `inv client.add {client.name}`",
                 kind="client-revoked",
             )
@@ -62,7 +62,7 @@ def renew(run: Run, name: str = "") -> None:
             lines = [f"{item.action}  {pki}/{item.path}" for item in items]
             steps.append(Step(lines, partial(renew_one, client)))
     if execute_plan(run, steps, effects=()) is not None and not steps:
-        run.ui.result("nothing to do: no certificate of an application expires soon")
+        run.ui.result("nothing to do: no application certificate expires soon")
 
 
 def plan(

@@ -32,7 +32,7 @@ def list_(run: Run) -> None:
     def show() -> None:
         if not rows:
             run.ui.result(
-                "no application has a certificate from here; to make one:"
+                "no applications have been added from this directory; to add one:"
                 " `inv client.add NAME --prefix=/NAME/`"
             )
             return
@@ -49,21 +49,21 @@ def list_(run: Run) -> None:
         run.ui.table(("name", "prefix", "rights", "days left", "cluster"), lines)
         if access and not access.on:
             run.ui.warn(
-                "authentication is off, so each of them can do everything; to change"
-                " that: `inv auth-enable`"
+                "authentication is off, so every application has full access; to"
+                " change that: `inv auth-enable`"
             )
 
     document = {"authentication": access.on if access else None, "clients": rows}
     run.emit(document | {"other_users": other_users}, show)
     if other_users:
         run.ui.warn(
-            f"etcd has users that {run.config.pki.dir} does not know:"
+            f"etcd has users that are not recorded in {run.config.pki.dir}:"
             f" {', '.join(other_users)}; {users_and_roles.ADDED_ELSEWHERE_HINT}"
         )
     if query_error and clients:
         raise query_error
     if query_error:
-        run.ui.warn(f"it is not known which users etcd has: {query_error}")
+        run.ui.warn(f"could not list etcd's users: {query_error}")
 
 
 def _row(

@@ -39,8 +39,8 @@ def lockouts_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
             "without TLS there are no certificates, so etcdops needs a user and a"
             " password to log in",
             hint=(
-                "set auth.user in config.yaml, for example to root; give its password"
-                f" in {PASSWORD_ENV_VAR}, or when asked"
+                "set auth.user in config.yaml, for example to root; provide its"
+                f" password in {PASSWORD_ENV_VAR} or at the prompt"
             ),
             kind="password-needed",
         )
@@ -48,7 +48,7 @@ def lockouts_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
         if paths.BACKUP_SERVICE in fact.paths:
             yield fact.refused(
                 "its scheduled backups would fail: without TLS they need a password,"
-                " and etcdops stores none on a host",
+                " and etcdops does not store passwords on hosts",
                 "`inv snapshot.unschedule`; run the backup task from cron instead",
                 kind="schedule-needs-password",
             )
@@ -65,22 +65,23 @@ def task_lockouts(
         yield from lockouts_without_tls(run, facts)
     if any(char.isspace() for char in user.password):
         yield Refused(
-            "the password contains a space, and etcdctl only reads what is before it",
-            hint="choose another",
+            "the password contains whitespace, and etcdctl would read only the part"
+            " before it",
+            hint="choose a different password",
             kind="space-in-password",
         )
     for name, state in states.items():
         fact = facts[name]
         if needs_certificate and not state.accepts_certificates:
             yield fact.refused(
-                "etcd does not accept certificates here: it was started without"
-                " client-cert-auth",
+                "etcd does not accept client certificates here: it was started"
+                " without client-cert-auth",
                 "`inv deploy`",
                 kind="no-client-cert-auth",
             )
         elif needs_certificate and state.common_name != ROOT:
             yield fact.refused(
-                "the certificate of etcdctl on this host is for the user"
+                "etcdctl's certificate on this host is for the user"
                 f" {state.common_name or '(none)'}, not {ROOT}",
                 "`inv deploy`",
                 kind="certificate-not-root",
@@ -88,7 +89,8 @@ def task_lockouts(
         is_scheduled = tls and paths.BACKUP_SERVICE in fact.paths
         if is_scheduled and diff(backup_units.resources(run.config, fact), fact):
             yield fact.refused(
-                "its scheduled backups would fail: what makes them is out of date",
+                "its scheduled backups would fail: their script or units are out of"
+                " date",
                 "`inv snapshot.schedule`",
                 kind="schedule-outdated",
             )
@@ -149,21 +151,21 @@ def program_lockouts(
         ]
         if refused and not (program.rights == ROOT and ROOT in roles):
             yield Refused(
-                f"{name} has keys in this cluster, and would be refused: no user of"
-                f" etcd has a role for {refused[0]}",
+                f"{name} has keys in this cluster and would be locked out: no etcd"
+                f" user has a role that covers {refused[0]}",
                 hint=(
-                    f"`inv client.add {name}`; give it the new files if it still runs;"
-                    " without TLS: docs/access.md says how"
+                    f"`inv client.add {name}`; give it the new files if it is still in"
+                    " use; without TLS: see docs/access.md"
                 ),
                 kind="keys-without-role",
             )
     for client in usage.applications:
         if client.name not in access.users:
             yield Refused(
-                f"{client.name} would be refused: etcd has no user for it, as after the"
-                " restore of a backup from before it",
+                f"{client.name} would be locked out: etcd has no user for it, perhaps"
+                " because an older backup was restored",
                 hint=(
-                    f"`inv client.add {client.name}`; or, if it is gone:"
+                    f"`inv client.add {client.name}`; or, if it is no longer in use:"
                     f" `inv client.revoke {client.name}`"
                 ),
                 kind="client-without-user",

@@ -81,9 +81,11 @@ def revoke(run: Run, name: str) -> None:
             lambda: _finish(run, name),
         ),
     ]
-    question = f"{name} loses its access to cluster {run.config.cluster.name} for good"
+    question = (
+        f"{name} will permanently lose access to cluster {run.config.cluster.name}"
+    )
     if restarts:
-        question += f"; {', '.join(restarts)} restart for that, one at a time"
+        question += f"; this restarts {', '.join(restarts)}, one at a time"
     ask = partial(run.confirm, question)
     effects: list[Effect] = [ClientImpact.RESTARTS] if restarts else []
     if client := application.read(keystore, name):
@@ -92,14 +94,14 @@ def revoke(run: Run, name: str) -> None:
         return
     if run.sync.issued is None:
         run.ui.result(
-            f"if another copy of {run.config.pki.dir} has renewed its certificate, the"
-            " new one is not revoked: run the same command there, too; if that copy is"
-            f" lost, {revoke_member.ROTATE_CA_HINT}"
+            "if its certificate was renewed from another copy of"
+            f" {run.config.pki.dir}, the new one is not revoked: run the same command"
+            f" there too; if that copy is lost, {revoke_member.ROTATE_CA_HINT}"
         )
     if not restarts:
         run.ui.result(
-            f"connections that {name} has open now stay open until the members"
-            " restart; to restart them: `inv restart`"
+            f"existing connections from {name} stay open until the members restart; to"
+            " restart them: `inv restart`"
         )
 
 
@@ -166,7 +168,7 @@ def _refusals(run: Run, plan: deploy.DeployPlan, *, resumes: bool) -> Iterator[R
     """
     if setting := revoke_member.custom_crl_setting(run):
         yield Refused(
-            f"cluster.settings has a {setting} of your own",
+            f"cluster.settings has a custom {setting}",
             hint=(
                 "add the certificate to that list yourself; or remove the setting,"
                 " then run `inv deploy`"
@@ -175,14 +177,15 @@ def _refusals(run: Run, plan: deploy.DeployPlan, *, resumes: bool) -> Iterator[R
         )
     elif not resumes and not _is_as_configured(run, plan):
         yield Refused(
-            "the hosts are not as in config.yaml, and this would change that, too",
+            "the hosts differ from config.yaml, and revoking would apply those"
+            " changes too",
             hint="first run `inv deploy`",
             kind="other-changes",
         )
     elif not resumes:
         for host in plan.start:
             yield Refused(
-                "etcd does not run, or is just starting",
+                "etcd is not running, or is still starting",
                 host=host,
                 hint="`inv start`",
                 kind="member-down",
@@ -196,7 +199,7 @@ def _finish(run: Run, name: str) -> None:
     revoke_member.set_aside(
         keystore.directory, application.client_dir(keystore, name), run.now()
     )
-    run.ui.result(f"{name} has no access any more{tested}")
+    run.ui.result(f"{name} no longer has access{tested}")
 
 
 def _verify_revoked(run: Run, name: str) -> str:
@@ -215,11 +218,11 @@ def _verify_revoked(run: Run, name: str) -> str:
         if has_key and not handshake.check_access(host, endpoint, revoked).refusal:
             yield f"{host.name} still accepts the certificate of {name}"
         if why := handshake.check_access(host, endpoint, valid).refusal:
-            yield f"{host.name} refuses a good certificate, too: {why}"
+            yield f"{host.name} also rejects a valid certificate: {why}"
 
     tls_checks.wait_until_correct(run, errors)
     return (
-        f": {', '.join(run.names)} refuse its certificate"
+        f": its certificate is rejected by {', '.join(run.names)}"
         if has_key
-        else "; its key is not here to test that"
+        else "; this was not tested, because its key is not on this machine"
     )

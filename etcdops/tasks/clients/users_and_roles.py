@@ -32,7 +32,8 @@ for name; do
 done
 """
 ADDED_ELSEWHERE_HINT = (
-    "if client.add has run with another copy of it, get that: docs/install.md#a-team"
+    "if client.add was run from another copy of that directory, get that copy:"
+    " docs/install.md#a-team"
 )
 # The values of etcd's Permission.Type enum.
 READ = 0
@@ -192,7 +193,7 @@ def conflict_refusals(wanted: Application, access: Access) -> Iterator[Refused]:
     A new application would otherwise inherit those permissions.
     """
     name = wanted.name
-    hint = "choose another name; or delete it first, if nobody uses it"
+    hint = "choose another name; or delete it first if it is unused"
     if others := _extra_roles(wanted, access):
         yield Refused(
             f"etcd already has a user {name}, with the role {', '.join(others)}",
@@ -201,7 +202,7 @@ def conflict_refusals(wanted: Application, access: Access) -> Iterator[Refused]:
         )
     if wanted.role == name and _has_extra_permissions(wanted, access):
         yield Refused(
-            f"etcd already has a role {name}, with other rights",
+            f"etcd already has a role {name}, with different permissions",
             hint=f"{hint}: `inv etcdctl role delete {name}`",
             kind="role-exists",
         )
@@ -222,7 +223,7 @@ def _has_extra_permissions(wanted: Application, access: Access) -> bool:
 def difference(wanted: Application, access: Access) -> str:
     """Describe how the cluster differs from the application's record, or return ''."""
     if wanted.name not in access.users:
-        return "has no user for it"
+        return "user is missing"
     granted = access.roles.get(wanted.name, ())
     needed = required_permissions(wanted)
     # Read-write access includes read access.
@@ -232,13 +233,13 @@ def difference(wanted: Application, access: Access) -> str:
         if permission.kind == READWRITE
     ]
     if plan(wanted, replace(access, roles={wanted.name: [*granted, *reads]})):
-        return "gives it fewer rights"
+        return "permissions are missing"
     extras = _extra_roles(wanted, access)
     for permission in granted:
         if permission not in needed:
             is_own = replace(permission, kind=READ) in needed
-            extras.append("the right to write" if is_own else "other keys")
-    return f"gives it more: {', '.join(dict.fromkeys(extras))}" if extras else ""
+            extras.append("write access" if is_own else "other keys")
+    return f"extra permissions: {', '.join(dict.fromkeys(extras))}" if extras else ""
 
 
 def step(

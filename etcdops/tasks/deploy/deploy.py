@@ -124,7 +124,7 @@ def update_timers(
 def skipped_comparisons(run: Run, facts: Facts) -> Iterator[str]:
     """Yield what cannot be compared with the hosts because secrets are missing here."""
     if _is_dry_run_without_pki(run, facts):
-        yield f"CAs, certificates and revocations: {run.config.pki.dir} is not here"
+        yield f"CAs, certificates and revocations: {run.config.pki.dir} is missing"
     if any(paths.BACKUP_TIMER in fact.paths for fact in facts.values()):
         yield from filter(None, [why_unreadable(run.config)])
 
@@ -203,8 +203,8 @@ class DeployPlan:
             lines[name].append(f"systemctl restart etcd  ({why})")
         for name in self.joining:
             lines[name].append(
-                "once it has joined: /etc/etcd/identity.json, and initial-cluster-state"
-                " existing"
+                "once it has joined: write /etc/etcd/identity.json and set"
+                " initial-cluster-state to existing"
             )
         return lines
 
@@ -372,7 +372,9 @@ def _restart_reason(host_state: desired.DesiredHost, changes: Sequence[Change]) 
     if not host_state.facts.is_running:
         return ""
     gets_release = host_changes.release_changes(changes)
-    other_archive = "its release comes from another archive" if gets_release else ""
+    other_archive = (
+        "its release was installed from a different archive" if gets_release else ""
+    )
     return desired.restart_reason(host_state, sends_cas=True) or other_archive
 
 
@@ -464,9 +466,9 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
         )
     if hosts := plan.with_newer_certificates:
         run.ui.warn(
-            f"the certificates on {', '.join(hosts)} stay: they are of a later"
-            f" generation than those in {run.config.pki.dir}, which may be an old"
-            " copy; to replace them: `inv rotate-certs`"
+            f"keeping the certificates on {', '.join(hosts)}: they are newer than"
+            f" those in {run.config.pki.dir}, which may be stale; to replace them:"
+            " `inv rotate-certs`"
         )
     for what in plan.not_compared:
         run.ui.warn(f"not compared with the hosts: {what}")
@@ -684,7 +686,7 @@ def change_files(
     if withheld:
         raise Unhealthy(
             f"{run.config.pki.dir} has different CAs or revocations than"
-            f" {', '.join(withheld)}, and an unattended run does not decide whom the"
+            f" {', '.join(withheld)}, and an unattended run does not change whom the"
             " hosts trust",
             hint="if this directory is current: `inv deploy`",
         )

@@ -25,13 +25,13 @@ def confirm_empty_cluster(run: Run) -> None:
     creates = "deploy creates a new, empty cluster"
     if catalog.listing.is_missing:
         run.ui.warn(
-            f"{creates}, and {where} does not exist; if you expected backups there:"
-            f" {MISSING_STORE_HINT}, then `inv restore latest`"
+            f"{creates}, and {where} does not exist; {MISSING_STORE_HINT}, then"
+            " `inv restore latest`"
         )
     elif catalog.history.has_data:
         run.ui.warn(
             f"{creates}, although {where} has backups of {catalog.cluster}; to restore"
-            " that data instead, without any writes that the store lacks:"
+            " that data instead, without any writes that never reached the store:"
             " `inv restore latest`"
         )
         if sys.stdin.isatty():

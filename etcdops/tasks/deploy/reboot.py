@@ -79,14 +79,14 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     if here := [name for name in names if facts[name].boot_id == _local_boot_id()]:
         names = [name for name in names if name not in here]
         run.ui.warn(
-            f"{here[0]} is the control machine, so it is left out: reboot it yourself"
-            " when this is done"
+            f"skipping {here[0]} because it is the control machine: reboot it yourself"
+            " afterward"
         )
     if not names:
         no_plan: dict[str, object] = {"plan": []} if run.dry_run else {}
         run.emit(
             {"rebooted": [], "seconds": 0.0, **no_plan},
-            "nothing to do: no host asks for a reboot",
+            "nothing to do: no host needs a reboot",
         )
         return
     preflight.refuse(preflight.restart_safety.unsafe_reboot(facts, names))
@@ -119,7 +119,7 @@ def _refuse_closed_ports(run: Run, names: Sequence[str]) -> None:
     reasons = ports.harmful(ports.find_closed(run, run.names))
     hosts = ports.read_firewalls(run, names)
     for error in hosts.errors.values():
-        run.ui.warn(f"{error}; so nobody knows whether its ports stay open")
+        run.ui.warn(f"{error}; could not check whether its ports will stay open")
     for name, host in hosts.items():
         reasons += closed_ports.after_boot(run.config, name, host)
     ports.refuse(reasons)
@@ -153,7 +153,7 @@ class RebootPlan:
     def _host_steps(self, name: str, _: Sequence[str]) -> list[Step]:
         why = self.facts[name].wants_reboot
         if self.if_needed and not why:
-            why = "if it asks for that then"
+            why = "if it needs one by then"
         change = f"systemctl reboot  ({why})" if why else "systemctl reboot"
         reboot = Step.on([name], change, lambda: self._reboot(name))
         if not self.before:
@@ -199,7 +199,7 @@ def _pending_from_interrupted_run(run: Run, facts: Facts) -> list[str]:
     pending = pending_hosts(markers, facts)
     if pending:
         run.ui.line(
-            f"an earlier run has rebooted the others; left: {', '.join(pending)}"
+            f"an earlier run rebooted the other hosts; remaining: {', '.join(pending)}"
         )
     return pending
 
@@ -217,7 +217,7 @@ def _run_before_command(run: Run, name: str, command: str) -> None:
         raise HostError(
             f"not rebooted, because the command failed: {cause(error).message}",
             host=name,
-            hint=f"correct that on the host, then `{run.command}`",
+            hint=f"fix that on the host, then `{run.command}`",
         ) from None
 
 
@@ -250,8 +250,8 @@ def _reboot_host(run: Run, name: str) -> None:
                 return future.result()
 
     still_booting = Reason(
-        f"{name} has not booted yet; it gets up to {BOOT_TIMEOUT / 60:.0f} min, and Ctrl-C ends"
-        " the wait"
+        f"{name} has not booted yet; waiting up to {BOOT_TIMEOUT / 60:.0f} min, or"
+        " press Ctrl-C to stop"
     )
     # Allow Ctrl-C here: the host boots without our help, and may never come back.
     with run.interrupts.allow(f"{name} is still booting"):
@@ -270,7 +270,7 @@ def _wait_until_serving(run: Run, name: str) -> None:
 
     The ports are tested last, so that the host's network and firewall are up by then.
     """
-    outcome = f"{name} has booted, and no further host was rebooted"
+    outcome = f"{name} has booted, but no further hosts were rebooted"
     ports.read_firewalls(run, [name])  # blocks until firewalld has loaded its rules
     try:
         health_gate.wait_healthy(run, settle=health_gate.SETTLE)

@@ -52,7 +52,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     """
     if members:
         if not start_existing_members(run, (), members) and not run.dry_run:
-            run.ui.result(f"nothing to do: etcd runs on {', '.join(members)}")
+            run.ui.result(f"nothing to do: etcd is running on {', '.join(members)}")
         return
     started = time.monotonic()
     run.announce_inspection()
@@ -68,8 +68,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         if not run.dry_run:
             health_gate.wait_healthy(run)
             run.ui.result(
-                f"{count(len(run.names), 'member')} healthy, with their old setup; to"
-                " replace it: `inv deploy`"
+                f"{count(len(run.names), 'member')} healthy, with their original"
+                " setup; to replace it: `inv deploy`"
             )
         return
     if _is_down_between_releases(run.config, facts):
@@ -77,8 +77,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         if not run.dry_run:
             health_gate.wait_healthy(run)
         run.ui.warn(
-            "not all members have the release of config.yaml; to finish an interrupted"
-            " change: `inv upgrade`; or `inv downgrade`"
+            "some members do not have the release in config.yaml; to finish an"
+            " interrupted change: `inv upgrade`; or `inv downgrade`"
         )
         return
     preflight.refuse(preflight.for_deploy(run.config, facts))
@@ -175,7 +175,7 @@ def start_existing_members(
     ]
     started = ", ".join([*stopped, *hanging])
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
-        run.ui.result(f"etcd runs on {started}")
+        run.ui.result(f"etcd is running on {started}")
     return bool(started)
 
 
@@ -203,7 +203,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
             run.announce(ClientImpact.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
-            f" {run.config.cluster.name} is down until you start it"
+            f" {run.config.cluster.name} will be down until you start it"
         )
     facts = run.fleet.all(read_facts)
     _require_deployed(run, facts)
@@ -216,7 +216,11 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     step = stop_step(run, names, facts)
     if execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION]) is None:
         return
-    done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
+    done = (
+        f"{', '.join(names)} stopped, and the other members are still serving"
+        if members
+        else "stopped"
+    )
     run.ui.result(f"{done}; to start it again: `inv start`")
 
 
@@ -239,7 +243,7 @@ def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> N
     """Raise ``Refused`` if the cluster needs these members to accept writes."""
     if len(run.names) - len(members) < quorum(len(run.names)):
         raise Refused(
-            f"without {', '.join(members)}, the cluster has no quorum",
+            f"without {', '.join(members)}, the cluster would have no quorum",
             hint="to stop the whole cluster: `inv stop`",
             kind="would-lose-quorum",
         )

@@ -102,7 +102,7 @@ def unused_in_config(config: Config) -> Iterator[UnusedSetting]:
         yield UnusedSetting("release.url", "release.archive is used instead")
     if copy_of := config.copy_of:
         if copy_of.cluster == cluster.name:
-            why = "it names this cluster itself"
+            why = "it refers to this cluster itself"
             yield UnusedSetting(
                 "copy_of", why, f"correct copy_of.cluster, or {REMOVE_HINT}"
             )
@@ -111,7 +111,7 @@ def unused_in_config(config: Config) -> Iterator[UnusedSetting]:
             yield UnusedSetting("copy_of.dir", f"copy_of.{store} is used instead")
     pki = config.pki
     if "leaf_lifetime" in pki.model_fields_set and pki.leaf_lifetime > pki.ca_lifetime:
-        why = "a certificate ends with its CA, and pki.ca_lifetime is shorter"
+        why = "a certificate cannot outlive its CA, and pki.ca_lifetime is shorter"
         yield UnusedSetting("pki.leaf_lifetime", why, "correct one of them")
     for key in sorted(config.upkeep.model_fields_set & {"backup", "drill"}):
         if getattr(config.upkeep, key) < config.upkeep.every:
@@ -123,7 +123,7 @@ def unused_on_hosts(config: Config, facts: Facts) -> Iterator[UnusedSetting]:
     """Yield the settings for timers that are not installed on the hosts."""
     for name, fact in facts.items():
         if config.backup.schedule.model_fields_set and paths.BACKUP not in fact.paths:
-            why = "its host has no timer for backups"
+            why = "its host has no backup timer"
             hint = f"`inv snapshot.schedule`; or {REMOVE_HINT}"
             yield UnusedSetting(
                 "backup.schedule", why, hint, name, needs_attention=True
@@ -135,7 +135,7 @@ def unused_on_hosts(config: Config, facts: Facts) -> Iterator[UnusedSetting]:
             )
     has_timers = any(paths.BACKUP in fact.paths for fact in facts.values())
     if config.notify and facts and not has_timers and not _runs_upkeep(config):
-        why = "the hosts make no backups, and upkeep does not run on this machine"
+        why = "the hosts take no backups, and upkeep does not run on this machine"
         yield UnusedSetting(
             "notify", why, "`inv snapshot.schedule`; and `inv upkeep.schedule`"
         )
@@ -153,13 +153,13 @@ def unused_on_control_machine(config: Config) -> Iterator[UnusedSetting]:
             why = "nothing on this machine archives the WAL"
             yield UnusedSetting("backup.continuous", why, schedule)
     if _is_missing_text(units.timer, f"Every {format_duration(config.upkeep.every)}:"):
-        why = "the timer has another interval"
+        why = "the installed timer has a different interval"
         yield UnusedSetting(
             "upkeep.every", why, "`inv upkeep.schedule`", needs_attention=True
         )
     url = config.monitoring.runbook_url
     if url and _is_missing_text(config.resolve("monitoring/rules.yml"), f"{url}#"):
-        why = "monitoring/rules.yml does not have it"
+        why = "monitoring/rules.yml does not contain it"
         yield UnusedSetting("monitoring.runbook_url", why, "`inv monitoring`")
     if config.ssh.key and not _exists(config.resolve(config.ssh.key)):
         yield UnusedSetting(
@@ -197,7 +197,7 @@ def unused_in_firewall(
 
     if firewall is None:
         yield unused(
-            "neither firewalld nor ufw is on", f"turn one on, or {REMOVE_HINT}"
+            "neither firewalld nor ufw is enabled", f"enable one, or {REMOVE_HINT}"
         )
         return
     port = config.member(name).client_endpoint.port
@@ -205,13 +205,14 @@ def unused_in_firewall(
     everybody, _ = ANY_SOURCE
     if everybody in firewall.allowed_sources(port) and everybody not in clients:
         yield unused(
-            f"{firewall.name} seems to open port {port} to everybody",
+            f"{firewall.name} appears to open port {port} to all addresses",
             "start it if it is stopped, or remove the rule that opens the port",
         )
     for client in clients:
         if client.version == 6 and not firewall.has_ipv6:
             yield unused(
-                f"{firewall.name} takes no rule for {client}, because its IPv6 is off",
+                f"{firewall.name} cannot add a rule for {client}, because its IPv6"
+                " support is off",
                 "set IPV6=yes in /etc/default/ufw, then `ufw reload`; and `inv deploy`",
             )
 
@@ -229,8 +230,9 @@ def unused_in_unit(
             for key in sorted(keys & settings.keys()):
                 yield UnusedSetting(
                     f"cluster.unit.{section}.{key}",
-                    "systemd does not accept this key, or its value",
-                    f"on the host, systemd-analyze verify {paths.SERVICE} says why",
+                    "systemd does not accept this key or its value",
+                    f"on the host, systemd-analyze verify {paths.SERVICE} shows the"
+                    " reason",
                     name,
                     needs_attention=True,
                 )
