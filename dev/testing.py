@@ -46,7 +46,7 @@ PARALLEL_OPTIONS = (
     "--dist=loadfile",
     "--no-loadscope-reorder",
 )
-# Slow runs only sample the chaos tier, which takes hours in full.
+# --part and --tier=slow only sample the chaos tier, which takes hours in full.
 SAMPLES = {"ETCDOPS_CRASH_SAMPLE": "2", "ETCDOPS_WALK_SECONDS": "240"}
 SEEDS = ("ETCDOPS_SEED", "ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
 
@@ -206,7 +206,7 @@ def _prepare(run: Run, selection: Selection) -> list[str]:
 
 
 def _pytest(run: Run, arguments: Sequence[str]) -> int:
-    """Run pytest and wait for it, even after Ctrl-C, so that it can clean up."""
+    """Run pytest and wait for it, even after Ctrl-C, so it can delete its hosts."""
     run.ui.step(shlex.join(["pytest", *arguments]))
     # Without a bytecode cache, each of the many subprocesses recompiles its imports.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

@@ -124,7 +124,7 @@ class CaRollover:
         both = old.rstrip() + b"\n" + new
         files = [NewFile(self._files.certificate(stem), both, 0o644)]
         key = self._old.read(self._old.key(stem))
-        # A single user-supplied CA served both roles, so the peer CA has no key file
+        # If a single user-supplied CA served both roles, the peer CA has no key file
         # yet.
         if key is not None and not self._files.key(stem).exists():
             files.append(NewFile(self._files.key(stem), key, 0o600))

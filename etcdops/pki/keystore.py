@@ -112,7 +112,7 @@ class Keystore(PkiDir):
     ca_name_suffix: str = ""
 
     def rotating_since(self, now: datetime) -> datetime | None:
-        """Return when the current certificate rotation started, or None if none has.
+        """Return the start of the certificate rotation in progress, or None.
 
         The result is capped at ``now``, in case the clock was wrong at the start.
         """

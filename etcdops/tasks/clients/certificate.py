@@ -103,7 +103,7 @@ def issue(keystore: Keystore, wanted: Application, now: datetime) -> None:
 
 
 def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:
-    """Return the days until the certificate expires, or None if it is unreadable."""
+    """Return the certificate's remaining days, or None if missing or unreadable."""
     try:
         return inspect(
             (client_dir(keystore, name) / "client.pem").read_bytes()

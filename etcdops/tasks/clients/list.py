@@ -32,7 +32,7 @@ def list_(run: Run) -> None:
     def show() -> None:
         if not rows:
             run.ui.result(
-                "no applications have been added from this directory; to add one:"
+                "no applications are registered in this directory; to add one:"
                 " `inv client.add NAME --prefix=/NAME/`"
             )
             return

@@ -224,5 +224,5 @@ def _verify_revoked(run: Run, name: str) -> str:
     return (
         f": its certificate is rejected by {', '.join(run.names)}"
         if has_key
-        else "; this was not tested, because its key is not on this machine"
+        else "; this was not tested, because its key is not in pki.dir"
     )

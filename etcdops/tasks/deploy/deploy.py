@@ -686,7 +686,7 @@ def change_files(
     if withheld:
         raise Unhealthy(
             f"{run.config.pki.dir} has different CAs or revocations than"
-            f" {', '.join(withheld)}, and an unattended run does not change whom the"
+            f" {', '.join(withheld)}, and an unattended run does not decide whom the"
             " hosts trust",
             hint="if this directory is current: `inv deploy`",
         )

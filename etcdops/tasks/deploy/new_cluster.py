@@ -31,7 +31,7 @@ def confirm_empty_cluster(run: Run) -> None:
     elif catalog.history.has_data:
         run.ui.warn(
             f"{creates}, although {where} has backups of {catalog.cluster}; to restore"
-            " that data instead, without any writes that never reached the store:"
+            " that data instead, without any writes that are missing from the store:"
             " `inv restore latest`"
         )
         if sys.stdin.isatty():

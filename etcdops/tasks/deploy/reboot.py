@@ -251,7 +251,7 @@ def _reboot_host(run: Run, name: str) -> None:
 
     still_booting = Reason(
         f"{name} has not booted yet; waiting up to {BOOT_TIMEOUT / 60:.0f} min, or"
-        " press Ctrl-C to stop"
+        " press Ctrl-C to stop waiting"
     )
     # Allow Ctrl-C here: the host boots without our help, and may never come back.
     with run.interrupts.allow(f"{name} is still booting"):
