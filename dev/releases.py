@@ -33,7 +33,11 @@ if TYPE_CHECKING:
 
 SERVER = "go.etcd.io/etcd/server/v3"  # available since etcd 3.5
 START_TIMEOUT = 30.0
-TESTS = ("tests/unit/etcd", "tests/lab/test_messages.py", "tests/lab/test_upgrade.py")
+TESTS = (
+    "tests/unit/formats/etcd",
+    "tests/lab/test_messages.py",
+    "tests/lab/test_upgrade.py",
+)
 # The kinds of things to compare, and where etcdops depends on each.
 USED_IN = {
     "flag": "etcdops/formats/etcd/flags.py",
