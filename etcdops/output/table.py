@@ -32,8 +32,7 @@ ADVICE = {
     "reason",
     "result; what to do",
     "what to do",
-    "why not",
-    "why, or what is left to you",
+    "reason or required action",
 }
 COUNT_COLUMNS = {"keys", "lag", "revisions"}
 # The names of the verdict columns, and their status words from worst to best.

@@ -34,15 +34,15 @@ IN_OLD_CLUSTER = (
 
 
 def no_member_error(
-    predicate: str, views: Views, error: type[OpsError] = Unhealthy
+    problem: str, views: Views, error: type[OpsError] = Unhealthy
 ) -> OpsError:
-    """Return an error of the form "no member PREDICATE: REASONS".
+    """Return an error of the form "PROBLEM: REASONS".
 
     The hint is `inv status`, unless one of the reasons has its own hint.
     """
     reasons = unhealthy_members(views)
     hint = "" if any(reason.hint for reason in reasons) else "`inv status`"
-    return error(f"no member {predicate}: {join_reasons(reasons)}", hint=hint)
+    return error(f"{problem}: {join_reasons(reasons)}", hint=hint)
 
 
 def unhealthy_members(views: Views) -> list[Reason]:

@@ -67,7 +67,7 @@ def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
     views = query_members(run)
     is_undeployed = bool(views) and all(view.is_new for view in views.values())
     if is_undeployed or has_lost_quorum(views):
-        raise no_member_error("can commit", views, error)
+        raise no_member_error("no member can commit", views, error)
 
 
 def wait_until(

@@ -179,7 +179,7 @@ def _firewall_hint(config: Config, host: HostPorts, target: Target) -> str:
     name, port = target
     if is_missing_rules(config, name, host):
         return "to add the rules: `inv deploy`"
-    hint = f"on that host: `{host.firewall.command_to_open(port)}`"
+    hint = f"on {name}: `{host.firewall.command_to_open(port)}`"
     if config.firewall:
         return hint
     if len(config.members) == 1:

@@ -23,7 +23,7 @@ from etcdops.remote.runs.local_state import LocalRecord
 AGAIN = "then `inv upkeep`"
 # Advice to run these tasks becomes obsolete once the data has been replaced.
 DATA_TASKS_PATTERN = "restore|recover|check-data"
-AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
+AGE = re.compile(r"\d+ \w+ (?:ago|old)")  # changes while a finding stays the same
 
 
 class UpkeepRecord(LocalRecord):
@@ -37,7 +37,7 @@ class UpkeepRecord(LocalRecord):
     began: AwareDatetime
     ended: AwareDatetime
     exit_code: int
-    error: str = ""  # the final error, such as "left to you: backup"
+    error: str = ""  # the final error, such as "jobs that need attention: backup"
     # The jobs that need attention, such as {"backup": "etcd02: no answer within 10 s"}.
     failed: Mapping[str, str] = {}
     # When each job last completed, in this run or an earlier one.
@@ -49,7 +49,11 @@ class UpkeepRecord(LocalRecord):
     next_by: AwareDatetime | None = None
 
     def __str__(self) -> str:
-        return f"upkeep: {format_duration(datetime.now(UTC) - self.ended)} ago"
+        return f"upkeep: {self.age_text}"
+
+    @property
+    def age_text(self) -> str:
+        return f"{format_duration(datetime.now(UTC) - self.ended)} ago"
 
     def without_advice(self, tasks: str) -> UpkeepRecord:
         """Return a copy without the failures that advise running one of ``tasks``.
@@ -83,7 +87,7 @@ class UpkeepRecord(LocalRecord):
             # The stored text is a full error line, which may already end with the hint.
             detail = failure.removeprefix("error: ").removesuffix(f"; {AGAIN}")
             detail = detail.removesuffix(f"; {plain(AGAIN)}")
-            yield Reason(f"the last upkeep left {job} to you: {detail}", AGAIN)
+            yield Reason(f"the upkeep job {job} needs attention: {detail}", AGAIN)
         if self.next_by and now > self.next_by:
             age = format_duration(now - self.ended)
             yield Reason(

@@ -184,8 +184,8 @@ class KeyAuthStrategy:
         if agent.reason:
             offers += f"; {agent.reason}"
         hint = (
-            "check ssh.user and ssh.key in config.yaml; to put a key on a host:"
-            " `ssh-copy-id USER@HOST`"
+            "check ssh.user and ssh.key in config.yaml; to offer a key with a custom"
+            " name: `ssh-add FILE`; to put a key on a host: `ssh-copy-id USER@HOST`"
         )
         if locked:
             names = shlex.join(map(str, locked))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from etcdops.remote.ssh import CommandKilled
 from etcdops import paths
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of, quorum
@@ -26,6 +27,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import save_stopped
 
+SCRIPT_FAILURES = {HostError, CommandKilled}  # exact types; the connection worked
 KEEP_DATA_HINT = "omit --delete-data to leave the data on the hosts"
 
 
@@ -120,7 +122,7 @@ class FinalBackup:
         try:
             return save_stopped(self.run, names, backups, stores_rescues=False)[1]
         except HostsFailed as error:
-            if any(type(failure) is not HostError for failure in error.failures):
+            if {type(failure) for failure in error.failures} - SCRIPT_FAILURES:
                 raise  # for example a lost connection, which a retry may fix
             self._warn_or_abort(error.summary, "fix that error")
             return None

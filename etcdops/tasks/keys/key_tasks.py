@@ -13,6 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, BinaryIO
 
+from etcdops.remote.ssh import CommandKilled
+from etcdops.errors import CommandTimeout, ConnectionLost
 from etcdops.config.types import duration
 from etcdops.errors import (
     OpsError,
@@ -41,8 +43,8 @@ from etcdops.remote.runs.client_impact import KeyEdit
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import yaml_hint
 
-# Matches the etcdctl and SSH errors that leave the outcome of a write unknown.
-UNCERTAIN = f"{messages.UNCERTAIN}|connection was lost|took longer than|no answer"
+# The SSH errors that leave the outcome of a write unknown.
+UNCERTAIN = (CommandKilled, CommandTimeout, ConnectionLost)
 PAGE_SIZE = 50_000  # keys per request
 
 
@@ -367,9 +369,10 @@ def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
         return KeyClient(run).send(command, key, *value)
     except OpsError as error:
         root_cause = cause(error)
-        if isinstance(root_cause, Unreachable) or not re.search(
-            UNCERTAIN, root_cause.message
-        ):
+        is_uncertain = isinstance(root_cause, UNCERTAIN) or re.search(
+            messages.UNCERTAIN, root_cause.message
+        )
+        if isinstance(root_cause, Unreachable) or not is_uncertain:
             raise
         verb, *flags = command.split()
         check_command = "keys --prefix=" if "--prefix" in flags else "get "

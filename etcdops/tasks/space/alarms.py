@@ -43,5 +43,5 @@ def find_alarms(views: Views) -> list[Alarm]:
     if not statuses_of(views):
         if not views:
             views.raise_errors()
-        raise no_member_error("reports its alarms", views)
+        raise no_member_error("no member reports its alarms", views)
     return raised_alarms(views)

@@ -46,7 +46,7 @@ def compact(run: Run, keep: int) -> None:
     if not voters:
         if not views:
             views.raise_errors()
-        raise why_unhealthy.no_member_error("can commit", views)
+        raise why_unhealthy.no_member_error("no member can commit", views)
     name = max(voters, key=lambda name: voters[name].revision)
     revision = voters[name].revision
     target = revision - keep

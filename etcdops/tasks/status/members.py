@@ -15,7 +15,7 @@ def members(run: Run) -> None:
     listed = member_list(views)
     if not listed:
         views.raise_errors()
-        raise no_member_error("returned a member list", views)
+        raise no_member_error("no member returned a member list", views)
     rows = []
     cells = []
     for member in listed:

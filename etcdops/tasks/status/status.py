@@ -36,8 +36,6 @@ from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.health import YES_NO, raise_errors
 
-if TYPE_CHECKING:
-    pass
 
 
 from etcdops.tasks.status.collect import Situation, collect_situation
@@ -176,9 +174,13 @@ def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
 
 
 def backup_line(backup: ScheduleStatus) -> str:
+    return f"backup: {describe_schedule(backup)}"
+
+
+def describe_schedule(backup: ScheduleStatus) -> str:
     """Describe the latest scheduled backup on the hosts.
 
-    For example: 'backup: 2 h ago on etcd02, revision 81240'.
+    For example: '2 h ago on etcd02, revision 81240'.
     """
     newest = backup.newest
     if newest is None:
@@ -186,9 +188,9 @@ def backup_line(backup: ScheduleStatus) -> str:
             " on the hosts that respond" if backup.has_unresponsive_hosts else " yet"
         )
         interval = format_duration(backup.every)
-        return f"backup: no scheduled backup{where}; one is due every {interval}"
+        return f"no scheduled backup{where}; one is due every {interval}"
     age = format_duration(backup.age)
-    line = f"backup: {age} ago on {newest.member}, revision {newest.revision}"
+    line = f"{age} ago on {newest.member}, revision {newest.revision}"
     if newest.since:
         line += f", with {format_duration(newest.taken - newest.since)} of history"
     return line

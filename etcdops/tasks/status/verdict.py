@@ -42,8 +42,6 @@ from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.tasks.status import quota
 from etcdops.tasks.status.health import with_applicable_hint
 
-if TYPE_CHECKING:
-    pass
 
 
 from dataclasses import dataclass

@@ -167,7 +167,7 @@ def _summarize_wal(
         errors += results.errors.values()
     if errors:
         raise HostsFailed(errors)
-    raise no_member_error("has a leader", views)
+    raise no_member_error("no member has a leader", views)
 
 
 def _slow_requests(

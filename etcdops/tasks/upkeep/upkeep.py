@@ -278,7 +278,7 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
         run.ui.line(describe_earliest_time(back_to))
         if results:
             run.ui.table(
-                ("job", "result", "why, or what is left to you"),
+                ("job", "result", "reason or required action"),
                 [
                     (result.job, result.result, result.left or result.why)
                     for result in results

@@ -24,7 +24,7 @@ from etcdops.tasks.doctor.rules.rule import (
     FindingsAndSummary,
     findings,
 )
-from etcdops.tasks.status.status import backup_line
+from etcdops.tasks.status.status import describe_schedule
 
 # The maximum age without a schedule: one backup a day, plus an hour to take it.
 MAX_AGE = timedelta(hours=25)
@@ -58,7 +58,7 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
     summary = []
     schedule = schedule_status.summarize(cluster.answers)
     if schedule:
-        summary.append(backup_line(schedule).removeprefix("backup: "))
+        summary.append(describe_schedule(schedule))
         yield from findings(
             schedule.reasons,
             "to take one now: `inv backup`; for the cause, on the host:"
@@ -182,7 +182,7 @@ def upkeep(cluster: Inspection) -> FindingsAndSummary:
             shown += health.reasons(cluster.config.backup.continuous)
             last = last.after_restore(health.switched_at)
         yield from findings(last.reasons(cluster.now, shown), "`inv upkeep`", "warning")
-        yield str(last).removeprefix("upkeep: ")
+        yield last.age_text
     if cluster.has_upkeep_timer:
         yield "the timer is installed, but upkeep has not run yet"
     yield (

@@ -144,8 +144,7 @@ def _blocked(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
             "error" if is_peer else "warning",
             f"cannot reach {other} on port {port}: {connection.why}",
             host.name,
-            hint.replace("that host", other)
-            + move_leader_hint(cluster, bad_links(cluster)),
+            hint + move_leader_hint(cluster, bad_links(cluster)),
         )
 
 

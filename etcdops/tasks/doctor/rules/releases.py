@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from etcdops.formats.etcd.releases import parse_version
 from etcdops import paths
 from etcdops.formats.etcd import cluster_health
 from etcdops.formats.etcd.known_bugs import (
@@ -65,7 +66,7 @@ def version(cluster: Inspection) -> FindingsAndSummary:
     if cluster.is_new:
         yield f"deploy will install {cluster.config.cluster.version}"
     elif running:
-        yield f"{min(running.values())} is installed and running"
+        yield f"{min(running.values(), key=parse_version)} is installed and running"
 
 
 def release(cluster: Inspection) -> FindingsAndSummary:
