@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from etcdops.remote.ssh import CommandKilled
 from etcdops import paths
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of, quorum
@@ -24,6 +23,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import save_stopped
 

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, BinaryIO
 
-from etcdops.remote.ssh import CommandKilled
-from etcdops.errors import CommandTimeout, ConnectionLost
 from etcdops.config.types import duration
 from etcdops.errors import (
+    CommandTimeout,
+    ConnectionLost,
     OpsError,
     Unreachable,
     UsageError,
@@ -41,6 +41,7 @@ from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.client_impact import KeyEdit
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.keys import yaml_hint
 
 # The SSH errors that leave the outcome of a write unknown.

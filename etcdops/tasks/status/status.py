@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdops.errors import (
     Unhealthy,
@@ -34,11 +34,8 @@ from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.status.health import YES_NO, raise_errors
-
-
-
 from etcdops.tasks.status.collect import Situation, collect_situation
+from etcdops.tasks.status.health import YES_NO, raise_errors
 from etcdops.tasks.status.verdict import Verdict, evaluate
 
 NO_BACKUP = "no backup yet"

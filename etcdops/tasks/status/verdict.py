@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdops import paths
 from etcdops.config.settings import Member
@@ -40,13 +41,8 @@ from etcdops.remote.hosts import preflight, tls_stage
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.tasks.status import quota
-from etcdops.tasks.status.health import with_applicable_hint
-
-
-
-from dataclasses import dataclass
-
 from etcdops.tasks.status.collect import CERTIFICATE, Situation
+from etcdops.tasks.status.health import with_applicable_hint
 
 Row = dict[str, Any]  # one member, as printed by --json
 

@@ -6,7 +6,7 @@ import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
-from etcdops.errors import HostsFailed, OpsError, reason_lines
+from etcdops.errors import HostsFailed, Locked, OpsError, reason_lines
 from etcdops.output import printable
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import ArchiverRecord
@@ -61,7 +61,9 @@ class Notifications:
         ):
             self._has_notified = True
             self._notify_failure(text)
-        self._record(text)
+        # status detects a running restore by itself, and this record would outlast it.
+        if not isinstance(error, Locked):
+            self._record(text)
 
     def maintenance_finished(self, error: OpsError | None) -> None:
         """Report the result of maintenance, and notify on the second failure in a row.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from etcdops.formats.etcd.releases import parse_version
 from etcdops import paths
 from etcdops.formats.etcd import cluster_health
 from etcdops.formats.etcd.known_bugs import (

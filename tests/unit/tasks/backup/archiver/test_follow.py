@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.errors import OpsError, Unhealthy, UsageError
+from etcdops.errors import Locked, OpsError, Unhealthy, UsageError
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
@@ -74,6 +74,12 @@ def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> N
     world.notifications.stored("revision 6")
     assert world.told == ["success", "fail", "success"]
     assert capsys.readouterr().err.count("the store is away") == 1
+
+
+def test_running_restore_is_not_recorded_as_a_failure(world, tmp_path) -> None:
+    world.notifications.stored("revision 2")
+    world.notifications.failed(Locked("restore is in progress", kind="locked"))
+    assert ArchiverRecord.read(config(tmp_path)).error == ""
 
 
 @pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
