@@ -1,5 +1,7 @@
-"""Replaces the segments of each hour by few tar files, so that the store stays quick to
-list. The segments go in as they are, so this needs no secret key."""
+"""Combine each hour's segments into a few tar files, so that listings stay fast.
+
+Segments are added unchanged, so bundling does not need the decryption key.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +26,22 @@ from etcdops.recovery.store.archive.file_names import (
 from etcdops.recovery.store.archive.segments import MAX_SIZE
 from etcdops.recovery.store.store import Store
 
-BUNDLE_SIZE = 16 * MIB  # bytes, which are in memory at once
+BUNDLE_SIZE = 16 * MIB  # a bundle is built in memory
 
 
 def bundle_segments(store: Store, *wals: WalRange) -> None:
-    """All bundles are made before the first segment is deleted, so a store that refuses
-    that gets each of them once. Segments beside their bundle do no harm, and a later
-    run deletes them."""
+    """Bundle the segments of completed hours, and delete the bundled segments.
+
+    All bundles are written before any segment is deleted, so a store that refuses
+    deletions receives each bundle only once. A segment that remains next to its bundle
+    is harmless, and a later run deletes it.
+    """
     bundled: list[ArchiveFile] = []
     for files in chain(*map(plan_bundles, wals)):
         with _ignore_concurrent_deletion(store, files):
             _write_bundle(store, files)
             bundled += files
-    # the older ones first, because their locks end first
+    # Delete the older segments first, because their object locks expire first.
     for bundle, files in chain(*map(already_bundled_segments, wals)):
         with _ignore_concurrent_deletion(store, [bundle, *files]):
             _delete_copies(store, bundle, files)
@@ -48,7 +53,7 @@ def bundle_segments(store: Store, *wals: WalRange) -> None:
 def _ignore_concurrent_deletion(
     store: Store, files: Sequence[ArchiveFile]
 ) -> Iterator[None]:
-    """An error does not count if another run has deleted one of these files."""
+    """Suppress an error if another run has deleted one of ``files``."""
     try:
         yield
     except OpsError:
@@ -59,7 +64,7 @@ def _ignore_concurrent_deletion(
 def _delete_copies(
     store: Store, bundle: ArchiveFile, files: Sequence[ArchiveFile]
 ) -> None:
-    """Delete those segments whose very bytes are in the bundle."""
+    """Delete the segments of which the bundle has an identical copy."""
     contained = dict(segments_in(bundle, read_archive_file(store, bundle)))
     for file in files:
         if (
@@ -84,8 +89,7 @@ def _write_bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
 def already_bundled_segments(
     wal: WalRange,
 ) -> list[tuple[ArchiveFile, list[ArchiveFile]]]:
-    """Each bundle with the segments of its hour whose entries it has, if there are
-    any."""
+    """Pair each bundle with the leftover segments that it covers, if there are any."""
     by_hour = defaultdict(list)
     for segment in _segments_of(wal):
         by_hour[hour_of(segment.end.time)].append(segment)
@@ -106,7 +110,7 @@ def _segments_of(wal: WalRange) -> list[ArchiveFile]:
 
 
 def plan_bundles(wal: WalRange) -> Iterator[Sequence[ArchiveFile]]:
-    """The segments of each bundle to make, of the hours that are over."""
+    """Yield the segments of each bundle to create, for completed hours only."""
     current_hour = hour_of(wal.end.time)
     bundled = {file for _, files in already_bundled_segments(wal) for file in files}
     segments = [file for file in _segments_of(wal) if file not in bundled]
@@ -123,7 +127,7 @@ def _split_by_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile
     files: list[ArchiveFile] = []
     size = last = 0
     for segment in segments:
-        # where a bundle has the entries in between, the segments have a gap
+        # The segments have a gap where an existing bundle holds the entries between.
         if files and (size + segment.size > BUNDLE_SIZE or segment.first > last + 1):
             yield files
             files = []
@@ -141,7 +145,7 @@ def read_archive_file(store: Store, file: ArchiveFile) -> bytes:
 
 
 def segments_in(file: ArchiveFile, content: bytes) -> Iterator[tuple[str, bytes]]:
-    """The name and the content of each segment in a bundle."""
+    """Yield the name and content of each segment in a bundle."""
     try:
         with tarfile.open(fileobj=io.BytesIO(content), mode="r:") as bundle:
             for member in bundle:

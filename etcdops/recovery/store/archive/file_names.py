@@ -1,7 +1,7 @@
-"""The names of the files in the store's folder log/, and what they tell.
+"""The file names in the WAL archive, and the ranges of WAL that they describe.
 
-The names alone say where the WAL ends and where it has a gap, so that needs
-neither a download nor the secret key of age.
+The names alone show where the WAL ends and where it has gaps, so finding that out needs
+neither a download nor the decryption key.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from etcdops.recovery.store.revision_times import RevisionTime
 
 ARCHIVE_DIR = "log"
 BUNDLE = "tar"
-# An empty file at the end of a WAL that the cluster has lost: VM snapshots were rolled
-# back, and the same entries and revisions stand for other writes there.
+# An empty file that marks the end of a WAL that the cluster has lost. After a rollback
+# to VM snapshots, the cluster reuses the same indexes and revisions for other writes.
 STOP = "stop"
 NO_MARK = "00000000"
 NAME = re.compile(
@@ -36,10 +36,14 @@ NAME = re.compile(
 
 @dataclass(frozen=True, order=True)
 class WalPosition:
-    """How far a copy of the WAL has come.
+    """The position at which a copy of the WAL ends.
 
-    It has all that was acknowledged before ``time``, when the cluster had ``revision``.
-    ``mark`` tells its last ``entry`` from another one with the same index.
+    Attributes:
+        entry: The index of the last entry.
+        time: The copy has every write that was acknowledged before this time.
+        revision: The cluster's revision at that time.
+        mark: A short hash that distinguishes the last entry from a different entry with
+            the same index.
     """
 
     entry: int
@@ -53,7 +57,7 @@ class WalPosition:
 
 
 def mark_of(entry: WalEntry) -> str:
-    """Too short to tell anything of the entry's content."""
+    """Return a hash of ``entry`` that is too short to reveal its content."""
     return hashlib.sha256(entry.term.to_bytes(8) + entry.data).hexdigest()[:8]
 
 
@@ -61,7 +65,7 @@ def mark_of(entry: WalEntry) -> str:
 class ArchiveFile:
     """A segment with the entries from ``first`` to ``end``, or a bundle of segments.
 
-    A segment of a quiet cluster has no entry: its ``first`` comes after its ``end``.
+    A segment from an idle cluster has no entries, so ``first`` comes after ``end``.
     """
 
     cluster_id: str
@@ -83,7 +87,7 @@ class ArchiveFile:
         return f"{ARCHIVE_DIR}/{self.name}"
 
     def matches(self, entries: Sequence[WalEntry]) -> bool:
-        """Whether these are the entries of the segment with this name."""
+        """Return whether ``entries`` are the entries that this segment's name promises."""
         indexes = [entry.index for entry in entries]
         if len(indexes) != self.end.entry - self.first + 1:
             return False
@@ -93,7 +97,7 @@ class ArchiveFile:
 
     @classmethod
     def parse(cls, name: str, size: int) -> ArchiveFile | None:
-        """None for a file that somebody else has put there."""
+        """Parse a file name, or return None if it does not name an archive file."""
         match = NAME.fullmatch(name)
         if not match:
             return None
@@ -112,17 +116,17 @@ def hour_of(time: datetime) -> datetime:
 
 
 def parse_listing(listing: Mapping[str, int]) -> list[ArchiveFile]:
-    """By cluster, and then in the order of the WAL."""
+    """Return the archive files in a listing, sorted by cluster and WAL position."""
     return sorted(filter(None, map(ArchiveFile.parse, listing, listing.values())))
 
 
 def is_stopped(files: Iterable[ArchiveFile]) -> bool:
-    """Whether the cluster has lost writes that are in these files of its WAL."""
+    """Return whether the cluster has lost writes that these files contain."""
     return any(file.kind == STOP for file in files)
 
 
 def unfinished_paths(listing: Iterable[str], before: datetime) -> Iterator[str]:
-    """The paths of files that a killed run has begun, whose time is ``before`` this."""
+    """Yield the paths of partial uploads whose WAL ends earlier than ``before``."""
     for name in listing:
         file = ArchiveFile.parse(name.rsplit(".", 2)[0], 0)
         if file and name.endswith(".part") and file.end.time < before:
@@ -131,9 +135,9 @@ def unfinished_paths(listing: Iterable[str], before: datetime) -> Iterator[str]:
 
 @dataclass(frozen=True)
 class WalRange:
-    """Files of one timeline that follow each other without a gap. They may overlap.
+    """Consecutive files of one timeline, which may overlap but have no gap.
 
-    ``bases``: the backups from which they lead on, the oldest first.
+    ``bases`` are the backups onto which they can be replayed, oldest first.
     """
 
     files: Sequence[ArchiveFile]
@@ -146,8 +150,10 @@ class WalRange:
 
     @property
     def start(self) -> WalPosition | None:
-        """The first time that it has: that of its first backup, unless the archive
-        shows that this is dated too late."""
+        """The earliest position in this range, or None if it has no base backup.
+
+        That is the first backup, unless the archive shows that its date is too late.
+        """
         if not self.bases:
             return None
         base = end_of(self.bases[0])
@@ -155,7 +161,7 @@ class WalRange:
         return min(base, next(later, base), key=attrgetter("time"))
 
     def size_until(self, backup: Manifest) -> int:
-        """The bytes of the files that begin before a backup."""
+        """Return the total size of the files that start before ``backup``."""
         return self._cumulative_sizes[
             bisect(self.files, entry_of(backup), key=attrgetter("first"))
         ]
@@ -166,7 +172,7 @@ class WalRange:
 
 
 def entry_of(backup: Manifest) -> int:
-    """-1 if it is not known, as for a backup of an earlier release."""
+    """Return the backup's last WAL index, or -1 if it cannot serve as a base."""
     return -1 if backup.entry is None or backup.purpose != "backup" else backup.entry
 
 
@@ -175,10 +181,10 @@ def end_of(backup: Manifest) -> WalPosition:
 
 
 def furthest(ends: Collection[WalPosition]) -> WalPosition:
-    """The first of these ends of one timeline that has all writes of the others.
+    """Return the position that includes the writes of all others on its timeline.
 
-    Users and leases change without a new revision, so then the entry decides. Only for
-    an older backup, which does not tell its entry, the date has to.
+    Users and leases change without a new revision, so the index breaks ties. Backups
+    from older releases do not record their index, and are compared by date instead.
     """
     revision = max(end.revision for end in ends)
     last = [end for end in ends if end.revision == revision]
@@ -190,7 +196,10 @@ def furthest(ends: Collection[WalPosition]) -> WalPosition:
 def ranges_of(
     files: Iterable[ArchiveFile], backups: Iterable[Manifest]
 ) -> list[WalRange]:
-    """Those of one timeline, in the order of the WAL. An empty file is a gap."""
+    """Return the gapless ranges of one timeline's files, in WAL order.
+
+    An empty file counts as a gap.
+    """
     by_entry = sorted(backups, key=lambda backup: (entry_of(backup), backup.taken))
     ranges = []
     for chain in _contiguous_runs(sorted(file for file in files if file.size)):

@@ -1,8 +1,9 @@
-"""The content of a segment of the WAL archive.
+"""The file format of a WAL segment.
 
-It is compressed with gzip, whose checksum finds damage. Its first line is JSON, such as
+A segment is compressed with gzip, whose checksum detects damage. It starts with a JSON
+line, such as
 {"format": 1, "times": ["2026-12-20T14:31:02Z 81240 90211"], "etcd": "3.6.14"}. Each
-entry follows as index, term and length, and then the request as etcd has logged it.
+entry follows as its index, term and length, and then the request as etcd logged it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
 FORMAT = 1
-# Bytes, compressed or not. The archiver writes far less, so more means damage.
+# Applies before and after decompression. The archiver writes far less, so a larger
+# segment is damaged.
 MAX_SIZE = 128 * MIB
 ENTRY_HEADER = struct.Struct(">QQI")
 RELEASE = re.compile(r"3\.[0-9]{1,3}\.[0-9]{1,3}")
@@ -35,9 +37,14 @@ RELEASE = re.compile(r"3\.[0-9]{1,3}\.[0-9]{1,3}")
 
 @dataclass(frozen=True)
 class Segment:
-    """``times``: when the cluster had which revision since the segment before. One
-    without them is a part of a long way to catch up. ``release``: of the member at its
-    end. ``hashed``: the last HashKV of that member."""
+    """Consecutive WAL entries, with the data needed to date and verify them.
+
+    Attributes:
+        times: The revisions that the cluster had, and when, since the previous segment.
+            Empty for the intermediate segments of a long catch-up.
+        release: The etcd release that the member ran at the end of the segment.
+        hashed: That member's latest HashKV.
+    """
 
     cluster_id: str
     end: WalPosition
@@ -82,7 +89,7 @@ class Segment:
 
 
 class SegmentHeader(NamedTuple):
-    """What the first line says. Earlier releases have written only the times."""
+    """The first line of a segment. Older releases wrote only ``times``."""
 
     times: list[RevisionTime]
     release: str
@@ -106,12 +113,12 @@ class SegmentHeader(NamedTuple):
         if fields := header.get("auth"):
             auth = AuthWitness(int(fields["entry"]), int(fields["revision"]))
         times = revision_times.parse_records(header["times"])
-        # it becomes a part of a URL and of a path
+        # Validate the release, because it becomes part of a URL and a path.
         return cls(times, release if RELEASE.fullmatch(release) else "", hashed, auth)
 
 
 def unpack(name: str, compressed: bytes) -> tuple[SegmentHeader, list[WalEntry]]:
-    """The first line and the entries of the segment ``name``."""
+    """Return the header and the entries of the segment ``name``."""
     if not compressed:
         raise OpsError(f"{name}: is empty")
     try:
@@ -119,7 +126,8 @@ def unpack(name: str, compressed: bytes) -> tuple[SegmentHeader, list[WalEntry]]
         header = json.loads(line)
         if header["format"] != FORMAT:
             raise OpsError(
-                f"{name}: has the format {header['format']}", hint="use a newer etcdops"
+                f"{name}: has unsupported format {header['format']}",
+                hint="use a newer etcdops",
             )
         return SegmentHeader.parse(header), list(_parse_entries(records))
     except (
@@ -152,5 +160,5 @@ def _parse_entries(records: bytes) -> Iterator[WalEntry]:
         index, term, length = ENTRY_HEADER.unpack_from(records, offset)
         offset += ENTRY_HEADER.size + length
         if offset > len(records):
-            raise ValueError(f"entry {index} is cut off")
+            raise ValueError(f"entry {index} is truncated")
         yield WalEntry(index, term, records[offset - length : offset])

@@ -1,4 +1,4 @@
-"""Writes segments of the WAL to the store, and reads them again."""
+"""Write WAL segments to the store, and read them back."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
 
 def archive_files(store: Store) -> list[ArchiveFile]:
-    """Those of all clusters in the store."""
+    """Return the archive files of all clusters in the store."""
     return parse_listing(store.files(ARCHIVE_DIR))
 
 
@@ -47,10 +47,10 @@ def add_segment(config: Config, store: Store, segment: Segment) -> ArchiveFile:
 
 @dataclass
 class ArchiveReader:
-    """Reads ``files``, which are of one cluster id.
+    """A reader for the archive files of one timeline.
 
-    It adds what their first lines say to ``times``, ``witnesses`` and ``releases``, and
-    what it cannot read to ``errors``.
+    As it reads, it adds the contents of the segment headers to ``times``, ``witnesses``
+    and ``releases``, and appends any failure to read a file to ``errors``.
     """
 
     config: Config
@@ -59,7 +59,7 @@ class ArchiveReader:
     times: set[RevisionTime]
     errors: list[OpsError] = field(default_factory=list)
     witnesses: list[Witness | AuthWitness] = field(default_factory=list)
-    releases: dict[int, str] = field(default_factory=dict)  # each from an entry on
+    releases: dict[int, str] = field(default_factory=dict)  # by first index
 
     def read_times_around(self, time: datetime) -> None:
         """Read the last file before ``time`` and the first one after it."""
@@ -71,13 +71,13 @@ class ArchiveReader:
             min(after, key=by_time, default=None),
         ]
         for file in filter(None, nearest):
-            with suppress(OpsError):  # the replay says so if it needs this file
+            with suppress(OpsError):  # the replay reports it if it needs this file
                 deque(self._entries_in(file), maxlen=0)
 
     def entries_from(self, index: int) -> Iterator[WalEntry]:
-        """The entries of all files that have ``index`` or later ones.
+        """Yield the entries of every file that contains ``index`` or a later entry.
 
-        Some may come twice, and a segment that cannot be read leaves a gap.
+        Entries may be repeated, and an unreadable segment leaves a gap.
         """
         unread = deque(self.files)
         while unread:
@@ -85,7 +85,7 @@ class ArchiveReader:
             if file.end.entry < index:
                 continue
             if file.end.entry < file.first:
-                # Of the segments of a quiet time, the last one tells all.
+                # Among the empty segments of an idle period, only the last one matters.
                 if not unread or unread[0].end.entry > file.end.entry:
                     with suppress(OpsError):
                         deque(self._entries_in(file), maxlen=0)
@@ -94,16 +94,18 @@ class ArchiveReader:
                 yield from self._entries_in(file)
             except OpsError as error:
                 if file not in (files := self._relist(file.cluster_id)):
-                    unread = deque(files)  # it has gone into a bundle meanwhile
+                    unread = deque(files)  # it was bundled in the meantime
                     index = file.first
                 elif isinstance(error, HostError | UsageError):
-                    raise  # the store is away, or a key is missing: that is no gap
+                    raise  # an unreachable store or a missing key is not a gap
                 else:
                     self.errors.append(error)
 
     def check(self, file: ArchiveFile, key_since: float = -1) -> None:
-        """``OpsError`` unless a file has all the entries that its name promises. Those
-        up to ``key_since`` may be encrypted for an earlier key."""
+        """Raise ``OpsError`` unless ``file`` has every entry that its name promises.
+
+        Entries up to the index ``key_since`` may be encrypted for an earlier key.
+        """
         indexes = []
         try:
             indexes = [entry.index for entry in self._entries_in(file)]
@@ -117,7 +119,7 @@ class ArchiveReader:
         if self.errors and not (is_tolerated and needed > file.end.entry):
             raise self.errors[0]
         if needed <= file.end.entry:
-            raise OpsError(f"{file.name}: is damaged: it has no entry {needed}")
+            raise OpsError(f"{file.name}: is damaged: entry {needed} is missing")
 
     def _relist(self, id_: str) -> Sequence[ArchiveFile]:
         with suppress(OpsError):
@@ -135,7 +137,7 @@ class ArchiveReader:
                 yield from self._unpack(name, stored)
             except UsageError:
                 raise
-            except OpsError as error:  # the later segments may be whole
+            except OpsError as error:  # later segments may still be intact
                 self.errors.append(type(error)(f"{file.name}: {error}"))
 
     def _unpack(self, name: str, stored: bytes) -> list[WalEntry]:
@@ -144,9 +146,7 @@ class ArchiveReader:
         header, entries = segments.unpack(name, compressed)
         parsed = ArchiveFile.parse(name, 0)
         if not parsed or not parsed.matches(entries):
-            raise OpsError(
-                f"{name}: is damaged: it has other entries than its name says"
-            )
+            raise OpsError(f"{name}: is damaged: its entries do not match its name")
         self.times.update(header.times)
         self.witnesses.extend(map(Witness.of, header.times))
         self.witnesses.extend(filter(None, (header.hashed, header.auth)))
