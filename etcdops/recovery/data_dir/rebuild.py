@@ -286,8 +286,8 @@ def _rewind(revision: int, source: DataDirSource, start: StartPoint) -> RebuildR
     )
     if leased:
         ui.warn(
-            f"the leases of {count(leased, 'key')} had expired or been revoked, and were"
-            f" recreated with a TTL of {LEASE_SECONDS} s"
+            f"the leases of {count(leased, 'key')} had expired or been revoked, and"
+            f" were recreated with a TTL of {LEASE_SECONDS} s"
         )
     return RebuildResult(saved, start, revision, findings=findings)
 

@@ -87,7 +87,7 @@ class ArchiveFile:
         return f"{ARCHIVE_DIR}/{self.name}"
 
     def matches(self, entries: Sequence[WalEntry]) -> bool:
-        """Return whether ``entries`` are the entries that this segment's name promises."""
+        """Return whether ``entries`` match this segment's name."""
         indexes = [entry.index for entry in entries]
         if len(indexes) != self.end.entry - self.first + 1:
             return False
