@@ -12,8 +12,9 @@ from etcdops.recovery.project_dir.policy import Sync
     sync=Sync.REPORTS_STALE | Sync.OBSERVES,
     help={
         "test_notification": (
-            "Run no jobs; send a test failure to notify.url and notify.command. A"
-            " monitoring service shows upkeep as failed until its next successful run."
+            "Run no jobs; send a test failure from this machine to notify.url and"
+            " notify.command. A monitoring service shows upkeep as failed until its"
+            " next successful run."
         )
     },
 )

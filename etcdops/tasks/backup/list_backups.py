@@ -95,7 +95,9 @@ def list_(run: Run) -> None:
 def _measure_store(store: Store) -> tuple[int, int]:
     """Return the total size of the store and the size of its WAL archive, in bytes.
 
-    This counts every file, including damaged ones and those of other clusters.
+    Damaged files and those of other clusters count. Unrelated subdirectories and old
+    object versions in a bucket do not, nor do the copies of the project directory if
+    they cannot be listed.
     """
 
     def size_of(directory: str) -> int:

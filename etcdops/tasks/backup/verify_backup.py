@@ -25,7 +25,7 @@ from etcdops.tasks.backup.output_file import new_snapshot_path, write_copy
 
 CONFIG_HINT = (
     "you can set release.archive in a config.yaml to a local etcd archive; to create"
-    " that file: `inv init`"
+    " a config.yaml: `inv init`"
 )
 
 

@@ -48,7 +48,7 @@ class FinalBackup:
     _live_backup: Manifest | None = None
 
     def store_running(self) -> None:
-        """Back up the running cluster, so that a store failure aborts early."""
+        """Back up the running cluster, so that a store failure changes nothing."""
         try:
             with open_backups(self.run) as backups:
                 self._live_backup = self._store_snapshot(backups)

@@ -183,7 +183,10 @@ def render_files(
 
 
 def renewal_reason(config: Config, now: datetime) -> str:
-    """Return why the Prometheus certificate needs renewal; '' if valid or unused."""
+    """Return why the Prometheus certificate is due for renewal, or ''.
+
+    A certificate that is no longer used is never due.
+    """
     keystore = Keystore(config.resolve(config.pki.dir), config.pki)
     if not (
         needs_certificate(config)

@@ -99,7 +99,11 @@ class UpkeepState(Inspection):
 
     @property
     def timeline(self) -> Timeline | None:
-        """The timeline to back up, or None if none is chosen or the store failed."""
+        """The timeline to back up.
+
+        It is None if the store could not be read, or if only unchosen timelines are
+        running.
+        """
         return self.store_health.timeline if self.store_health else None
 
     @property

@@ -3,6 +3,9 @@
 The test is sent as a failure. That is the only event that runs ``notify.command`` and
 makes a monitoring service raise an alert, and unlike a success it cannot hide that
 upkeep has stopped running.
+
+Only the control machine is tested, with the caller's environment. The hosts send their
+own notifications for scheduled backups.
 """
 
 from __future__ import annotations

@@ -74,7 +74,7 @@ class JobResult:
 def upkeep(run: Run) -> None:
     """Run every job that is due.
 
-    A failed job does not stop the others. Unless the cluster itself is unhealthy, the
+    A failed job does not stop the others. Unless the cluster itself has a problem, the
     first job that needs attention determines the exit code.
     """
     if run.dry_run:

@@ -76,7 +76,7 @@ class PreservedCluster:
 def clusters_to_preserve(
     present: KeysByName, restored: KeysByName
 ) -> list[PreservedCluster]:
-    """Return the clusters in both sets of keys, preferring the ``present`` version."""
+    """Return the clusters in either set of keys, preferring the ``present`` version."""
     kept = {
         prefix: PreservedCluster(cluster, is_from_live_cluster)
         for keys, is_from_live_cluster in ((restored, False), (present, True))
@@ -103,7 +103,7 @@ def warn_of_lost_login(run: Run, kept: Sequence[PreservedCluster]) -> None:
     """Warn about Patroni versions that may not reauthenticate after the restore.
 
     After exhausting its retries, an older Patroni first requests etcd's member list
-    with its expired token. It mistakes the rejection for an outage, and never logs in
+    with its stale token. It mistakes the rejection for an outage, and never logs in
     again.
     """
     for preserved in kept:
