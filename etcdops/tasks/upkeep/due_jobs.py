@@ -281,11 +281,12 @@ def space_due(state: UpkeepState) -> str:
     if kinds:
         last = state.last_upkeep
         last_error = last.failed.get("space", "") if last else ""
+        alarm = f"active alarm: {' and '.join(sorted(kinds))}"
         full = members_near_quota(sizes)
         if was_tried and STILL_FULL in last_error and full and not defrag_due(state):
             usage = "; ".join(f"{name} {text}" for name, text in full.items())
-            raise Unhealthy(f"{STILL_FULL}: {usage}", hint=DELETE_KEYS_HINT)
-        return f"active alarm: {' and '.join(sorted(kinds))}"
+            raise Unhealthy(f"{STILL_FULL}: {usage}; {alarm}", hint=DELETE_KEYS_HINT)
+        return alarm
     if was_tried:
         return ""
     return summarize_first(
@@ -458,15 +459,17 @@ def drill_due(state: UpkeepState, job: str) -> str:
     last = state.done.get(job)
     if last is None:
         return "upkeep has not run a test restore on this machine yet"
+    # Upkeep cannot know when a test restore ran on the machine that has the key.
+    what = "reminder" if is_key_missing else "test restore"
     drilled_for = state.last_upkeep and state.last_upkeep.drilled_for
     if drilled_for not in (None, recipients_of(state.config)):
-        return "backup.age.recipients has changed since the last test restore"
+        return f"backup.age.recipients has changed since the last {what}"
     since = state.now - last
     if abs(since) <= state.config.upkeep.drill:
         return ""
     if last > state.now:
-        return "the last test restore is dated in the future"
-    return f"the last test restore was {format_duration(since)} ago"
+        return f"the last {what} is dated in the future"
+    return f"the last {what} was {format_duration(since)} ago"
 
 
 def recipients_of(config: Config) -> list[str]:

@@ -73,6 +73,9 @@ def send_test_notification(run: Run) -> None:
         raise OpsError(
             f"could not deliver the test notification: {'; '.join(failures)}"
         )
+    # upkeep's sync policy leaves this to the task, unless the task fails.
+    if stale := run.sync.stale:
+        run.ui.warn(stale.text)
 
 
 def _deliver(run: Run, channel: NotifySection) -> list[str]:

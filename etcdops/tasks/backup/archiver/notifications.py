@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 from etcdops.errors import HostsFailed, Locked, OpsError, reason_lines
-from etcdops.output import printable
+from etcdops.output import one_line, printable
+from etcdops.output.markup import MARKED
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.notify import notify, title
@@ -118,4 +120,7 @@ def _one_line(error: OpsError) -> str:
     errors = [*error.reasons, error]
     if isinstance(error, HostsFailed) and not error.hint:
         errors.pop()  # "N hosts failed" adds nothing
-    return "; ".join(printable("\n".join(reason_lines(errors))).split("\n"))
+    # A line break inside a command must not become a clause separator.
+    text = "\n".join(reason_lines(errors))
+    text = re.sub(MARKED, lambda command: one_line(command[0]), text)
+    return "; ".join(map(printable, text.split("\n")))
