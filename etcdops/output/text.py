@@ -48,13 +48,18 @@ def group_by_line(by_host: Mapping[str, Sequence[object]]) -> list[str]:
 
 def error_lines(error: OpsError) -> list[str]:
     """Return the lines to print for ``error``, one per distinct failure."""
+    return [f"{error.label}: {text}" for text in error_texts(error)]
+
+
+def error_texts(error: OpsError) -> list[str]:
+    """Return the lines of ``error_lines`` without their label."""
     errors = [*error.reasons, error]
     if isinstance(error, HostsFailed) and not error.hint:
         errors.pop()  # without a hint, the summary adds nothing to the host errors
     # A line break in a quoted argument must not separate a command's backticks.
     text = "\n".join(reason_lines(errors))
     lines = re.sub(MARKED, lambda command: one_line(command[0]), text).split("\n")
-    return [f"{error.label}: {printable(line)}" for line in lines]
+    return [printable(line) for line in lines]
 
 
 def count(number: int, noun: str) -> str:

@@ -23,61 +23,71 @@ HTTP_TIMEOUT = 10.0  # seconds for notify.url
 COMMAND_TIMEOUT = 20.0  # seconds for notify.command
 MAX_BODY_LENGTH = 9000  # characters; healthchecks.io keeps 10 kB
 
+Event = Literal["start", "success", "fail"]
+Job = Literal["upkeep", "log"]
+
 
 def title(run: Run, what: str = "upkeep") -> str:
     """Return the first line of a notification."""
     return f"{what} of the etcd cluster {run.config.cluster.name} on {platform.node()}"
 
 
-def notify(
-    run: Run,
-    event: Literal["start", "success", "fail"],
-    text: str = "",
-    *,
-    job: Literal["upkeep", "log"] = "upkeep",
-) -> None:
+def notify(run: Run, event: Event, text: str = "", *, job: Job = "upkeep") -> None:
     """Report ``event`` to notify.url, and on failure also run notify.command.
 
     If a notification cannot be delivered, the run continues with a warning.
     """
-    settings = run.config.notify
-    body = printable(plain(text))[-MAX_BODY_LENGTH:].encode()
-    if url := _url(run, event, job):
-        # Enforce an overall deadline, because urllib's timeout restarts with every byte
-        # and does not cover DNS lookups.
-        pending = in_background(lambda: _call(url, body))
-        try:
-            failure = pending.result(HTTP_TIMEOUT)
-        except TimeoutError:
-            failure = f"no answer within {HTTP_TIMEOUT:.0f} s"
-        if failure:
-            run.ui.warn(f"could not reach notify.url: {failure}")
-    if settings.command and event == "fail":
-        try:
-            subprocess.run(
-                ["sh", "-c", settings.command],
-                input=body,
-                stdout=subprocess.DEVNULL,
-                check=True,
-                timeout=COMMAND_TIMEOUT,
-            )
-        except subprocess.TimeoutExpired:
-            run.ui.warn(f"notify.command timed out after {COMMAND_TIMEOUT:.0f} s")
-        except subprocess.CalledProcessError as error:
-            run.ui.warn(f"notify.command failed with exit code {error.returncode}")
+    failures = [call_url(run, event, text, job=job)]
+    if event == "fail":
+        failures.append(run_command(run, text))
+    for failure in filter(None, failures):
+        run.ui.warn(failure)
 
 
-def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:
-    """Return the URL to call, or '' if there is none."""
+def call_url(run: Run, event: Event, text: str, *, job: Job = "upkeep") -> str:
+    """Report ``event`` to notify.url, if it is set. Return why that failed, or ''."""
     try:
         settings = resolve_notify_url(run.config)
     except OpsError as error:
-        run.ui.warn(f"{error.message}; {error.hint}")
-        return ""
+        return f"{error.message}; {error.hint}"
     # If both jobs share a URL, the archiver's success would mask a failure of upkeep.
     if (job, event) == ("log", "success") and "{job}" not in settings.url:
         return ""
-    return settings.urls(job)[event]
+    url = settings.urls(job)[event]
+    if not url:
+        return ""
+    # Enforce an overall deadline, because urllib's timeout restarts with every byte and
+    # does not cover DNS lookups.
+    pending = in_background(lambda: _call(url, _body(text)))
+    try:
+        failure = pending.result(HTTP_TIMEOUT)
+    except TimeoutError:
+        failure = f"no answer within {HTTP_TIMEOUT:.0f} s"
+    return failure and f"could not reach notify.url: {failure}"
+
+
+def run_command(run: Run, text: str) -> str:
+    """Pipe ``text`` to notify.command, if it is set. Return why that failed, or ''."""
+    command = run.config.notify.command
+    if not command:
+        return ""
+    try:
+        subprocess.run(
+            ["sh", "-c", command],
+            input=_body(text),
+            stdout=subprocess.DEVNULL,
+            check=True,
+            timeout=COMMAND_TIMEOUT,
+        )
+    except subprocess.TimeoutExpired:
+        return f"notify.command timed out after {COMMAND_TIMEOUT:.0f} s"
+    except subprocess.CalledProcessError as error:
+        return f"notify.command failed with exit code {error.returncode}"
+    return ""
+
+
+def _body(text: str) -> bytes:
+    return printable(plain(text))[-MAX_BODY_LENGTH:].encode()
 
 
 def _call(url: str, body: bytes) -> str:

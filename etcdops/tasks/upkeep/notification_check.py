@@ -10,12 +10,10 @@ own notifications for scheduled backups.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Callable
 
-from etcdops.config.settings import NotifySection
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import Reporter
-from etcdops.remote.runs.notify import notify, title
+from etcdops.remote.runs.notify import call_url, run_command, title
 from etcdops.remote.runs.run import Run
 
 DOCS = "docs/upkeep.md#notifications"
@@ -24,17 +22,6 @@ SERVICE_WARNING = (
     "the service at notify.url counts this test as a failed upkeep run until the next"
     " successful one; to clear its alert now: `inv upkeep`"
 )
-
-
-class _WarningCollector(Reporter):
-    """A reporter that collects warnings instead of printing them."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.warnings: list[str] = []
-
-    def warn(self, text: str) -> None:
-        self.warnings.append(text)
 
 
 def send_test_notification(run: Run) -> None:
@@ -53,21 +40,22 @@ def send_test_notification(run: Run) -> None:
             " set",
             hint=DOCS,
         )
-    channels = {
-        "notify.url": settings.model_copy(update={"command": ""}),
-        "notify.command": settings.model_copy(update={"url": ""}),
-    }
-    channels = {name: channel for name, channel in channels.items() if channel}
+    text = f"{title(run, 'test notification')}\n{TEST_MESSAGE}"
+    channels: dict[str, Callable[[], str]] = {}
+    if settings.url:
+        channels["notify.url"] = lambda: call_url(run, "fail", text)
+    if settings.command:
+        channels["notify.command"] = lambda: run_command(run, text)
     run.record_plan(f"here  send a test failure to {name}" for name in channels)
     if run.dry_run:
         return
     failures = []
-    for name, channel in channels.items():
-        if errors := _deliver(run, channel):
-            failures += errors
+    for name, send in channels.items():
+        if failure := send():
+            failures.append(failure)
             continue
         run.ui.result(f"sent a test notification to {name}")
-        if channel.url:
+        if name == "notify.url":
             run.ui.warn(SERVICE_WARNING)
     if failures:
         raise OpsError(
@@ -76,13 +64,3 @@ def send_test_notification(run: Run) -> None:
     # upkeep's sync policy leaves this to the task, unless the task fails.
     if stale := run.sync.stale:
         run.ui.warn(stale.text)
-
-
-def _deliver(run: Run, channel: NotifySection) -> list[str]:
-    """Send the test to ``channel``, and return the reasons why that failed, if any."""
-    # ``notify`` must never fail a job, so it reports delivery errors only as warnings.
-    collector = _WarningCollector()
-    sender = replace(run, ui=collector)
-    sender.config = run.config.model_copy(update={"notify": channel})
-    notify(sender, "fail", f"{title(run, 'test notification')}\n{TEST_MESSAGE}")
-    return collector.warnings

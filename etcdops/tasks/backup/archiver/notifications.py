@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
-from etcdops.errors import HostsFailed, Locked, OpsError, reason_lines
-from etcdops.output import one_line, printable
-from etcdops.output.markup import MARKED
+from etcdops.errors import Locked, OpsError
+from etcdops.output.text import error_texts
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.notify import notify, title
@@ -117,10 +115,4 @@ class Notifications:
 
 
 def _one_line(error: OpsError) -> str:
-    errors = [*error.reasons, error]
-    if isinstance(error, HostsFailed) and not error.hint:
-        errors.pop()  # "N hosts failed" adds nothing
-    # A line break inside a command must not become a clause separator.
-    text = "\n".join(reason_lines(errors))
-    text = re.sub(MARKED, lambda command: one_line(command[0]), text)
-    return "; ".join(map(printable, text.split("\n")))
+    return "; ".join(error_texts(error))
