@@ -86,3 +86,8 @@ def all_strings(message: bytes) -> list[tuple[int, bytes]]:
     strings: list[tuple[int, bytes]] = []
     read_fields(message, strings)
     return strings
+
+
+def repeated_field(message: bytes, number: int) -> list[bytes]:
+    """Return every value of the length-delimited field ``number``."""
+    return [value for field, value in all_strings(message) if field == number]

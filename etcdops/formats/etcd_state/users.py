@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
+from etcdops.formats.etcd_files.protobuf import read_fields, repeated_field
 from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.etcd_state.keys import OPEN_RANGE_END
 
@@ -72,9 +72,9 @@ class Users:
         return cls(
             auth.get(b"authEnabled") == b"\1",
             int.from_bytes(auth.get(b"authRevision", b"\1")),
-            {name: set(_repeated(data, 3)) for name, data in users.items()},
+            {name: set(repeated_field(data, 3)) for name, data in users.items()},
             {
-                name: [*map(StoredPermission.decode, _repeated(data, 2))]
+                name: [*map(StoredPermission.decode, repeated_field(data, 2))]
                 for name, data in roles.items()
             },
         )
@@ -210,7 +210,3 @@ def _is_empty_range(key: bytes, end: bytes) -> bool:
 
 def _effective_end(key: bytes, end: bytes) -> bytes:
     return AFTER_ALL_KEYS if end == OPEN_RANGE_END else end or key + b"\0"
-
-
-def _repeated(data: bytes, number: int) -> list[bytes]:
-    return [value for field_, value in all_strings(data) if field_ == number]

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from ruamel.yaml import YAML
 from ruamel.yaml.representer import SafeRepresenter
 
-from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
+from etcdops.formats.etcd_files.protobuf import read_fields, repeated_field
 from etcdops.formats.kubernetes.encodings import PROTOBUF, decompress
 from etcdops.formats.kubernetes.keys import ObjectRef
 
@@ -139,18 +139,14 @@ def _metadata(message: bytes) -> Document:
         "namespace": strings[3].decode(),
         "labels": _map(message, 11),
         "annotations": _map(message, 12),
-        "finalizers": [name.decode() for name in _repeated(message, 14)],
+        "finalizers": [name.decode() for name in repeated_field(message, 14)],
     }
-
-
-def _repeated(message: bytes, number: int) -> list[bytes]:
-    return [content for field, content in all_strings(message) if field == number]
 
 
 def _map(
     message: bytes, number: int, to_text: Callable[[bytes], str] = bytes.decode
 ) -> dict[str, str]:
-    entries = map(read_fields, _repeated(message, number))
+    entries = map(read_fields, repeated_field(message, number))
     return {entry[1].decode(): to_text(entry[2]) for _, entry in entries}
 
 
