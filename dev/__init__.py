@@ -48,7 +48,7 @@ def lock(run: Run, upgrade: bool = False) -> None:
     lock(run, upgrade)
 
 
-@task(help={"arch": "x86_64 or aarch64 [this machine's]"})
+@task(help={"arch": "x86_64 or aarch64 (default: this machine's)"})
 def bundle_(run: Run, arch: str = "") -> None:
     """Build the single-file executable (needs binutils).
 
@@ -64,9 +64,9 @@ def bundle_(run: Run, arch: str = "") -> None:
 
 @task(
     help={
-        "what": "deploy, backup, file, past, plan or follow [deploy]",
-        "rounds": "Number of times to repeat each measurement [5]",
-        "size": "Database size in MiB, for --what=backup [300]",
+        "what": "deploy, backup, file, past, plan or follow (default: deploy)",
+        "rounds": "Number of times to repeat each measurement (default: 5)",
+        "size": "Database size in MiB, for --what=backup (default: 300)",
     }
 )
 def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> None:
@@ -118,6 +118,19 @@ def releases_(run: Run, update: bool = False) -> None:
     from .releases import review
 
     review(run, update=update)
+
+
+@task()
+def docs(run: Run) -> None:
+    """Build the manual as a static site with search.
+
+        inv dev.docs
+
+    Writes dist/site, and fails on any broken link or anchor.
+    """
+    from .manual_site import docs
+
+    docs(run)
 
 
 @task()
