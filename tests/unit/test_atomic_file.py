@@ -121,7 +121,7 @@ def test_share_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         atomic_file.locked(tmp_path),
     ):
         pass
-    assert "its file system has no locks" in caught.value.hint
+    assert "its file system may not support locks" in caught.value.hint
     with (
         pytest.raises(OpsError, match="cannot be locked"),
         atomic_file.file_lock(tmp_path / "lock", 0, "another run"),

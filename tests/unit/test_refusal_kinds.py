@@ -17,7 +17,14 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.status import history
 
 PINNED = Path(__file__).with_name("refusal_kinds.txt").read_text().split()
-MAKE_REFUSALS = {"Refused", "Refusal", "NotChosen", "Locked", "WrongRuntime", "refused"}
+MAKE_REFUSALS = {
+    "Refused",
+    "PlanRefused",
+    "TimelineNotChosen",
+    "Locked",
+    "WrongRuntime",
+    "refused",
+}
 TWO_REASONS = Refused(
     "nothing was changed",
     reasons=[

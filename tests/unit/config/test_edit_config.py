@@ -341,14 +341,14 @@ BY_HAND = {
             "members:\n- &a {name: a, address: 192.0.2.1, port: 23}\n- {<<: *a, name:"
             " b, address: 192.0.2.2}\n"
         ),
-        "cannot remove a: it is written in a way that etcdops cannot edit",
+        "cannot remove a: it uses YAML syntax that etcdops cannot edit",
     ),
     "comments between members in brackets": (
         (
             "members: [{name: a, address: 192.0.2.1},  # rack 1\n"
             "  {name: b, address: 192.0.2.2}]\n"
         ),
-        "cannot remove a: it is written in a way that etcdops cannot edit",
+        "cannot remove a: it uses YAML syntax that etcdops cannot edit",
     ),
     "the only member": (
         "members: [{name: a, address: 192.0.2.1}]\n",
@@ -373,7 +373,7 @@ def test_member_that_cannot_be_removed_is_left_to_the_user(
     [
         (
             Member(name="a", address="192.0.2.9"),
-            "there is a member a already, at 192.0.2.1",
+            "member a already exists, at 192.0.2.1",
         ),
         (
             Member(name="new", address="192.0.2.1"),
@@ -452,15 +452,15 @@ def test_file_that_was_changed_meanwhile_is_left_as_it_is(tmp_path: Path) -> Non
     edit = edit_config.remove_member(config, "b")
     text = config.path.read_text() + "# note\n"
     config.path.write_text(text)
-    with pytest.raises(Refused, match="was changed while this ran"):
+    with pytest.raises(Refused, match="was modified while this command was running"):
         edit.write()
     assert config.path.read_text() == text
     # a comment makes no other configuration
     edit_config.remove_member(config, "b").write()
-    with pytest.raises(Refused, match="was changed while this ran"):
+    with pytest.raises(Refused, match="was modified while this command was running"):
         edit_config.remove_member(config, "b")
     config.path.unlink()
-    with pytest.raises(Refused, match="was changed while this ran"):
+    with pytest.raises(Refused, match="was modified while this command was running"):
         edit.write()
     assert not config.path.exists()
 
@@ -691,9 +691,7 @@ def test_a_number_that_is_too_large_is_named(tmp_path: Path) -> None:
 
 def test_a_wrong_time_is_refused(tmp_path: Path) -> None:
     config = written(tmp_path, MEMBERS)
-    with pytest.raises(
-        UsageError, match=r"schedule\.at: write a time of the day in UTC"
-    ):
+    with pytest.raises(UsageError, match=r"schedule\.at: write a time of day in UTC"):
         edit_config.change_settings(config, {"backup.schedule.at": "25:00"})
 
 
@@ -735,7 +733,7 @@ def test_a_setting_as_it_was_typed(
         (
             "cluster.settings.quota-backend-bytes",
             "lots",
-            "write a whole number, not 'lots'",
+            "use an integer, not 'lots'",
         ),
     ],
 )

@@ -30,23 +30,28 @@ TRAILING = (
     "remove the '\\' at the end, because systemd would join the next line to this one"
 )
 INTERVAL = (
-    "write a time of 15m or more that divides a day evenly, such as 30m or 6h; or 1d"
-    " or 7d"
+    "write a duration of 15m or more that divides a day evenly, such as 30m or 6h; or"
+    " 1d or 7d"
 )
 FOLDER = (
     "write an absolute path of letters, digits, '.', '_' and '-', such as"
     " /var/backups/etcd"
 )
 NO_FOLDER = (
-    "the system empties this folder, or etcdops has its own files there; choose another"
-    " one"
+    "this directory is not persistent, or is reserved for etcdops; choose another one"
 )
-NO_LOG_FOLDER = "the data is there, or etcd cannot see this folder; choose another one"
-OWN_FOLDER = "this folder belongs to etcd; choose another one"
+NO_LOG_FOLDER = (
+    "this directory holds the data, or is hidden from etcd by its unit; choose"
+    " another one"
+)
+OWN_FOLDER = "this directory belongs to etcd; choose another one"
 BUCKET = "write the name of a bucket: 3 to 63 letters, digits, '.', '-' and '_'"
 LIFETIME = "write hours or days, such as 8760h or 365d"
 ONE_HOST = "remove the '%' and what follows it, because that is only valid on one host"
-NOTIFICATION_URL = "write an http or https URL without user and '#'; only {job} is replaced; or say where the URL is: env:VARIABLE or file:PATH"
+NOTIFICATION_URL = (
+    "write an http or https URL without a user or '#'; only {job} is replaced; or"
+    " specify where to read it from: env:VARIABLE or file:PATH"
+)
 KEYS = (
     "cluster, members, ssh, firewall, release, pki, auth, backup, copy_of, monitoring, upkeep,"
     " notify"
@@ -56,10 +61,7 @@ CLUSTER = "cluster: {name: c, version: 3.6.14}\n"
 MEMBERS = "members: [{name: a, address: 192.0.2.1}]\n"
 GOOD = CLUSTER + MEMBERS
 MAPPING = "must be a mapping, as in 'key: value'"
-HOME = (
-    "'~' does not work here; a path without '/' at the beginning starts in the user's"
-    " home folder"
-)
+HOME = "'~' does not work here; a relative path starts in the user's home directory"
 INVISIBLE = "remove line breaks and other invisible characters"
 SCALAR = (
     "write text, a number, true or false; text with '{' or '[' in it needs single"
@@ -67,7 +69,7 @@ SCALAR = (
 )
 UNREACHABLE = (
     "cannot be reached from the other members or from clients; use the host's own"
-    " network address; to see it there: `hostname -I`"
+    " network address; to find it, run on the host: `hostname -I`"
 )
 NO_ADDRESS = "is neither an IP address nor a DNS name such as etcd1.example.net"
 
@@ -117,7 +119,7 @@ MISTAKES = {
     # not YAML
     "two documents": (
         GOOD + "---\na: b\n",
-        ["3: a second document begins here: remove it, or the '---'"],
+        ["3: a second document starts here: remove it, or the '---'"],
     ),
     "wrong tag": (section("x: !!int y"), [f"3: {UNKNOWN}"]),
     # keys
@@ -143,13 +145,13 @@ MISTAKES = {
     ),
     "duplicate key": (
         cluster("name: d"),
-        ["4: name: is here twice; the first one is in line 2"],
+        ["4: name: appears twice; the first occurrence is on line 2"],
     ),
     "duplicate section": (
         GOOD + CLUSTER + "pki: {dir: a, dir: b}\n",
         [
-            "3: cluster: is here twice; the first one is in line 1",
-            "4: dir: is here twice; the first one is in line 4",
+            "3: cluster: appears twice; the first occurrence is on line 1",
+            "4: dir: appears twice; the first occurrence is on line 4",
         ],
     ),
     "a number as key": (
@@ -227,7 +229,7 @@ MISTAKES = {
     "name": (
         "cluster: {name: my cluster, version: 3.6.14}\n" + MEMBERS,
         [
-            "1: cluster.name: use at most 63 letters, digits, '.', '_' and '-'; begin"
+            "1: cluster.name: use at most 63 letters, digits, '.', '_' and '-'; start"
             " and end with a letter or digit"
         ],
     ),
@@ -239,8 +241,8 @@ MISTAKES = {
         cluster("settings: {heartbeat-interval: }"),
         [
             (
-                "4: cluster.settings.heartbeat-interval: is empty: give it a value, or"
-                " leave it out"
+                "4: cluster.settings.heartbeat-interval: is empty: give it a value,"
+                " or remove it"
             ),
         ],
     ),
@@ -311,7 +313,7 @@ MISTAKES = {
     "unit: etcd's own settings": (
         cluster("unit: {Service: {Environment: [GOGC=50, ETCD_LOG_LEVEL=debug]}}"),
         [
-            "4: cluster.unit.Service.Environment: write settings of etcd under"
+            "4: cluster.unit.Service.Environment: put etcd settings under"
             " cluster.settings instead"
         ],
     ),
@@ -350,14 +352,14 @@ MISTAKES = {
         members("{name: a, address: '192.0.2.1:2379'}"),
         [
             "3: members[0].address: '192.0.2.1:2379': write only 192.0.2.1, without"
-            " https:// and port"
+            " https:// or a port"
         ],
     ),
     "address in brackets": (
         members("{name: a, address: '[2001:db8::1]'}"),
         [
             "3: members[0].address: '[2001:db8::1]': write only 2001:db8::1, without"
-            " https:// and port"
+            " https:// or a port"
         ],
     ),
     "terminal escape as address": (
@@ -401,15 +403,15 @@ MISTAKES = {
     "ssh with an option": (
         members("{name: a, address: 192.0.2.1, ssh: -oProxyCommand=x}"),
         [
-            "3: members[0].ssh: a host name cannot have spaces, commas, quotes or"
-            " variables, or begin with '-'"
+            "3: members[0].ssh: a host name cannot contain spaces, commas, quotes or"
+            " variables, or start with '-'"
         ],
     ),
     "ssh with a space": (
         members("{name: a, address: 192.0.2.1, ssh: a b}"),
         [
-            "3: members[0].ssh: a host name cannot have spaces, commas, quotes or"
-            " variables, or begin with '-'"
+            "3: members[0].ssh: a host name cannot contain spaces, commas, quotes or"
+            " variables, or start with '-'"
         ],
     ),
     "port of a member": (
@@ -492,11 +494,11 @@ MISTAKES = {
     ),
     "empty store": (
         section("backup: {sftp: }"),
-        ["3: backup.sftp: is empty: give it a value, or leave it out"],
+        ["3: backup.sftp: is empty: give it a value, or remove it"],
     ),
     "two stores": (
         section("backup: {s3: {bucket: abc}, sftp: {host: h, path: p}}"),
-        ["3: backup.sftp: only one store is possible: remove this or backup.s3"],
+        ["3: backup.sftp: only one store is allowed: remove this or backup.s3"],
     ),
     "bucket with a folder": (
         section("backup: {s3: {bucket: a/b}}"),
@@ -505,8 +507,8 @@ MISTAKES = {
     "prefix that climbs": (
         section("backup: {s3: {bucket: abc, prefix: ../x}}"),
         [
-            "3: backup.s3.prefix: write a path such as backups/prod, without '/' at the"
-            " beginning, '//', '.' or '..'"
+            "3: backup.s3.prefix: write a path such as backups/prod, without '//',"
+            " '.', '..' or a leading '/'"
         ],
     ),
     "password in an endpoint": (
@@ -539,15 +541,15 @@ MISTAKES = {
     "secret key": (
         section("backup: {age: {recipients: [AGE-SECRET-KEY-1XYZ]}}"),
         [
-            "3: backup.age.recipients[0]: this is a secret key: make a new pair, and"
-            " write its public key here (age1...)"
+            "3: backup.age.recipients[0]: this is a secret key: generate a new key"
+            " pair, and write its public key here (age1...)"
         ],
     ),
     "no key": (
         section("backup: {age: {recipients: [ada]}}"),
         [
-            "3: backup.age.recipients[0]: write a public key of age, as age-keygen"
-            " prints it (age1...)"
+            "3: backup.age.recipients[0]: write an age public key, as printed by"
+            " age-keygen (age1...)"
         ],
     ),
     "keep none": (
@@ -1030,7 +1032,7 @@ def test_paths_resolve_from_the_folder_of_the_file(
 def test_a_folder_that_looks_mistyped_and_exists_is_meant(tmp_path: Path) -> None:
     """Earlier releases have made it, with the backups in it."""
     text, path = section("backup: {dir: $HOME/backup}"), tmp_path / "config.yaml"
-    with pytest.raises(ConfigError, match="variables are not replaced here"):
+    with pytest.raises(ConfigError, match="variables are not expanded here"):
         parse_config(text, path)
     (tmp_path / "$HOME/backup").mkdir(parents=True)
     assert parse_config(text, path).resolve("$HOME/backup") == tmp_path / "$HOME/backup"
@@ -1060,7 +1062,8 @@ def test_missing_file(tmp_path: Path) -> None:
     assert str(caught.value) == f"{tmp_path}/none.yaml: No such file or directory"
     assert (
         caught.value.hint
-        == "to write one: `inv init`; or name another file with -f or ETCDOPS_CONFIG"
+        == "to create one: `inv init`; or select a different file with -f or"
+        " ETCDOPS_CONFIG"
     )
     assert caught.value.exit_code == 2
 
@@ -1070,7 +1073,8 @@ def test_folder_instead_of_a_file(tmp_path: Path) -> None:
         load_config(tmp_path)
     assert (
         caught.value.hint
-        == "name the file in it; or name another file with -f or ETCDOPS_CONFIG"
+        == "pass the file inside this directory; or select a different file with -f"
+        " or ETCDOPS_CONFIG"
     )
 
 
@@ -1091,7 +1095,7 @@ def test_a_value_in_an_old_code_page_is_refused_and_a_comment_is_not(
     path.write_bytes(section("pki: {dir: 'Büro'}").encode("cp1252"))
     with pytest.raises(
         ConfigError,
-        match="3: has a character that is not saved as UTF-8: save the file as UTF-8",
+        match="3: contains a control character or invalid UTF-8: save the file as UTF-8",
     ):
         load_config(path)
 
@@ -1216,15 +1220,18 @@ def test_a_member_has_the_ports_of_the_cluster_or_its_own() -> None:
     [
         (
             cluster("peer_port: 2379"),
-            "4: cluster.peer_port: clients, members and metrics need a port each",
+            "4: cluster.peer_port: the client, peer and metrics ports must all be"
+            " different",
         ),
         (
             cluster("peer_port: 2381"),
-            "4: cluster.peer_port: clients, members and metrics need a port each",
+            "4: cluster.peer_port: the client, peer and metrics ports must all be"
+            " different",
         ),
         (
             members("{name: a, address: 192.0.2.1, client_port: 2380}"),
-            "3: members[0].client_port: clients, members and metrics need a port each",
+            "3: members[0].client_port: the client, peer and metrics ports must all"
+            " be different",
         ),
     ],
 )
@@ -1242,7 +1249,9 @@ def test_names_that_only_look_like_mistyped_addresses_are_names(name: str) -> No
 def test_two_names_are_no_name_and_address() -> None:
     """The second may be in /etc/hosts, and the new member would get its host."""
     known = config()
-    with pytest.raises(UsageError, match="etcd05 is a name, and an address is needed"):
+    with pytest.raises(
+        UsageError, match="etcd05 looks like a member name, but an address is required"
+    ):
         known.require_address("etcd05")
     for word in ("", "192.0.2.14", "db4.example.net"):
         known.require_address(word)
@@ -1296,9 +1305,9 @@ def aliases(first: str, times: int, levels: int) -> str:
         ("x: " + "[" * 10_000, "3: lists and mappings are nested"),
         ("x:\n" + "- " * 10_000, "4: lists and mappings are nested"),
         (aliases("a", 1, 21), "24: lists and mappings are nested"),
-        (aliases("a", 9, 9), "9: with its aliases written out, this is larger than"),
-        (aliases("a" * 1000, 1000, 1), "4: with its aliases written out"),
-        ("pki: &p {names: [*p]}", "3: an alias stands inside the value that it names"),
+        (aliases("a", 9, 9), "9: with its aliases expanded, this value is larger than"),
+        (aliases("a" * 1000, 1000, 1), "4: with its aliases expanded"),
+        ("pki: &p {names: [*p]}", "3: an alias is inside the value that it refers to"),
     ],
     ids=range(8),
 )
@@ -1319,4 +1328,4 @@ def test_a_large_file_is_not_read(tmp_path: Path) -> None:
 def test_at_most_twenty_mistakes_are_printed() -> None:
     said = mistakes(GOOD + "".join(f"x{number}: 1\n" for number in range(50)))
     assert len(said) == 20
-    assert said[-1].endswith("(and 30 more from line 23 on)")
+    assert said[-1].endswith("(and 30 more, starting at line 23)")

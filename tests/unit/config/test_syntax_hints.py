@@ -83,7 +83,7 @@ MISTAKES = [
     (
         "keys",
         "$HOME/keys",
-        "12: variables are not replaced here: write what $HOME stands for",
+        "12: variables are not expanded here: replace $HOME with its value",
     ),
     ("lab", "“lab”", "2: write a plain '-', ':' or '\"' instead of '“'"),
     ("keys", "„keys“", "12: write a plain '-', ':' or '\"' instead of '„'"),
@@ -122,7 +122,8 @@ MISTAKES = [
     (
         "cluster:",
         "```yaml\ncluster:",
-        "1: remove '```' and what belongs to it: it was copied with the text",
+        "1: remove '```' and anything that goes with it: it was probably pasted by"
+        " accident",
     ),
     (
         "cluster:",
@@ -132,34 +133,37 @@ MISTAKES = [
     (
         "cluster:",
         "$ cat config.yaml\ncluster:",
-        "1: remove '$' and what belongs to it: it was copied with the text",
+        "1: remove '$' and anything that goes with it: it was probably pasted by"
+        " accident",
     ),
     (
         "cluster:",
         "1  cluster:",
-        "1: remove '1' and what belongs to it: it was copied with the text",
+        "1: remove '1' and anything that goes with it: it was probably pasted by"
+        " accident",
     ),
     (
         "  version",
         "=======\n  version",
-        "3: remove '=======' and what belongs to it: it was copied with the text",
+        "3: remove '=======' and anything that goes with it: it was probably pasted"
+        " by accident",
     ),
     (
         "lab",
         "{{ name }}",
-        "2: write a value instead of {{ name }}, the placeholder of a template",
+        "2: replace the template placeholder {{ name }} with a value",
     ),
     (
         "lab",
         "a\x01b",
-        "2: has a character that is not saved as UTF-8: save the file as UTF-8",
+        "2: contains a control character or invalid UTF-8: save the file as UTF-8",
     ),
-    ("cluster:", "// ours\ncluster:", "1: begin a comment with '#', and not with '//'"),
-    ("cluster:", "; ours\ncluster:", "1: begin a comment with '#', and not with ';'"),
+    ("cluster:", "// ours\ncluster:", "1: start a comment with '#', not with '//'"),
+    ("cluster:", "; ours\ncluster:", "1: start a comment with '#', not with ';'"),
     (
         "lab",
         "#lab",
-        "2: '#' begins a comment: put quotes around text that begins with it",
+        "2: '#' starts a comment: put quotes around a value that starts with it",
     ),
 ]
 # What stands in FILE, what somebody wrote instead, and where the parser stops.

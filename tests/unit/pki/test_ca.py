@@ -527,27 +527,32 @@ NOT_FOR_SIGNING = x509.KeyUsage(
             brought(EC),
             key_pem(dsa.generate_private_key(1024)),
             "key",
-            "is of a type that etcd cannot use",
+            "is of a type that etcd does not support",
         ),
-        (brought(EC), key_pem(RSA), "key", "does not belong to the certificate"),
-        (brought(EC) + key_pem(EC), key_pem(EC), "certificate", "holds a private key"),
+        (brought(EC), key_pem(RSA), "key", "does not match the certificate"),
+        (
+            brought(EC) + key_pem(EC),
+            key_pem(EC),
+            "certificate",
+            "contains a private key",
+        ),
         (
             brought(EC, x509.BasicConstraints(False, None)),
             key_pem(EC),
             "certificate",
-            "is not the certificate of a CA",
+            "is not a CA certificate",
         ),
         (
             brought(EC, x509.SubjectKeyIdentifier(b"x")),
             None,
             "certificate",
-            "is not the certificate of a CA",
+            "is not a CA certificate",
         ),
         (
             brought(EC, CA_TRUE, NOT_FOR_SIGNING),
             key_pem(EC),
             "certificate",
-            "is not the certificate of a CA",
+            "is not a CA certificate",
         ),
     ],
 )
@@ -628,17 +633,17 @@ def critical(key: PrivateKey, extension: x509.ExtensionType) -> bytes:
         (
             brought(BRAINPOOL),
             BRAINPOOL,
-            "an elliptic curve that etcd cannot use: brainpoolP256r1",
+            "an elliptic curve that etcd does not support: brainpoolP256r1",
         ),
         (
             brought(EC) + brought(BRAINPOOL),
             EC,
-            "an elliptic curve that etcd cannot use: brainpoolP256r1",
+            "an elliptic curve that etcd does not support: brainpoolP256r1",
         ),
         (
             critical(EC, DIRECTORY),
             EC,
-            "a critical extension that etcd does not know: 2.5.29.30",
+            "a critical extension that etcd does not support: 2.5.29.30",
         ),
         (
             critical(
@@ -648,7 +653,7 @@ def critical(key: PrivateKey, extension: x509.ExtensionType) -> bytes:
                 ),
             ),
             EC,
-            "a critical extension that etcd does not know: 1.2.3.4",
+            "a critical extension that etcd does not support: 1.2.3.4",
         ),
     ],
 )
@@ -678,7 +683,9 @@ def test_rsa_pss_key_of_a_ca(tmp_path: Path) -> None:
         check=True,
         capture_output=True,
     )
-    with pytest.raises(PemError, match="a type of key that etcd cannot use: RSA-PSS"):
+    with pytest.raises(
+        PemError, match="a key type that etcd does not support: RSA-PSS"
+    ):
         CA.load(certificate.read_bytes(), key.read_bytes())
 
 
@@ -794,7 +801,7 @@ def test_find_problem() -> None:
             CertPair(leaf.certificate_pem, client.key_pem),
             NOW,
             SERVER,
-            "its key belongs to another certificate",
+            "its key does not match the certificate",
         ),
         (issue(other), NOW, SERVER, "this CA did not sign it"),
         (leaf, NOW + YEAR, SERVER, f"it expired on {NOW + YEAR:%Y-%m-%d}"),
@@ -844,10 +851,12 @@ def test_extended_key_usages() -> None:
         == ""
     )
     assert (
-        fault(ExtendedKeyUsageOID.SERVER_AUTH) == "it is not for client authentication"
+        fault(ExtendedKeyUsageOID.SERVER_AUTH)
+        == "it does not allow client authentication"
     )
     assert (
-        fault(ExtendedKeyUsageOID.CLIENT_AUTH) == "it is not for server authentication"
+        fault(ExtendedKeyUsageOID.CLIENT_AUTH)
+        == "it does not allow server authentication"
     )
 
 

@@ -339,7 +339,7 @@ SERVER, SERVER_KEY = "members/etcd01/server.pem", "members/etcd01/server-key.pem
         ),
         (
             copy("members/etcd01/peer-key.pem", SERVER_KEY),
-            FileAction(SERVER, "renew", "its key belongs to another certificate"),
+            FileAction(SERVER, "renew", "its key does not match the certificate"),
         ),
     ],
 )
@@ -487,7 +487,7 @@ def test_any_run_continues_a_rotation(full: Keystore) -> None:
     server, *_ = make_leaves(full, ONE, later)
     assert (server.action, server.why) == (
         "renew",
-        f"from before the rotation of {later:%Y-%m-%d %H:%M} UTC",
+        f"issued before the rotation that started {later:%Y-%m-%d %H:%M} UTC",
     )
     assert full.member_files(ONE[0], later).server is not None
 
@@ -617,10 +617,10 @@ def test_permissions_of_keys_are_corrected(full: Keystore) -> None:
     for name in ("ca-key.pem", SERVER_KEY):
         (full.directory / name).chmod(0o644)
     ca = FileAction(
-        "ca-key.pem", "tighten", "others can read it: mode 0644 becomes 0600"
+        "ca-key.pem", "tighten", "other users can access it, so mode 0644 becomes 0600"
     )
     leaf = FileAction(
-        SERVER_KEY, "tighten", "others can read it: mode 0644 becomes 0600"
+        SERVER_KEY, "tighten", "other users can access it, so mode 0644 becomes 0600"
     )
     before = files(full)
     assert ca in plan_ca(full, NOW) and leaf in plan_leaves(full, ONE, NOW)
@@ -687,12 +687,12 @@ def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> 
         (
             copy("peer-ca-key.pem", "ca-key.pem"),
             "ca-key.pem",
-            "does not belong to the certificate",
+            "does not match the certificate",
         ),
         (
             copy("client.pem", "ca.pem"),
             "ca-key.pem",
-            "does not belong to the certificate",
+            "does not match the certificate",
         ),
         (overwrite("ca.pem", b"garbage"), "ca.pem", "is not a PEM certificate"),
         (overwrite("ca.pem", b""), "ca.pem", "is not a PEM certificate"),
@@ -730,7 +730,7 @@ def test_error_names_the_wrong_file(
 def test_server_certificate_as_ca(store: Keystore) -> None:
     leaf = own_ca().issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
     put(store, ca=leaf.certificate_pem, ca_key=leaf.key_pem)
-    with pytest.raises(UsageError, match=r"ca\.pem: is not the certificate of a CA"):
+    with pytest.raises(UsageError, match=r"ca\.pem: is not a CA certificate"):
         make_ca(store, NOW)
 
 
@@ -743,7 +743,7 @@ def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
     before = files(store)
     for act in (plan_ca, make_ca, lambda store, now: make_leaves(store, ONE, now)):
         names = (
-            rf"/{stem}\.crt: the CA must be called {stem}\.pem, and its key"
+            rf"/{stem}\.crt: the CA must be named {stem}\.pem, and its key"
             rf" {stem}-key\.pem"
         )
         with pytest.raises(UsageError, match=names):

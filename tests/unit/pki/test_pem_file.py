@@ -92,7 +92,7 @@ KINDS: dict[str, tuple[bytes, str, bool]] = {
         True,
     ),
     "PKCS#12": (PFX, "it is PKCS#12", True),
-    "cut off": (CERT[:200], "it ends in the middle", False),
+    "cut off": (CERT[:200], "it is truncated", False),
     "TRUSTED": (
         CERT.replace(b" CERTIFICATE", b" TRUSTED CERTIFICATE"),
         "it is a TRUSTED CERTIFICATE",
@@ -165,8 +165,8 @@ def test_a_ca_with_another_name_is_not_ignored(
     (tmp_path / key).write_bytes(KEY)
     with pytest.raises(UsageError) as caught:
         plan_ca(store, NOW)
-    assert f"/{certificate}: the CA must be called ca.pem" in caught.value.message
-    assert caught.value.hint.startswith("rename them")
+    assert f"/{certificate}: the CA must be named ca.pem" in caught.value.message
+    assert caught.value.hint.startswith("rename the files")
     (tmp_path / certificate).rename(tmp_path / "ca.pem")
     (tmp_path / key).rename(tmp_path / "ca-key.pem")
     assert plan_ca(store, NOW)[0].action == "keep"
@@ -209,9 +209,8 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
         return str(caught.value).removeprefix(f"{tmp_path}/") + "; " + caught.value.hint
 
     assert (
-        refusal()
-        == f"{server}.pem: there is none yet; have your CA sign {directory}/server.csr,"
-        " and put its answer there"
+        refusal() == f"{server}.pem: there is none yet; have your CA sign"
+        f" {directory}/server.csr, and save the result as that .pem"
     )
     answers = {}
     for stem, request in wanted.items():
@@ -224,7 +223,7 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
         (tmp_path / f"{stem}.pem").write_bytes(answers[stem])
     (directory / "server.pem").rename(directory / "server.crt")
     assert refusal().startswith(
-        f"{server}.crt: the certificate must be called server.pem"
+        f"{server}.crt: the certificate must be named server.pem"
     )
     (directory / "server.crt").rename(directory / "server.pem")
     (directory / "server.pem").write_bytes(
@@ -234,7 +233,7 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
         f"{server}.pem: is not a PEM certificate: it is DER; `mv "
     )
     (directory / "server.pem").write_bytes(CERT.strip() + answers[server])
-    assert "written again" in next(
+    assert "rewritten" in next(
         item.why
         for item in make_leaves(store, ONE, NOW)
         if item.path == f"{server}.pem"

@@ -160,7 +160,7 @@ def test_nobody_is_let_in_again(
     on_host: bytes, here: bytes | None, refused: bool
 ) -> None:
     reasons = list(revocation_list_lost(fresh(revocation_list=on_host), here))
-    assert ["names revoked certificates" in str(reason) for reason in reasons] == [
+    assert ["lists revoked certificates" in str(reason) for reason in reasons] == [
         True
     ] * refused
 

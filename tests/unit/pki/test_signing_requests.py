@@ -74,8 +74,11 @@ def test_the_key_of_an_application_stays_where_it_is(
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        (["-newkey", "rsa:1024"], "type of key"),
-        (["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:secp256k1"], "type of"),
+        (["-newkey", "rsa:1024"], "unsupported key type or size"),
+        (
+            ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:secp256k1"],
+            "unsupported key type or size",
+        ),
     ],
     ids=["small", "curve"],
 )

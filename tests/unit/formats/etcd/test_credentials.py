@@ -143,7 +143,7 @@ def test_other_errors_are_no_denied_login() -> None:
     assert Credentials().denial("context deadline exceeded") is None
     assert (
         Credentials().denial(
-            "etcd does not start: open /var/lib/etcd/default.etcd: permission denied"
+            "etcd fails to start: open /var/lib/etcd/default.etcd: permission denied"
         )
         is None
     )
@@ -168,7 +168,7 @@ class Member:
 
 
 def test_member_that_denies_the_login_is_not_called_unhealthy() -> None:
-    with pytest.raises(Denied, match="etcd does not accept the password of ops"):
+    with pytest.raises(Denied, match="etcd rejected the password for ops"):
         query_member(
             cast(Any, Member("authentication failed, invalid user ID or password"))
         )
@@ -343,15 +343,15 @@ def permit(
 ) -> None:
     """auth-enable finds a healthy cluster with these ``applications``, and nothing
     against it."""
-    used = auth.lockout_checks.InUse(applications=applications)
+    used = auth.lockout_checks.ClusterUsage(applications=applications)
     monkeypatch.setattr(auth, "_inspect_healthy_cluster", lambda run: {})
     monkeypatch.setattr(
         auth_state,
         "read_states",
         lambda run: {"etcd01": auth_state.AuthState(etcd.on, True, ROOT)},
     )
-    monkeypatch.setattr(auth.lockout_checks, "tasks_cut_off", lambda *known: [])
-    monkeypatch.setattr(auth.lockout_checks, "look", lambda run, facts: used)
+    monkeypatch.setattr(auth.lockout_checks, "task_lockouts", lambda *known: [])
+    monkeypatch.setattr(auth.lockout_checks, "read_usage", lambda run, facts: used)
     monkeypatch.setattr(
         auth.users_and_roles,
         "read",
@@ -389,7 +389,7 @@ def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
     assert etcd.on
     with pytest.raises(
         OpsError,
-        match="an earlier run that was interrupted had turned authentication on: ",
+        match="an earlier, interrupted run had turned authentication on: ",
     ) as caught:
         auth.auth_enable(run)
     assert caught.value.hint == "authentication is off, as before"
@@ -423,12 +423,12 @@ def test_applications_that_need_a_password_are_named_first(
     run.record_plan = lambda lines, document: said.extend(lines)
     permit(monkeypatch, etcd, patroni, shop)
     monkeypatch.setattr(
-        auth.lockout_checks, "programs_cut_off", lambda *known, own_users: []
+        auth.lockout_checks, "program_lockouts", lambda *known, own_users: []
     )
     auth.auth_enable(run)
     warning, *lines = said
     assert (
-        warning == "db must log in with a password from then on; it is in"
+        warning == "db must log in with a password once authentication is on; it is in"
         f" {tmp_path}/pki/clients/db/password"
     )
     assert all(line.startswith("etcd01  etcdctl ") for line in lines)
@@ -453,7 +453,8 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
             config, snapshot, snapshots.manifest(cluster="etcd-cluster"), ""
         )
     ]
-    assert any("authentication is on" in message for message in messages) is refused
+    expected = "authentication is enabled in the snapshot"
+    assert any(expected in message for message in messages) is refused
 
 
 def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:

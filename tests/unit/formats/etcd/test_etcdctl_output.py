@@ -319,8 +319,8 @@ def test_error_of_a_member(
             "Failed to defragment etcd member[x]. took 1s. (no)",
         ),
         ('Error: a\n{"level":"warn"}\n', 1, "a"),
-        ('{"level":"warn"}\n', 127, "etcdctl ended with 127"),
-        ("", 0, "etcdctl ended with 0"),
+        ('{"level":"warn"}\n', 127, "etcdctl exited with code 127"),
+        ("", 0, "etcdctl exited with code 0"),
         ("", None, ""),
     ],
     ids=[

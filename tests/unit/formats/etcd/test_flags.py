@@ -245,41 +245,41 @@ def test_times_that_etcd_reads(value: str) -> None:
             RETENTION,
             "7d",
             (
-                "etcd cannot read the time '7d': write it with h, m, s or ms, such as"
-                " 168h"
+                "etcd cannot parse the duration '7d': use the unit h, m, s or ms, as"
+                " in 168h"
             ),
         ),
         (
             RETENTION,
             "1d12h",
             (
-                "etcd cannot read the time '1d12h': write it with h, m, s or ms, such"
-                " as 168h"
+                "etcd cannot parse the duration '1d12h': use the unit h, m, s or ms,"
+                " as in 168h"
             ),
         ),
-        (RETENTION, "1 h", "etcd cannot read the time '1 h': "),
-        (RETENTION, "1H", "etcd cannot read the time '1H': "),
-        (RETENTION, "-5", "etcd cannot read the time '-5': "),
-        (RETENTION, 1.5, "etcd cannot read the time '1.5': "),
-        ("grpc-keepalive-timeout", 20, "etcd cannot read the time '20': "),
+        (RETENTION, "1 h", "etcd cannot parse the duration '1 h': "),
+        (RETENTION, "1H", "etcd cannot parse the duration '1H': "),
+        (RETENTION, "-5", "etcd cannot parse the duration '-5': "),
+        (RETENTION, 1.5, "etcd cannot parse the duration '1.5': "),
+        ("grpc-keepalive-timeout", 20, "etcd cannot parse the duration '20': "),
         (
             "experimental-corrupt-check-time",
             "1d",
-            "etcd cannot read the time '1d': ",
+            "etcd cannot parse the duration '1d': ",
         ),
         (RETENTION, 10, ""),
         (RETENTION, "1000", ""),
         ("heartbeat-interval", 100, ""),  # milliseconds
         ("cors", "7d", ""),
-        ("quota-backend-bytes", "8TB", "write a whole number, not '8TB'"),
+        ("quota-backend-bytes", "8TB", "use an integer, not '8TB'"),
         ("quota-backend-bytes", "8GiB", ""),
-        ("quota-backend-bytes", 8e9, "write a whole number"),
-        ("quota-backend-bytes", "8,589,934,592", "write a whole number"),
+        ("quota-backend-bytes", 8e9, "use an integer"),
+        ("quota-backend-bytes", "8,589,934,592", "use an integer"),
         ("quota-backend-bytes", 8589934592, ""),
         ("quota-backend-bytes", "0x200000000", ""),
-        ("heartbeat-interval", "200us", "write a whole number, not '200us'"),
+        ("heartbeat-interval", "200us", "use an integer, not '200us'"),
         ("heartbeat-interval", "200ms", ""),
-        ("max-txn-ops", "many", "write a whole number, not 'many'"),
+        ("max-txn-ops", "many", "use an integer, not 'many'"),
         ("pre-vote", True, ""),
         ("auth-token", "simple", ""),
         (
@@ -287,16 +287,16 @@ def test_times_that_etcd_reads(value: str) -> None:
             "jwt,pub-key=/etc/jwt.pub,priv-key=/etc/jwt.key,sign-method=ES256,ttl=10m",
             "",
         ),
-        ("auth-token", "jwt", "write simple, or jwt with its options: "),
+        ("auth-token", "jwt", "use simple, or jwt with its options: "),
         (
             "auth-token",
             "jwt,sign-method=RS255",
-            "write simple, or jwt with its options: ",
+            "use simple, or jwt with its options: ",
         ),
         (
             "auth-token",
             "JWT,sign-method=RS256",
-            "write simple, or jwt with its options: ",
+            "use simple, or jwt with its options: ",
         ),
     ],
 )
@@ -329,8 +329,8 @@ def test_the_mistake_is_reported_with_its_line() -> None:
         parse_config(text, Path("c.yaml"))
     assert (
         str(caught.value)
-        == f"c.yaml:4: cluster.settings.{RETENTION}: etcd cannot read the time '7d':"
-        " write it with h, m, s or ms, such as 168h"
+        == f"c.yaml:4: cluster.settings.{RETENTION}: etcd cannot parse the duration"
+        " '7d': use the unit h, m, s or ms, as in 168h"
     )
 
 

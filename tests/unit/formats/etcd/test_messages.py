@@ -135,7 +135,7 @@ def test_an_older_error_does_not_explain_a_start_that_failed_before_etcd() -> No
         "Starting etcd.service...",
         "etcd.service: Control process exited, code=exited, status=1/FAILURE",
     )
-    assert "before etcd" in explain_journal("\n".join(journal))
+    assert "a pre-start command" in explain_journal("\n".join(journal))
 
 
 WAYS: dict[str, tuple[str, str]] = {
@@ -144,7 +144,7 @@ WAYS: dict[str, tuple[str, str]] = {
             "tocommit(81) is out of range [lastIndex(3)]. Was the raft log corrupted,"
             " truncated, or lost?"
         ),
-        "this member has lost a part of its WAL: `inv replace-member etcd02`",
+        "this member has lost part of its WAL: `inv replace-member etcd02`",
     ),
     "damaged database": (
         "failed to open database: invalid database",
@@ -152,8 +152,8 @@ WAYS: dict[str, tuple[str, str]] = {
     ),
     "other members in config.yaml": (
         "PeerURLs: no match found for existing member (8e9e05c52164694d, [x])",
-        "config.yaml does not have the same members as the cluster; to list those:"
-        " `inv members`",
+        "the members in config.yaml differ from the cluster's; to list the cluster's"
+        " members: `inv members`",
     ),
     "wiped": (
         "member 8e9e05c52164694d has already been bootstrapped",
@@ -168,11 +168,11 @@ WAYS: dict[str, tuple[str, str]] = {
             "execute job failed: detected disallowed v2 WAL for stage"
             " --v2-deprecation=write-only"
         ),
-        "write a Raft snapshot and try again: `inv upgrade",
+        "write a Raft snapshot and retry: `inv upgrade",
     ),
     "full disk": (
         "failed to commit tx: write db: no space left on device",
-        "free some space",
+        "free up space or inodes",
     ),
     "older release": (
         "invalid downgrade; server version is lower than determined cluster version",
@@ -188,7 +188,7 @@ WAYS: dict[str, tuple[str, str]] = {
     ),
     "a certificate is gone": (
         "open /etc/etcd/ssl/peer.pem: no such file or directory",
-        "to put it back: `inv deploy`",
+        "to reinstall it: `inv deploy`",
     ),
     "a panic that we do not know": (
         "panic: no such thing",

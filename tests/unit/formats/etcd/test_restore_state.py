@@ -53,7 +53,7 @@ def test_restore_is_unfinished_once_it_has_changed_something(
             ServiceFacts(manager="kubeadm", pods_stopped=True),
             "a restore was interrupted",
         ),
-        (ServiceFacts(manager="kubeadm"), "its etcd, which kubeadm runs"),
+        (ServiceFacts(manager="kubeadm"), "etcd (run by kubeadm)"),
     ],
 )
 def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(

@@ -63,7 +63,7 @@ def test_it_is_the_only_reason_and_its_cure_is_not_refused() -> None:
     assert refusal_kinds(caught.value) == {"separate-clusters": []}
     (reason,) = caught.value.reasons
     assert "etcd01 at revision 41, etcd02 at revision 50" in reason.message
-    assert reason.hint.startswith("a restore saves the data of each")
+    assert reason.hint.startswith("a restore saves each cluster's data")
     assert "`inv restore etcd02`" in reason.hint
     assert not [*preflight.member_list.member_address_mismatches(config(), SPLIT)]
 

@@ -65,14 +65,14 @@ def test_downgrade_path(ends: tuple[str, str], hops: list[str]) -> None:
             "3.5.30",
             "3.4.23",
             3,
-            "etcdops does not go back from 3.5 to 3.4",
+            "etcdops cannot downgrade from 3.5 to 3.4",
         ),
         (
             downgrade_path,
             "3.7.3",
             "3.4.23",
             3,
-            "etcdops does not go back from 3.5 to 3.4",
+            "etcdops cannot downgrade from 3.5 to 3.4",
         ),
     ],
 )

@@ -26,12 +26,12 @@ FORBIDDEN = "Failed at step EXEC spawning /usr/local/bin/etcd: Operation not per
 SHADOWED = "environment variable is shadowed by corresponding command-line flag"
 
 CAUSES: dict[str, tuple[dict[str, Any], str]] = {
-    "stopped": ({}, "etcd does not run; `inv start`"),
+    "stopped": ({}, "etcd is not running; `inv start`"),
     "new": ({"is_new": True}, "nothing is deployed here; `inv deploy`"),
     "an assertion has failed": (
         {"assertion": "AssertPathExists=/mnt/disk"},
-        "etcd does not run, because an assertion of its unit failed at its last start"
-        " (AssertPathExists=/mnt/disk); once that is met: `inv start`",
+        "etcd is not running, because an assertion in its unit failed at the last"
+        " start (AssertPathExists=/mnt/disk); once the assertion holds: `inv start`",
     ),
     "SELinux keeps systemd from the link to the log": (
         {
@@ -39,60 +39,59 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
             "denial": 'avc:  denied  { read } for  pid=1 comm="systemd" name="wal"'
             " tcontext=system_u:object_r:default_t:s0 tclass=lnk_file permissive=0",
         },
-        "etcd does not start: SELinux has denied systemd 'read' on wal, which has the"
-        " label system_u:object_r:default_t:s0; to write a unit in which systemd"
-        " follows no link: `inv deploy`",
+        "etcd cannot start: SELinux denied systemd 'read' access to wal, which has"
+        " the label system_u:object_r:default_t:s0; to install a unit that does not"
+        " make systemd follow a symlink: `inv deploy`",
     ),
     "a file is gone": (
         {"missing": ("/etc/etcd/etcd.conf",)},
-        "etcd does not run, and /etc/etcd/etcd.conf is missing; `inv deploy`",
+        "etcd is not running, and /etc/etcd/etcd.conf is missing; `inv deploy`",
     ),
     "etcdctl is gone": (
         {"missing": ("/usr/local/bin/etcdctl",), "runs": True},
-        "etcd runs, but /usr/local/bin/etcdctl is missing; `inv deploy`",
+        "etcd is running, but /usr/local/bin/etcdctl is missing; `inv deploy`",
     ),
     "hangs": (
         {"runs": True, "active": "active"},
-        "etcd runs, but does not answer; to restart it: `inv start`",
+        "etcd is running but not responding; to restart it: `inv start`",
     ),
     "too many connections": (
         {"runs": True, "active": "active", "files": "905 of 1024"},
-        "etcd runs, but does not answer: it has 905 of 1024 files open, and takes no"
-        " more connections; to restart it: `inv start`; if clients need so many, raise"
-        " LimitNOFILE in cluster.unit",
+        "etcd is running but not responding: it has 905 of 1024 files open and"
+        " accepts no more connections; to restart it: `inv start`; if clients need"
+        " that many connections, raise LimitNOFILE in cluster.unit",
     ),
     "waits for its peers": (
         {"runs": True, "active": "activating", "failure": "prober failed"},
-        "etcd has started, and is not ready yet; its last message: prober failed;"
-        " `inv start`",
+        "etcd has started but is not ready yet; its last message: prober failed; `inv"
+        " start`",
     ),
     "tries again with damaged data": (
         {"runs": True, "active": "activating", "failure": "crc mismatch"},
-        "etcd has started, and is not ready yet; its last message: crc mismatch; its"
+        "etcd has started but is not ready yet; its last message: crc mismatch; its"
         " data is damaged: `inv replace-member etcd02`",
     ),
     "full disk": (
         {"free_bytes": 47_000_000, "failure": "no space left on device"},
-        "etcd does not run, and /var/lib/etcd has only 44.8 MiB left; free some space,"
-        " then `inv start`",
+        "etcd is not running, and /var/lib/etcd has only 44.8 MiB left; free some"
+        " space, then `inv start`",
     ),
     "full disk, with old files of the log": (
         {"free_bytes": 0, "has_old_wal": True},
-        "etcd does not run, and /var/lib/etcd has only 0 B left; to delete the old WAL"
-        " files that etcd does not need: `inv start`",
+        "etcd is not running, and /var/lib/etcd has only 0 B left; to delete the old"
+        " WAL files that etcd does not need: `inv start`",
     ),
     "read-only disk": (
         {"read_only": True},
-        "etcd does not run, and /var/lib/etcd is read-only; on the host: `mount -o"
-        " remount,rw $(findmnt -n -o TARGET -T /var/lib/etcd)`; then `inv"
-        " start`; if its disk has failed, use another host: `inv replace-member etcd02"
-        " ADDRESS`",
+        "etcd is not running, and /var/lib/etcd is read-only; on the host: `mount -o"
+        " remount,rw $(findmnt -n -o TARGET -T /var/lib/etcd)`; then `inv start`; if"
+        " its disk has failed, use another host: `inv replace-member etcd02 ADDRESS`",
     ),
     "disk hangs": (
         {"runs": True, "active": "active", "waits_for_disk": True},
-        "etcd waits for its disk, which hangs, is frozen or is far too slow; a restart"
-        " does not help: repair the disk, or use another host:"
-        " `inv replace-member etcd02 ADDRESS`",
+        "etcd is waiting for its disk, which is hung, frozen or far too slow; a"
+        " restart does not help: repair the disk, or use another host: `inv"
+        " replace-member etcd02 ADDRESS`",
     ),
     "disk has failed, so that the data seems to be gone": (
         {"disk_error": True, "lost_data": True},
@@ -102,51 +101,52 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "log is gone": (
         {"lost_log": True},
-        "the files of its write-ahead log are gone, so etcd must not start;"
-        " `inv replace-member etcd02`",
+        "its WAL files are missing, so etcd must not start; `inv replace-member"
+        " etcd02`",
     ),
     "noexec": (
         {"cannot_execute": True, "missing": ("the program of etcd 3.6.16",)},
-        "etcd cannot start, because /opt/etcd is mounted with noexec; take that out of"
-        " /etc/fstab; on the host: `mount -o remount,exec $(findmnt -n -o TARGET -T"
-        " /opt/etcd)`; then `inv start`",
+        "etcd cannot start, because /opt/etcd is mounted with noexec; remove that"
+        " option from /etc/fstab; on the host: `mount -o remount,exec $(findmnt -n -o"
+        " TARGET -T /opt/etcd)`; then `inv start`",
     ),
     "security software": (
         {"failure": FORBIDDEN},
-        f"etcd does not start: {FORBIDDEN}; security software on the host forbids it;"
-        " for fapolicyd, after each upgrade: `fapolicyd-cli --file add /opt/etcd/ &&"
-        " fapolicyd-cli --update`; for SELinux: `restorecon -R"
-        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then `inv start`",
+        f"etcd fails to start: {FORBIDDEN}; security software on the host is blocking"
+        " it; for fapolicyd, after each upgrade: `fapolicyd-cli --file add /opt/etcd/"
+        " && fapolicyd-cli --update`; for SELinux: `restorecon -R /opt/etcd`; to find"
+        " the AppArmor profile: `journalctl -k`; then `inv start`",
     ),
     "files of root": (
         {"foreign_file": "/var/lib/etcd/default.etcd/member/snap/db"},
-        "etcd does not run, and /var/lib/etcd/default.etcd/member/snap/db is not its"
-        " file; to give it back to etcd: `inv start`",
+        "etcd is not running, and does not own"
+        " /var/lib/etcd/default.etcd/member/snap/db; to fix the ownership: `inv"
+        " start`",
     ),
     "files of root, and another error": (
         {"foreign_file": "/var/lib/etcd/x", "failure": "unknown name"},
-        "etcd does not start: unknown name; `inv start`",
+        "etcd fails to start: unknown name; `inv start`",
     ),
     "its port is taken by a service": (
         {"port": "2380", "port_owner": "other.service"},
-        "port 2380, which etcd needs, is taken by other.service; on the host:"
+        "port 2380, which etcd needs, is in use by other.service; on the host:"
         " `systemctl stop other.service`; then `inv start`",
     ),
     "its port is taken by a program": (
         {"port": "2380", "port_owner": "nc (pid 12)"},
-        "port 2380, which etcd needs, is taken by nc (pid 12); on the host: `kill 12`;"
-        " then `inv start`",
+        "port 2380, which etcd needs, is in use by nc (pid 12); on the host: `kill"
+        " 12`; then `inv start`",
     ),
     "a drop-in has a flag": (
         {"failure": SHADOWED, "drop_ins": (DROP_IN,), "result": "exit-code"},
-        f"etcd does not start: {SHADOWED}; {DROP_IN} changes its unit; on the host:"
+        f"etcd fails to start: {SHADOWED}; {DROP_IN} overrides its unit; on the host:"
         f" `mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`; then `inv start`",
     ),
     "a drop-in has a limit": (
         {"failure": "limit is too low", "drop_ins": (DROP_IN,), "result": "exit-code"},
-        f"etcd does not start: limit is too low; {DROP_IN} changes its unit; on the"
-        f" host: `mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`; then"
-        " `inv start`",
+        f"etcd fails to start: limit is too low; {DROP_IN} overrides its unit; on the"
+        f" host: `mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`; then `inv"
+        " start`",
     ),
     "killed": (
         {"result": "signal", "exit_status": "9", "failure": "prober failed"},
@@ -155,7 +155,7 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "crashed": (
         {"result": "core-dump", "exit_status": "11"},
-        "etcd was ended by signal 11; on the host: `journalctl -u etcd -e`; then"
+        "etcd was terminated by signal 11; on the host: `journalctl -u etcd -e`; then"
         " `inv start`",
     ),
 }

@@ -31,9 +31,9 @@ from tests.unit import snapshots
 from tests.unit.snapshots import NAMES, put
 
 PAGE = 4096
-SUM = "the SHA-256 at its end is not that of its content"
+SUM = "the SHA-256 at its end does not match its content"
 NO_SUM = (
-    "has no SHA-256 at its end: it was cut off, or is a copy of a member's"
+    "has no SHA-256 at its end: it is truncated, or is a copy of a member's"
     " member/snap/db"
 )
 
@@ -117,21 +117,21 @@ def test_a_text_is_not_shown(tmp_path: Path, length: int) -> None:
     assert complaint(path) == "is a text file, not a snapshot"
 
 
-FOLLOW = "bytes follow after its end, and not the 32 of its SHA-256"
+FOLLOW = "bytes instead of a 32-byte SHA-256"
 ENDS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     "cut off": (lambda data: data[:-32], NO_SUM),
     "cut short": (
         lambda data: data[:-1],
-        f"is truncated: 31 {FOLLOW}",
+        f"is truncated: the database is followed by 31 {FOLLOW}",
     ),
     "a database that has grown": (lambda data: data[:-32] + bytes(2 * PAGE), NO_SUM),
     "twice": (
         lambda data: data + data[-32:],
-        f"is damaged: 64 {FOLLOW}",
+        f"is damaged: the database is followed by 64 {FOLLOW}",
     ),
     "a newline more": (
         lambda data: data + b"\n",
-        f"is damaged: 33 {FOLLOW}",
+        f"is damaged: the database is followed by 33 {FOLLOW}",
     ),
     "another's": (lambda data: data[:-32] + bytes(32), f"is damaged: {SUM}"),
     "no database": (lambda data: bytes(len(data)), "is not an etcd database"),
@@ -297,7 +297,7 @@ def test_damaged_structure_with_a_valid_sha256_is_found(
     whole: bytes, tmp_path: Path, damage: Callable[[bytearray], int]
 ) -> None:
     data = bytearray(whole[:-32])
-    said = f"is damaged: page {damage(data)} cannot be right"
+    said = f"is damaged: page {damage(data)} is invalid"
     assert complaint(put(tmp_path / "a.db", snapshots.signed(data))) == said
     assert complaint(put(tmp_path / "a.db", data), raw=True) == said
 
@@ -307,13 +307,13 @@ def test_overlapping_pages_are_found(whole: bytes, tmp_path: Path) -> None:
     leaf = page_of(data, LEAF)
     change("<I", 12, len(data) // PAGE - leaf - 1)(data)
     said = complaint(put(tmp_path / "a.db", snapshots.signed(data)))
-    assert said == f"is damaged: page {leaf} cannot be right"
+    assert said == f"is damaged: page {leaf} is invalid"
 
 
 def test_a_missing_page_is_found(whole: bytes, tmp_path: Path) -> None:
     data = bytearray(whole[:-32])
     change("<Q", 16 + 8, 1 << 40, BRANCH)(data)
-    said = f"is damaged: page {1 << 40} cannot be right"
+    said = f"is damaged: page {1 << 40} is invalid"
     assert complaint(put(tmp_path / "a.db", snapshots.signed(data))) == said
 
 
@@ -366,7 +366,7 @@ def test_the_list_of_free_pages(whole: bytes, tmp_path: Path) -> None:
             verify_snapshot(path)
             break
         except OpsError as error:
-            (lost,) = re.findall(r"page (\d+) cannot be right", str(error))
+            (lost,) = re.findall(r"page (\d+) is invalid", str(error))
             free.append(int(lost))
     assert 0 < len(free) < len(whole) // PAGE - 4
     used = page_of(whole, BRANCH)
@@ -377,7 +377,7 @@ def test_the_list_of_free_pages(whole: bytes, tmp_path: Path) -> None:
         (*sorted([*free, used]),): used,
     }.items():
         said = complaint(put(path, with_freelist(whole[:-32], [*wrong])))
-        assert said == f"is damaged: page {page} cannot be right"
+        assert said == f"is damaged: page {page} is invalid"
 
 
 def test_a_bbolt_file_without_etcds_buckets_is_refused(

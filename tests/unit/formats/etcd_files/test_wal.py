@@ -199,7 +199,7 @@ def test_a_log_may_begin_with_a_later_file() -> None:
 def test_a_member_with_a_damaged_log_is_not_saved(tmp_path: Path) -> None:
     damaged = replace(read([]), is_damaged=True)
     host: Any = SimpleNamespace(name="etcd02")
-    with pytest.raises(HostError, match="etcd02: its write-ahead log is damaged"):
+    with pytest.raises(HostError, match="etcd02: its WAL is damaged"):
         save_stopped_member(host, "test", "/opt", tmp_path / "a.db", damaged, 0, print)
 
 

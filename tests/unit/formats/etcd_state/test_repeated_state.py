@@ -123,7 +123,7 @@ def test_a_transaction_from_before_a_change_of_users_is_rejected(state):
     assert transaction(step, auth_revision=4) == 0
     assert transaction(step, auth_revision=5) == 1
     with pytest.raises(
-        UnsupportedRequest, match="lacks a right"
+        UnsupportedRequest, match="is missing a permission"
     ):  # older releases overlook it
         transaction(message((4, message((2, step)))), auth_revision=4)
 
@@ -179,5 +179,5 @@ def test_a_key_of_a_snapshot_that_cannot_be_read(state, tmp_path):
 
 
 def test_a_request_of_a_newer_etcd_is_not_passed_over(state):
-    with pytest.raises(UnsupportedRequest, match="unknown kind 77"):
+    with pytest.raises(UnsupportedRequest, match="unknown type 77"):
         send(state, "77")

@@ -163,13 +163,13 @@ def test_a_dry_run_names_the_objects(cluster: Cluster, capsys: Any) -> None:
 
 
 def test_a_moment_within_the_deletion_is_an_error(cluster: Cluster) -> None:
-    with pytest.raises(OpsError, match="being deleted already"):
+    with pytest.raises(OpsError, match="already being deleted"):
         cluster.restore("shop", revision="530")
     assert not cluster.written
 
 
 def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
-    with pytest.raises(OpsError, match="Namespace shop is not restored") as raised:
+    with pytest.raises(OpsError, match="Namespace shop was not restored") as raised:
         cluster.restore_prefix("/registry/", "530")
     assert "restore-keys --namespace=shop" in raised.value.hint
     assert cluster.written
@@ -177,7 +177,7 @@ def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
 
 
 def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
-    with pytest.raises(Refused, match="because namespace shop is deleted"):
+    with pytest.raises(Refused, match="because namespace shop was deleted"):
         cluster.restore("shop", "deployment/web")
 
 
@@ -193,12 +193,12 @@ def test_a_key_that_is_asked_for_and_left_out_is_refused(cluster: Cluster) -> No
     with patch.object(restore_keys, "read_history") as read:
         read.return_value = {key: volume(b"Delete")._replace(key=key)}
         del cluster.keys[key]
-        with pytest.raises(Refused, match="because its claim is deleted"):
+        with pytest.raises(Refused, match="because its claim was deleted"):
             cluster.restore_prefix(key.decode(), "522")
 
 
 def test_what_nobody_has_deleted(cluster: Cluster) -> None:
-    with pytest.raises(OpsError, match="no deletion of namespace shp is known"):
+    with pytest.raises(OpsError, match="found no deletion of namespace shp"):
         cluster.restore("shp")
 
 
@@ -247,11 +247,12 @@ def test_nothing_is_written_whose_owner_was_missed(
     new = {WIDGET: made_up("example.com/widgets/blog/till")._replace(changed=901)}
     monkeypatch.setattr(Run, "confirm", lambda run, what: cluster.keys.update(new))
     assert errors(cluster, "blog", "widget/till").splitlines() == [
-        "error: Widget blog/till is not restored: a controller or a person was faster;"
-        f" `inv restore-keys {WIDGET.decode()} --exact --revision=828 --overwrite`",
+        "error: Widget blog/till was not restored: a controller or a user wrote it"
+        f" concurrently; `inv restore-keys {WIDGET.decode()} --exact --revision=828"
+        " --overwrite`",
         "error: not written: 1 Secret, 2 ConfigMaps; `inv restore-keys"
         " --namespace=blog --object=widget/till --revision=828`",
-        "error: the restore is not complete: 0 objects written",
+        "error: the restore is incomplete: 0 objects written",
     ]
     assert not cluster.written
 
@@ -262,8 +263,8 @@ def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
     )
     cluster.keys |= {entry.key: entry for entry in new}
     why = (
-        "Deployment blog/web cannot be replaced: it was made anew, and Pod blog/a"
-        " refers to its new UID; to give up the present Deployment with all that it"
+        "Deployment blog/web cannot be replaced: it was recreated, and Pod blog/a"
+        " refers to its new UID; to delete the current Deployment and everything it"
         " owns and stores: `kubectl delete --namespace=blog deployments/web`; then"
         " `inv restore-keys --namespace=blog --object=deployments/web --revision=591`"
     )
@@ -275,7 +276,7 @@ def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
 
     del cluster.keys[b"/registry/pods/blog/a"]
     cluster.restore("blog", "deployment/web")
-    assert "--overwrite replaces them" in capsys.readouterr().err
+    assert "use --overwrite to replace them" in capsys.readouterr().err
     cluster.restore("blog", "deployment/web", overwrite=True)
     assert len(cluster.written) == 3
 
@@ -284,7 +285,9 @@ def test_a_service_whose_address_is_taken_is_left_out(cluster: Cluster) -> None:
     old = registry.keys_at(522)[b"/registry/services/specs/shop/web"]
     other = old._replace(key=b"/registry/services/specs/blog/pay")
     cluster.keys[other.key] = other
-    assert "cannot be restored: Service blog/pay has its" in errors(cluster, "shop")
+    assert "cannot be restored: Service blog/pay now uses its" in errors(
+        cluster, "shop"
+    )
     assert b"/registry/namespaces/shop" in cluster.written
     assert old.key not in cluster.written
 
@@ -293,7 +296,10 @@ def test_encrypted_services_are_unchecked(cluster: Cluster, capsys: Any) -> None
     other = KeyValue(b"/registry/services/specs/blog/pay", b"k8s:enc:", 1)
     cluster.keys[other.key] = other
     cluster.restore("shop")
-    assert "warning: Services are encrypted" in capsys.readouterr().err
+    assert (
+        "warning: could not check for duplicate addresses or ports, because Services"
+        " are encrypted"
+    ) in capsys.readouterr().err
 
 
 def test_a_volume_that_is_gone_is_named(cluster: Cluster, capsys: Any) -> None:
@@ -340,7 +346,7 @@ def test_a_node_whose_pod_network_is_taken_is_left_out(cluster: Cluster) -> None
     assert cluster.plan(old).entries
     cluster.keys[new.key] = new
     (why,) = cluster.plan(old).taken.values()
-    assert why == "Node b has its pod network 10.244.1.0/24 now"
+    assert why == "Node b now uses its pod network 10.244.1.0/24"
 
 
 def test_what_kubernetes_would_delete_again_is_left_out() -> None:
@@ -362,8 +368,8 @@ def test_what_kubernetes_would_delete_again_is_left_out() -> None:
 @pytest.mark.parametrize(
     ("namespaces", "reasons"),
     [
-        ([], ["namespace a is deleted"]),
-        ([made_up("namespaces/a", dying=True)], ["namespace a is deleted"]),
+        ([], ["namespace a was deleted"]),
+        ([made_up("namespaces/a", dying=True)], ["namespace a was deleted"]),
         ([made_up("namespaces/a")], []),
     ],
     ids=["deleted", "terminating", "active"],
