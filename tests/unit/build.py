@@ -1,7 +1,8 @@
-"""Configurations, facts and members' answers for the tests: each case states only what
-matters to it.
+"""Builders for configurations, host facts and member responses.
 
-The cluster is always etcd01 to etcd03 at 192.0.2.11 to 13, led by etcd01.
+Each builder has defaults, so a test specifies only the values that matter to it. The
+cluster is always etcd01 to etcd03 at 192.0.2.11 to 192.0.2.13, and etcd01 is the
+leader.
 """
 
 from __future__ import annotations
@@ -51,8 +52,11 @@ def config(
     release: Any = (),
     **cluster: Any,
 ) -> Config:
-    """``members`` are names, or mappings as in config.yaml; ``cluster`` is what else
-    stands in that section."""
+    """Return a configuration for the test cluster.
+
+    ``members`` holds names, or mappings as in config.yaml. Other keyword arguments
+    become keys of the ``cluster`` section.
+    """
     return Config.model_validate(
         {
             "cluster": {"name": "etcd-cluster", "version": version, **cluster},
@@ -70,7 +74,7 @@ def config(
 
 
 def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
-    """A new host that nobody has touched; ``known`` says what differs."""
+    """Return the facts of an untouched host, with fields overridden by ``known``."""
     facts = HostFacts(
         name=name,
         machine="x86_64",
@@ -113,7 +117,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
 
 
 def interrupted(facts: HostFacts, id_: str) -> HostFacts:
-    """The same host, after the restore ``id_`` was interrupted there."""
+    """Return ``facts`` as they would be after restore ``id_`` was interrupted."""
     return with_restore(facts, RestoreState(blocked_by=id_))
 
 
@@ -124,14 +128,14 @@ def with_restore(facts: HostFacts, restore: RestoreState) -> HostFacts:
 def with_restores(
     facts: HostResults[HostFacts], restores: Mapping[str, RestoreState]
 ) -> HostResults[HostFacts]:
-    """The same hosts, with what ``restores`` have left on some of them."""
+    """Return ``facts`` with the restore state of each host taken from ``restores``."""
     return facts.map(
         lambda fact: with_restore(fact, restores.get(fact.name, RestoreState()))
     )
 
 
 def prepared(name: str = "etcd01", **known: Any) -> HostFacts:
-    """Everything is in place for a first start, which has not happened."""
+    """Return the facts of a host that is ready to start etcd for the first time."""
     conf = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN, "ETCD_INITIAL_CLUSTER_STATE": "new"}
     unit = UnitFact(enabled="enabled", fragment=paths.UNIT)
     return fresh(
@@ -147,13 +151,15 @@ def prepared(name: str = "etcd01", **known: Any) -> HostFacts:
 
 
 def cut_short(name: str = "etcd01", **known: Any) -> HostFacts:
-    """Started for the first time and stopped before the cluster had formed: data, but
-    no identity."""
+    """Return the facts of a member that stopped before the cluster first formed.
+
+    The member has data but no identity.
+    """
     return prepared(name, **{"data": "wal", **known})
 
 
 def serving(name: str = "etcd01", **known: Any) -> HostFacts:
-    """A member that runs, healthy, in a cluster that etcdops set up."""
+    """Return the facts of a healthy, running member that etcdops deployed."""
     running = {
         "ETCD_LISTEN_CLIENT_URLS": (
             f"https://{address(name)}:2379,https://127.0.0.1:2379"
@@ -188,7 +194,7 @@ def examined(
     slow: SlowRequests | None = None,
     **known: Any,
 ) -> HostInspection:
-    """A host that has answered all that doctor, check and upkeep ask."""
+    """Return an inspection with results for every probe of doctor, check and upkeep."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
     answered = asked(
         facts.view, *rollback.PROBES, WALS, API_SERVER, CONNECTED, REJECTIONS
@@ -200,7 +206,7 @@ def examined(
 def three(
     make: Callable[[str], HostFacts], *others: HostFacts
 ) -> HostResults[HostFacts]:
-    """Every host as ``make`` has it, but for ``others``."""
+    """Return facts for all three hosts, from ``make`` unless given in ``others``."""
     return HostResults(
         {name: make(name) for name in NAMES} | {other.name: other for other in others}
     )
@@ -219,7 +225,7 @@ def identity(name: str) -> dict[str, Any]:
 def status(
     name: str = "etcd01", *, leader: str = "etcd01", **known: Any
 ) -> EndpointStatus:
-    """What a member says of itself; ``leader`` is '' when it knows of none."""
+    """Return a member's endpoint status; an empty ``leader`` means it has none."""
     usual = EndpointStatus(
         cluster_id=CLUSTER_ID,
         member_id=number(name),
@@ -238,7 +244,7 @@ def status(
 
 
 def member(name: str, **known: Any) -> ClusterMember:
-    """A line of the member list."""
+    """Return an entry of the member list."""
     peer, client = (f"https://{address(name)}:{port}" for port in (2380, 2379))
     return replace(
         ClusterMember(number(name), name, (peer,), (client,), learner=False), **known
@@ -246,25 +252,24 @@ def member(name: str, **known: Any) -> ClusterMember:
 
 
 def unstarted(name: str, **known: Any) -> ClusterMember:
-    """A member that was added and has never come up."""
+    """Return the member list entry of a member that was added but never started."""
     return replace(member(name, **known), name="", client_urls=())
 
 
 def view(name: str = "etcd01", **known: Any) -> View:
-    """What a healthy member answers."""
+    """Return the view of a healthy member."""
     return replace(
         View(True, 2.0, status(name), tuple(member(peer) for peer in NAMES)), **known
     )
 
 
 def silent(**known: Any) -> View:
-    """What is known of a member whose etcd does not run; ``known`` as in
-    ``ServiceFacts``."""
+    """Return the view of a stopped member; ``known`` is passed to ``ServiceFacts``."""
     return View(service=ServiceFacts(**known))
 
 
 def hanging() -> View:
-    """What is known of a member whose etcd runs and does not answer."""
+    """Return the view of a member that is running but not responding."""
     service = ServiceFacts(runs=True, active="active")
     return View(False, error="context deadline exceeded", service=service)
 

@@ -1,4 +1,4 @@
-"""A clock for the tests of what waits."""
+"""A fake clock for tests that wait at the health gate."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from etcdops.remote.cluster import health_gate
 
 
 class Clock:
-    """Time that passes only while somebody sleeps."""
+    """A clock that advances only when ``sleep`` is called."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 1000.0

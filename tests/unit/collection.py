@@ -1,4 +1,4 @@
-"""Which tests pytest finds."""
+"""Listing of the tests that pytest collects."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from etcdops.paths import ROOT
 
 
 def collect(*arguments: str) -> set[str]:
-    """The names of the tests that pytest would run with these arguments."""
+    """Return the IDs of the tests that pytest would run with these arguments."""
     options = ["--collect-only", "-q", "-p", "no:cacheprovider"]
     argv = [sys.executable, "-m", "pytest", *options, *arguments]
     done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True)

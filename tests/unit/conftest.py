@@ -1,4 +1,4 @@
-"""What holds for all unit tests."""
+"""Fixtures shared by all unit tests."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.fake_host import FakeHosts
 
 @pytest.fixture(autouse=True)
 def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The tables of etcdops end with these releases, so a new one changes no test."""
+    """Pin the latest known etcd releases, so that adding one does not affect tests."""
     for minor, version in {
         "3.4": "3.4.23",
         "3.5": "3.5.35",
@@ -34,7 +34,7 @@ def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(autouse=True)
 def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The addresses in these tests may be somebody's."""
+    """Block non-loopback connections, because test addresses may belong to others."""
     connect = socket.socket.connect
 
     def only_here(self: socket.socket, address: Any) -> None:
@@ -47,7 +47,7 @@ def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(autouse=True)
 def _no_real_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It would be downloaded. tests/lab has the tests that need one."""
+    """Fail a test that would download etcd; such tests belong in tests/lab."""
     monkeypatch.setattr(
         EtcdLocator, "find", lambda *_: pytest.fail("it needs a real etcd")
     )
@@ -55,8 +55,8 @@ def _no_real_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
-    """Every ``Fleet`` reaches folders that stand for hosts: see fake_host.py."""
-    # Not in tmp_path: root runs the commands as nobody, who cannot enter that.
+    """Connect every ``Fleet`` to directories that simulate hosts; see fake_host.py."""
+    # Avoid tmp_path: under root, commands run as the user nobody, who cannot enter it.
     with tempfile.TemporaryDirectory(prefix="etcdops-hosts-", dir="/tmp") as name:
         directory = Path(name).resolve()
         directory.chmod(0o711)
@@ -67,6 +67,6 @@ def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
 
 @pytest.fixture
 def open_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No host has a firewall, and none is asked for it."""
+    """Report all ports as open, without querying any host's firewall."""
     monkeypatch.setattr(ports, "find_closed", lambda run, names: [])
     monkeypatch.setattr(ports, "read_firewalls", lambda run, names: HostResults({}))

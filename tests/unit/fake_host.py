@@ -1,15 +1,15 @@
-"""Folders that stand for hosts: the product's own Python and scripts run against them.
+"""Directories that simulate hosts, for running the real task code and host scripts.
 
-The fixture ``fake_hosts`` puts them behind every ``Fleet``, in the place of SSH:
+The ``fake_hosts`` fixture connects every ``Fleet`` to them instead of using SSH:
 
     fake_hosts["etcd02"].put("/var/lib/etcd/aside-1/db", "old")
     set_aside.drop(fake_hosts.run(yes=True), "1")
     assert fake_hosts["etcd02"].files() == {}
 
-A command runs on this machine, with the folder before each of its paths, and its output
-comes back without that. Paths in standard input stay as they are, so apply.sh
-cannot work here. A command finds only the programs that are named below, and never runs
-as root. So a path that was missed cannot change this machine's system.
+Commands run on the local machine. The host's directory is prepended to each path in a
+command and stripped from its output. Paths in standard input are not rewritten, so
+apply.sh does not work here. A command can find only the programs listed below and never
+runs as root, so a path that escapes rewriting cannot modify the local system.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.connection import OutputReader, Relay
 from tests.unit import build
 
-# The programs of this machine that a command may call: they only work on files.
+# Local programs that a command may call. They operate only on files.
 REAL = """
     awk base64 basename cat chmod cp cut date dd dirname du env find flock grep gzip
     head id install ln ls mkdir mkfifo mktemp mv od readlink rm rmdir sed sh sha256sum
@@ -55,20 +55,20 @@ FOLDERS = (
     "/var/lib/etcd",
     "/var/tmp",
 )
-# Where a path of the host begins: at one of its top folders, at the / of `tar -C /`,
-# and at that of "/$name".
+# Matches the start of a host path: a known top-level directory, the / in `tar -C /`, or
+# the / in "/$name".
 PATH_BEGINS = re.compile(
     r"(?<![\w})*./])"
     r"(?=/(?:boot|etc|home|mnt|opt|proc|root|run|srv|sys|tmp|usr/local|var)\b)"
     r'|(?<=-C )(?=/ )|(?<= ")(?=/\$)'
 )
 NOBODY = 65534
-# Linux has no pid above 2**22, so `kill` finds no real process by these.
+# Linux PIDs never exceed 2**22, so `kill` cannot hit a real process with these.
 FIRST_PID = 5_000_000
 
 
 class FakeHost:
-    """A fresh host with systemd. All paths are given as the host has them."""
+    """A fresh systemd host. Methods take paths as they appear on the host."""
 
     def __init__(self, directory: Path, name: str) -> None:
         self.is_reachable = True
@@ -91,7 +91,7 @@ class FakeHost:
             self.program(program, "")
 
     def path(self, path: str) -> Path:
-        """Where ``path`` is on this machine."""
+        """Return the local path that corresponds to ``path`` on the host."""
         return self._root / path.lstrip("/")
 
     def put(self, path: str, text: str = "") -> None:
@@ -103,7 +103,7 @@ class FakeHost:
         self.path(path).symlink_to(self._with_root(target))
 
     def files(self) -> dict[str, str]:
-        """The text of each file that a reboot would leave, by its path."""
+        """Return the text of each file outside /proc and /run, keyed by path."""
         return {
             self._without_root(str(path)): self._without_root(
                 path.read_text(errors="replace")
@@ -115,13 +115,13 @@ class FakeHost:
         }
 
     def program(self, name: str, script: str) -> None:
-        """Let this shell script stand for the program ``name``."""
+        """Install a shell script as the program ``name``."""
         path = self._folder / "bin" / name
         path.write_text(f"#!/bin/sh\n{self._with_root(script)}\n")
         path.chmod(0o755)
 
     def process(self, program: str, argv: Sequence[str]) -> int:
-        """Show a process in /proc, and return its pid."""
+        """Add a fake process to /proc and return its PID."""
         pid = next(self._pids)
         self.put(f"/proc/{pid}/cmdline", "".join(f"{word}\0" for word in argv))
         self.put(f"/proc/{pid}/comm", f"{Path(program).name}\n")
@@ -131,7 +131,7 @@ class FakeHost:
         return pid
 
     def give_to_etcd(self, path: str) -> None:
-        """Let `stat` say that the user etcd owns ``path``, and not root."""
+        """Make `stat` report etcd instead of root as the owner of ``path``."""
         (self._folder / "owned-by-etcd").symlink_to(self.path(path))
 
     def start(self, unit: str) -> None:
@@ -141,7 +141,7 @@ class FakeHost:
         return (self._folder / "active" / unit).exists()
 
     def systemctl_calls(self) -> list[str]:
-        """Such as ``["stop etcd.service"]``, the oldest first."""
+        """Return the systemctl calls, oldest first, such as ``"stop etcd.service"``."""
         return (self._folder / "systemctl.log").read_text().splitlines()
 
     def _with_root(self, text: str) -> str:
@@ -176,7 +176,7 @@ class FakeHost:
 
 
 class FakeLink:
-    """Stands for ``ssh.link.SshConnection``: runs the commands of a ``FakeHost``."""
+    """A replacement for ``SshConnection`` that runs commands on a ``FakeHost``."""
 
     user = "root"
 
@@ -191,7 +191,7 @@ class FakeLink:
         stdin: bytes | Iterable[bytes],
         limit: float,
         relay: Relay | None = None,
-        first_line: bytes = b"",
+        marker: bytes = b"",
         password: bytes = b"",
         stall_timeout: float | None = None,
     ) -> CommandResult:
@@ -203,7 +203,7 @@ class FakeLink:
         in_background(partial(_feed, process.stdin, chunks))
         streams = (process.stdout, process.stderr)
         readers = [
-            OutputReader(stream.read, take, first_line)
+            OutputReader(stream.read, take, marker)
             for stream, take in zip(streams, relay or (None, None), strict=True)
         ]
         stdout, stderr = (
@@ -216,7 +216,7 @@ class FakeLink:
         )
 
     def close(self) -> None:
-        """End the commands that still run."""
+        """Kill any commands that are still running."""
         self.is_alive = False
         for process in self._processes:
             if process.poll() is None:
@@ -225,7 +225,7 @@ class FakeLink:
 
 
 class FakeHosts(dict[str, FakeHost]):
-    """The hosts by the names of their members. Each is made when it is first named."""
+    """Fake hosts keyed by member name, each created on first access."""
 
     def __init__(self, directory: Path) -> None:
         self._folder = directory
@@ -236,13 +236,13 @@ class FakeHosts(dict[str, FakeHost]):
         return self[name]
 
     def run(self, config: Config | None = None, **options: Any) -> Run:
-        """A run for etcd01 to etcd03, or for ``config``; ``options`` as in ``Run``."""
+        """Return a ``Run`` with these options, for etcd01 to etcd03 by default."""
         run = Run(self._folder / "config.yaml", **options)
         run.config = config or build.config()
         return run
 
     def connect(self, member: Member) -> FakeLink:
-        """Stands for ``Fleet.connect``."""
+        """Connect to a fake host, as a replacement for ``Fleet.connect``."""
         host = self[member.name]
         if not host.is_reachable:
             raise Unreachable(f"no answer from {member.address}")
@@ -263,13 +263,13 @@ def _installed(program: str) -> str:
 def _give_to_nobody(directory: Path) -> None:
     for parent, directories, files in os.walk(directory):
         for name in (".", *directories, *files):
-            # another command may delete it at this moment
+            # A concurrent command may have just deleted the file.
             with contextlib.suppress(FileNotFoundError):
                 os.lchown(f"{parent}/{name}", NOBODY, NOBODY)
 
 
 def _feed(stdin: IO[bytes], chunks: Iterable[bytes]) -> None:
-    """Send ``chunks``, as far as the command reads them."""
+    """Write ``chunks`` to the command, stopping if it closes its input."""
     with contextlib.suppress(BrokenPipeError), stdin:
         for chunk in chunks:
             stdin.write(chunk)

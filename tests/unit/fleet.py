@@ -1,4 +1,4 @@
-"""A fleet for the tests of what sends requests to etcd through a host."""
+"""Fake fleets for testing code that sends requests to etcd through a host."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Answer = CommandResult | OpsError
 
 
 class FakeFleet(ssh.Fleet):
-    """Stands for ``ssh.Fleet``: the work gets what ``host`` makes of each name."""
+    """A fleet that passes ``host(name)`` to the work function instead of connecting."""
 
     def __init__(
         self, host: Callable[[str], Any] = lambda name: SimpleNamespace(name=name)
@@ -50,7 +50,7 @@ class FakeFleet(ssh.Fleet):
 
 
 class Answering(FakeFleet):
-    """Hosts that give these answers and errors, whatever the work is."""
+    """A fleet that returns preset results and errors without calling the work."""
 
     def __init__(self, results: Mapping[str, Any]) -> None:
         self.results = results
@@ -71,8 +71,10 @@ class Answering(FakeFleet):
 
 
 class Fleet(FakeFleet):
-    """Every host gives the error ``away`` if there is one, and etcdctl gives
-    ``answer``."""
+    """A fleet on which etcdctl returns ``answer``.
+
+    If ``away`` is given, every host fails with that error instead.
+    """
 
     def __init__(self, answer: Answer, away: OpsError | None = None) -> None:
         self._answer, self._away = answer, away

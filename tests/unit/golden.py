@@ -1,7 +1,7 @@
-"""Files of tests/golden: what is rendered must be what stands there, byte for byte.
+"""Exact comparison of rendered output with the files in tests/golden.
 
-After a change that is meant: ETCDOPS_GOLDEN=write .venv/bin/pytest tests/unit, then
-read the difference in git.
+After an intentional change, run ``ETCDOPS_GOLDEN=write .venv/bin/pytest tests/unit``
+and review the diff.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ GOLDEN = Path(__file__).parent.parent / "golden"
 
 
 def check(name: str, content: bytes) -> None:
-    """``content`` is that of tests/golden/``name``."""
+    """Assert that ``content`` matches the file ``name`` in tests/golden."""
     path = GOLDEN / name
     if os.environ.get("ETCDOPS_GOLDEN") == "write":
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""What docs/json.md promises."""
+"""Access to the sections of docs/json.md, for comparison with actual output."""
 
 from __future__ import annotations
 

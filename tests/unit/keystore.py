@@ -1,4 +1,4 @@
-"""For the tests of ``Keystore``: fill it, read its files, and kill what writes them."""
+"""Helpers that populate a ``Keystore``, read its files, and simulate crashes."""
 
 import os
 from collections.abc import Callable
@@ -40,8 +40,11 @@ def actions(items: list[FileAction]) -> dict[str, str]:
 
 
 def killed(at: int, act: Callable[[], object], *names: str) -> bool:
-    """Run ``act`` in a process of its own, which dies at the ``at``-th step that
-    reaches the disk: one of ``names`` of the system's calls, else any."""
+    """Run ``act`` in a child process that exits abruptly before disk operation ``at``.
+
+    Calls to the ``os`` functions in ``names`` are counted, by default ``replace``,
+    ``fsync`` and ``mkdir``. Return whether the process was killed before it finished.
+    """
     child = os.fork()
     if child == 0:
         steps = 0

@@ -1,4 +1,4 @@
-"""Write-ahead logs that are made up, on fake hosts."""
+"""Synthetic WALs on fake hosts."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Record = tuple[int, bytes]
 
 
 def set_members(monkeypatch: pytest.MonkeyPatch, *members: View) -> None:
-    """What the members say to those who look at the past. They have no WALs."""
+    """Set the views that the recovery executor gets from members without WALs."""
 
     def ask(run: Run, also: Probes) -> HostResults[View]:
         views = [asked(member, *also) for member in members]
@@ -63,7 +63,7 @@ def write(
     directory: str = WAL,
     cluster: int = CLUSTER,
 ) -> None:
-    """One file of a WAL. ``DAMAGED`` stands for an entry with a wrong checksum."""
+    """Write one WAL file; a ``DAMAGED`` record becomes an entry with a bad checksum."""
     data = b""
     checksum = 0
     head = [(wal.CHECKSUM, b""), (wal.METADATA, message((1, 5), (2, cluster)))]
@@ -73,4 +73,4 @@ def write(
     path = host.path(f"{directory}/{number:016x}-{first:016x}.wal")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data)
-    host.program("nice", 'shift 5; exec "$@"')  # and ionice
+    host.program("nice", 'shift 5; exec "$@"')  # also skips ionice

@@ -43,17 +43,17 @@ backup:
 
 
 def push(run: Run) -> bool:
-    """Store the directory as a task does at its end."""
+    """Save the project directory to the store, as a task does when it finishes."""
     return Syncer(run, Sync.DEFAULT, is_attended=True).push()
 
 
 class Machines:
-    """A store with a backup, the key ``age.txt``, and the directory ``first``."""
+    """A store with a backup, the key ``age.txt``, and a project named ``first``."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.store = LocalStore(root / "store")
-        if (root / "first").exists():  # a copy of a prepared one
+        if (root / "first").exists():  # copied from a prepared root
             self.text = (root / "first/config.yaml").read_text()
             return
         recipient = self.new_key("age.txt")
@@ -130,7 +130,7 @@ class Machines:
         return sorted(self.root.glob("store/folder/*"))
 
     def forge(self, files: dict[str, bytes], key: str = "", number: int = 9) -> None:
-        """Add a copy as an outsider can, who knows the public keys and ``key``."""
+        """Add a forged record, using only the public keys and the optional ``key``."""
         recipients = self.run("first").config.backup.age.recipients
         age = AgeSection(recipients=recipients, identity=key and str(self.root / key))
         keys = AgeKeys(age, Path)

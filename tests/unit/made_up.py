@@ -1,5 +1,7 @@
-"""Writes a snapshot with any keys, for our reader only. Each record has a page of its
-own, from page 2 on."""
+"""Synthetic snapshots with arbitrary keys, intended only for the etcdops reader.
+
+Each record has its own page, starting at page 2.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +47,7 @@ def _meta(number: int, root: int) -> bytes:
 
 
 def snapshot(keys: Mapping[bytes, bytes]) -> bytes:
-    """The keys are written in their order, from revision 2 on."""
+    """Return a snapshot with ``keys`` written in order, starting at revision 2."""
     places = []
     leaves = b""
     for revision, (key, value) in enumerate(keys.items(), 2):

@@ -1,4 +1,4 @@
-"""The program, up to the point where it would run a task."""
+"""A variant of the CLI that parses its arguments but does not run any task."""
 
 from __future__ import annotations
 

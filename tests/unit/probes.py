@@ -1,4 +1,4 @@
-"""What hosts answer to probes."""
+"""Builders for the results of host probes."""
 
 from __future__ import annotations
 
@@ -12,14 +12,13 @@ from etcdops.remote.hosts.script_report import Report
 
 
 def asked(view: View, *probes: Probe[Any], report: str = "") -> View:
-    """``view`` of a host that has printed ``report`` for those of the ``probes`` that
-    it had not answered yet."""
+    """Return ``view`` with any missing ``probes`` parsed from ``report``."""
     probed = {probe: probe.parse(Report(report)) for probe in probes}
     return replace(view, probed={**probed, **view.probed})
 
 
 def answer_lines(**texts: str) -> str:
-    """The lines in which a script reports these texts."""
+    """Return the report lines that a host script would print for these texts."""
     return "".join(
         f"answer\t{name}\t{base64.b64encode(text.encode()).decode()}\n"
         for name, text in texts.items()

@@ -1,9 +1,10 @@
-"""Objects of Kubernetes: those that a real one has written, and made-up ones.
+"""Kubernetes objects, both recorded from a real cluster and synthetic.
 
-The real cluster had the namespaces shop and blog of tests/lab/kubernetes_objects.py.
-Somebody deleted shop (from revision 523 on), and in blog the Deployment (592) and the
-Widget (599). Each was restored. Then the same happened to the StatefulSet in blog (780,
-in the foreground), and to the definition of widgets (829).
+The recorded cluster had the namespaces shop and blog from
+tests/lab/kubernetes_objects.py. The shop namespace was deleted (starting at revision
+523), followed by the Deployment (592) and the Widget (599) in blog, and each was
+restored. The StatefulSet in blog (780, a foreground deletion) and the widgets CRD (829)
+were then deleted and restored as well.
 """
 
 from __future__ import annotations
@@ -48,8 +49,10 @@ def relations(entries: Iterable[KeyValue]) -> ObjectGraph:
 
 
 def made_up(path: str, *owners: str, uid: str = "", dying: bool = False) -> KeyValue:
-    """The object in /registry/``path``. Its UID is its name, as are those of the
-    ``owners``."""
+    """Return a JSON object stored at /registry/``path``.
+
+    Its UID defaults to its name, and each owner's UID is the owner's name.
+    """
     resource, *_, name = path.split("/")
     metadata = {
         "uid": uid or name,
@@ -61,14 +64,14 @@ def made_up(path: str, *owners: str, uid: str = "", dying: bool = False) -> KeyV
 
 
 def with_spec(path: str, kind: bytes, *spec: tuple[int, bytes]) -> KeyValue:
-    """An object in protobuf, with these fields in its spec. Its UID is its ``path``."""
+    """Return a protobuf object with these spec fields and ``path`` as its UID."""
     body = message((1, message((5, path.encode()))), (2, message(*spec)))
     value = PROTOBUF + message((1, message((2, kind))), (2, body))
     return KeyValue(f"/registry/{path}".encode(), value, 0)
 
 
 def compressed(value: bytes) -> bytes:
-    """As Kubernetes 1.38 stores it, but for the checksum."""
+    """Compress ``value`` as Kubernetes 1.38 does, but with a zero checksum."""
     deflated = zlib.compress(value, wbits=-zlib.MAX_WBITS)
     return b"\0k8s\1" + bytes(4) + varint(len(value)) + deflated
 
@@ -78,5 +81,5 @@ def gone(path: str) -> KeyValue:
 
 
 def one_by_one(*entries: KeyValue) -> list[KeyValue]:
-    """With the revisions 1, 2 and so on."""
+    """Return the entries with consecutive revisions, starting at 1."""
     return [entry._replace(changed=number) for number, entry in enumerate(entries, 1)]

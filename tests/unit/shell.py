@@ -1,4 +1,4 @@
-"""Parts of the programs for the hosts, for tests that run them on this machine."""
+"""Access to the host scripts, for tests that run them locally."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ ALL = {
 
 
 def functions_of(program: HostScript) -> str:
-    """The program without its last script, which calls the functions of the others."""
+    """Return the text of ``program`` without its last script, which is the caller."""
     return replace(program, scripts=program.scripts[:-1]).text
 
 
-# The text of each script, by its name. Those of the lab are in no program.
+# The text of each script file, by name. Lab scripts are not part of any HostScript.
 SCRIPTS = {
     path.stem: path.read_text()
     for path in sorted(paths.FILES.rglob("*.sh"))

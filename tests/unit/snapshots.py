@@ -1,5 +1,4 @@
-"""Snapshots for the tests: those of real releases (tests/golden/snapshots), others, and
-manifests."""
+"""Recorded snapshots (tests/golden/snapshots), placeholder files and manifests."""
 
 from __future__ import annotations
 
@@ -28,12 +27,12 @@ NOW = datetime(2026, 11, 22, 20, tzinfo=UTC)
 
 @cache
 def content(name: str) -> bytes:
-    """The snapshot file as etcd wrote it."""
+    """Return the snapshot file as etcd wrote it."""
     return gzip.decompress((GOLDEN / f"{name}.db.gz").read_bytes())
 
 
 def said(name: str) -> Any:
-    """What etcd and its tools reported about the snapshot."""
+    """Return what etcd and its tools reported about the snapshot."""
     return json.loads((GOLDEN / f"{name}.db.json").read_text())
 
 
@@ -43,14 +42,14 @@ def put(path: Path, data: bytes) -> Path:
 
 
 def signed(data: bytes) -> bytes:
-    """A snapshot of the database ``data``: with its SHA-256 at the end."""
+    """Turn a database into a snapshot by appending its SHA-256."""
     return data + hashlib.sha256(data).digest()
 
 
 def manifest(
     data: bytes = b"", *, age: timedelta = timedelta(), **known: Any
 ) -> Manifest:
-    """A manifest of ``data``, dated ``age`` before ``NOW``."""
+    """Return a manifest for ``data``, dated ``age`` before ``NOW``."""
     digest = hashlib.sha256(data).hexdigest()
     usual: dict[str, Any] = {
         "cluster": "prod",
@@ -72,18 +71,17 @@ def manifest(
 
 
 def make(path: Path, size: int = 300_001, **known: Any) -> Manifest:
-    """Write ``size`` bytes to ``path``, the same ones each time, and return a manifest
-    of them."""
+    """Write ``size`` reproducible random bytes to ``path``; return their manifest."""
     data = random.Random(size).randbytes(size)
     return manifest(put(path, data).read_bytes(), **known)
 
 
 def no_progress(name: str, done: int, total: int) -> None:
-    """Ignores the progress of a transfer."""
+    """Ignore a transfer's progress."""
 
 
 def config(directory: Path, **backup: Any) -> Config:
-    """The configuration of the cluster `prod`, with these settings below ``backup``."""
+    """Return a configuration for the cluster `prod` with these ``backup`` settings."""
     return Config.model_validate(
         {
             "cluster": {"name": "prod", "version": "3.6.16"},

@@ -1,4 +1,4 @@
-"""Logs and snapshots of real releases after random requests (tests/golden/states)."""
+"""WALs and snapshots of real releases after random requests (tests/golden/states)."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def state_in(snapshot: Path) -> Iterator[State]:
 
 @contextmanager
 def repeated(log: bytes, base: Path | None, work: Path) -> Iterator[State]:
-    """The state at the end of ``log``, from a snapshot or from nothing."""
+    """Yield the state after replaying ``log`` onto ``base`` or onto an empty state."""
     with state_in(base) if base else snapshots.empty_state(work) as state:
         after = last_entry_in(base) if base else 0
         for entry in read_entries(io.BytesIO(log)):
@@ -55,9 +55,12 @@ def repeated(log: bytes, base: Path | None, work: Path) -> Iterator[State]:
 
 
 def _apply(state: State, request: Request) -> None:
-    """These releases have refused all that is in doubt, except what needs no room while
-    the quota is full. Long lists of rights and backward ranges have happened to make no
-    difference."""
+    """Apply a request, resolving release-dependent cases as the recordings did.
+
+    The recorded releases rejected every ambiguous request, except those that need no
+    space while the quota is exceeded. Long permission lists and reversed ranges
+    happened not to affect the result.
+    """
     alarms = state.alarms
     if request.kind != "alarm" and not _needs_room(request):
         state.alarms = set()
@@ -79,7 +82,7 @@ def _needs_room(request: Request) -> bool:
 
 
 def whole(state: State) -> dict[str, object]:
-    """All of a state that is the same however it came about."""
+    """Return the parts of a state that do not depend on how it was produced."""
     return {
         "revision": state.revision,
         "keys": list(state.keys.elements()),

@@ -1,4 +1,4 @@
-"""A WAL archive that is made up, and the backups from which it leads on."""
+"""Synthetic WAL archives, and the backups that serve as their starting points."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ HOUR = timedelta(hours=1)
 
 
 def end_at(entry: int, hours_ago: float) -> WalPosition:
-    """Each entry has made one revision."""
+    """Return the position of ``entry``, assuming one revision per entry."""
     return WalPosition(entry, (NOW - hours_ago * HOUR).replace(microsecond=0), entry)
 
 
@@ -51,7 +51,7 @@ def piece(first: int, last: int, hours_ago: float = 0) -> Segment:
 
 
 def at(address: str) -> list[RecordedMember]:
-    """The recorded members of a cluster with one member at this address."""
+    """Return the recorded members of a single-member cluster at this address."""
     host = f"[{address}]" if ":" in address else address
     return [RecordedMember("1", "etcd01", (f"https://{host}:2380",))]
 
@@ -71,7 +71,7 @@ def record(id_: str, cause: str, time: datetime, **other: Any) -> TimelineRecord
 def catalog(
     files=(), backups=(), records=(), *, address=HERE, ids=(), unreadable=()
 ) -> Catalog:
-    """That of a store, as a folder sees it whose member has this ``address``."""
+    """Return a store's catalog, as seen by a project with a member at ``address``."""
     listing = Listing("store", list(backups), list(files), list(records), unreadable)
     return catalog_of(listing, config_at(address), NOW, ids)
 

@@ -1,5 +1,4 @@
-"""Files on macOS, on Windows drives in WSL and on network shares, which are imitated by
-their errors."""
+"""File operations on macOS, WSL drives and network shares, with simulated errors."""
 
 from __future__ import annotations
 
@@ -41,7 +40,7 @@ def failing(number: int) -> Callable[..., None]:
 
 @pytest.fixture
 def macos(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
-    """Python as it is on macOS. The event is set when a file was synced completely."""
+    """Simulate Python on macOS; the returned event is set on each F_FULLFSYNC."""
     synced = threading.Event()
     call = fcntl.fcntl
 
@@ -58,7 +57,7 @@ def macos(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     return synced
 
 
-def test_backup_on_macos(
+def test_backup_on_macos_uses_full_fsync(
     macos: threading.Event, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fetch_file, "SYNC_INTERVAL", 0.001)
@@ -79,17 +78,17 @@ def test_backup_on_macos(
     assert boot_time_seconds() > 0
 
 
-def test_share_on_macos_is_synced_as_far_as_possible(
+def test_share_on_macos_falls_back_to_fsync(
     macos: threading.Event, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced = []
     monkeypatch.setattr(fcntl, "fcntl", failing(errno.ENOTSUP))
     monkeypatch.setattr(os, "fsync", synced.append)
     atomic_file.write([NewFile(tmp_path / "a", b"data", 0o600)])
-    assert len(synced) == 3  # the file, and its folder before and after the renaming
+    assert len(synced) == 3  # the file, and its directory before and after the rename
 
 
-def test_folder_that_cannot_be_synced(
+def test_unsupported_directory_sync_is_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fsync", failing(errno.EINVAL))
@@ -102,7 +101,7 @@ def test_folder_that_cannot_be_synced(
 @pytest.mark.parametrize(
     "number", [errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EXDEV]
 )
-def test_backup_to_a_disk_without_hard_links(
+def test_backup_works_without_hard_links(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     monkeypatch.setattr(os, "link", failing(number))
@@ -114,7 +113,9 @@ def test_backup_to_a_disk_without_hard_links(
     assert b"".join(store.read(stored.file)) == b"data"
 
 
-def test_share_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_lock_support_fails_locks_but_not_run_records(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(fcntl, "flock", failing(errno.ENOTSUP))
     with (
         pytest.raises(OpsError, match=f"^{tmp_path}: cannot be locked: ") as caught,
@@ -137,10 +138,10 @@ def test_share_without_locks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     assert run and (run.task, run.exit, warnings) == ("deploy", 0, [])
 
 
-def test_file_system_without_permissions(
+def test_secrets_are_not_written_without_unix_permissions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A drive of Windows in WSL: a key there would be readable for others."""
+    """On a Windows drive in WSL, a key would be readable by other users."""
     monkeypatch.setattr(os, "fchmod", failing(errno.EPERM))
     with pytest.raises(
         OpsError, match=f"^{tmp_path}/key: cannot be written: "
@@ -156,7 +157,7 @@ def test_file_system_without_permissions(
     assert [path.name for path in tmp_path.iterdir()] == ["old"]
 
 
-def test_group_that_cannot_be_given_stays_as_it_is(
+def test_chown_failure_is_ignored_only_for_the_group(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "fchown", failing(errno.EPERM))
@@ -170,7 +171,7 @@ def test_group_that_cannot_be_given_stays_as_it_is(
     assert path.read_bytes() == b"new"
 
 
-def test_git_does_not_offer_secrets(tmp_path: Path) -> None:
+def test_secret_directories_are_ignored_by_git(tmp_path: Path) -> None:
     def offered() -> str:
         return subprocess.check_output(
             ["git", "-C", str(tmp_path), "status", "--short", "-uall"], text=True
@@ -184,6 +185,6 @@ def test_git_does_not_offer_secrets(tmp_path: Path) -> None:
         atomic_file.write(
             [atomic_file.NewFile(tmp_path / directory / "key.pem", b"secret", 0o600)]
         )
-    # one is enough, and this folder is deleted again
+    # The parent's .gitignore is enough, and this directory is deleted later.
     assert not (tmp_path / "prod/pki/next/.gitignore").exists()
     assert offered() == "?? prod/config.yaml\n?? prod/key.pem\n"

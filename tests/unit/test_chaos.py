@@ -1,5 +1,4 @@
-"""What the chaos tests count with: which writes must be there, how long clients waited,
-where a run is killed."""
+"""Helpers of the chaos tests: expected writes, client wait times and kill points."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ def write(cluster: str, revision: int) -> Write:
     return Write(f"{cluster}{revision}", 0.0, cluster, revision)
 
 
-def test_a_restore_keeps_what_its_backup_had_and_what_came_after_it() -> None:
+def test_restore_keeps_backed_up_writes_and_later_ones() -> None:
     writes = [
         write("a", 1),
         write("a", 5),
@@ -38,7 +37,7 @@ def test_a_restore_keeps_what_its_backup_had_and_what_came_after_it() -> None:
     assert kept(writes, "c", {**once, "c": Origin("a", 1)}) == {"a1", "c2001"}
 
 
-def test_the_longest_wait_begins_and_ends_with_the_time_that_is_looked_at() -> None:
+def test_longest_wait_is_clipped_to_the_window() -> None:
     times = [1.0, 2.0, 2.5, 9.0]
     assert longest(times, 0.0, 3.0) == 1.0
     assert longest(times, 2.0, 6.0) == 3.5
@@ -57,7 +56,7 @@ LOG = """\
 """
 
 
-def test_a_run_is_killed_before_and_after_each_command_and_within_a_long_one() -> None:
+def test_kill_points_surround_commands_and_split_long_ones() -> None:
     points = boundaries(LOG, random.Random(1))
     assert [f"{point.phase} {point.number}" for point in points] == [
         "before 1",
@@ -79,7 +78,7 @@ def test_a_run_is_killed_before_and_after_each_command_and_within_a_long_one() -
     assert 0.05 <= points[6].delay <= 2.0
 
 
-def test_a_sample_has_each_kind_before_it_has_any_twice() -> None:
+def test_sample_covers_every_kind_before_repeating_one() -> None:
     points = boundaries(LOG, random.Random(1))
     for seed in range(20):
         chosen = sample(points, 6, random.Random(seed))
@@ -89,7 +88,7 @@ def test_a_sample_has_each_kind_before_it_has_any_twice() -> None:
     assert sample(points, 9, random.Random(1)) == points
 
 
-def test_where_a_run_died_is_what_its_own_log_says() -> None:
+def test_actual_kill_point_is_read_from_the_run_log() -> None:
     points = boundaries(LOG, random.Random(1))
     second, push = (
         point
@@ -103,7 +102,7 @@ def test_where_a_run_died_is_what_its_own_log_says() -> None:
     assert death(second, "1\tetcd01\tgate.ask\n2\tetcd03\tapply.push\n") is None
 
 
-def test_who_dies_in_the_middle_of_a_command_does_not_outlive_it() -> None:
+def test_kill_within_a_command_is_missed_if_it_finished() -> None:
     (at,) = (
         point for point in boundaries(LOG, random.Random(1)) if point.phase == "within"
     )
@@ -111,9 +110,7 @@ def test_who_dies_in_the_middle_of_a_command_does_not_outlive_it() -> None:
     assert death(at, LOG) is None
 
 
-def test_a_missed_boundary_is_the_turn_of_others_of_its_kind_and_then_its_own_again() -> (
-    None
-):
+def test_missed_kill_point_tries_similar_ones_then_itself() -> None:
     points = boundaries(LOG, random.Random(1))
     at, *rest = points
     assert [point.words for point in instead(at, rest)] == [
@@ -127,8 +124,8 @@ def test_a_missed_boundary_is_the_turn_of_others_of_its_kind_and_then_its_own_ag
     ]
 
 
-def test_the_hook_that_kills_runs_fits_the_code(tmp_path: Path) -> None:
-    """Only slow tests use it, so no quick one would show that it does not."""
+def test_crash_hook_patches_the_current_code(tmp_path: Path) -> None:
+    """Only slow tests use the hook, so no other fast test would notice it breaking."""
     hook = ROOT / "tests/chaos/hook"
     code = "from etcdops.remote.ssh import Host; print(Host.run.__code__.co_filename)"
     done = subprocess.run(

@@ -1,5 +1,7 @@
-"""The functions of common.sh do the same with GNU coreutils and with uutils,
-which Ubuntu has since 25.10."""
+"""The functions in common.sh work with both GNU coreutils and uutils.
+
+Ubuntu ships uutils since 25.10.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ sync() {
 
 
 def run(script: str, directory: Path, program: str = "") -> str:
-    """What the functions print in this folder."""
+    """Run ``script`` with the common functions in ``directory``; return its output."""
     return subprocess.run(
         ["sh", "-c", f"{host_scripts.COMMON.text}\n{script}"],
         cwd=directory,
@@ -37,27 +39,27 @@ def run(script: str, directory: Path, program: str = "") -> str:
     ("program", "arguments"),
     [
         ("sync (GNU coreutils) 9.1", "-- file folder\n"),
-        # without an option, it would write all disks
+        # Without -f, uutils would sync every file system.
         ("sync (uutils coreutils) 0.8.0", "-f -- file folder\n"),
         ("", "-- file folder\n"),  # busybox
     ],
 )
-def test_only_the_disk_of_a_file_is_written(
+def test_sync_is_limited_to_the_file_system_of_a_file(
     tmp_path: Path, program: str, arguments: str
 ) -> None:
     assert run(f"{SYNC}to_disk file folder", tmp_path, program) == arguments
 
 
-def test_every_user_can_enter_new_folders(tmp_path: Path) -> None:
+def test_new_directories_are_accessible_to_all_users(tmp_path: Path) -> None:
     modes = run("umask 077; make_folder a/b; stat -c %a a a/b", tmp_path)
     assert modes.split() == ["755", "755"]
 
 
 @pytest.mark.parametrize(("version", "answer"), [("3.4.23", ""), ("3.4.42", "3.4.42")])
-def test_a_program_of_another_release_is_noticed(
+def test_binary_from_a_different_release_is_detected(
     tmp_path: Path, version: str, answer: str
 ) -> None:
-    """etcd 3.4 says nothing on aarch64 without a variable."""
+    """On aarch64, etcd 3.4 reports no version unless ETCD_UNSUPPORTED_ARCH is set."""
     release = tmp_path / "3.4.23"
     release.mkdir()
     etcd = release / "etcd"
@@ -67,13 +69,13 @@ def test_a_program_of_another_release_is_noticed(
     )
     etcd.chmod(0o755)
     (release / "archive.sha256").touch()
-    os.utime(release / "archive.sha256", (1, 1))  # written long before the program
+    os.utime(release / "archive.sha256", (1, 1))  # much older than the binary
     said = run(f'! is_overwritten "{release}" || echo "$said"', tmp_path)
     assert said.strip() == answer
 
 
-def test_flags_of_a_container_count_as_variables(tmp_path: Path) -> None:
-    """Also if a flag and its value are two words."""
+def test_container_flags_are_converted_to_variables(tmp_path: Path) -> None:
+    """This includes a flag whose value is a separate argument."""
     flags = ["--debug", "--name", "a b", "--data-dir=/x=y", "-wal-dir", "/wal"]
     waits = ["sh", "-c", "read line", "etcd", *flags]
     with subprocess.Popen(waits, stdin=subprocess.PIPE, env={}) as process:

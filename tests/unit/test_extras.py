@@ -1,6 +1,6 @@
 """The command that installs an extra, for each kind of installation.
 
-tests/lab/test_install.py types these commands.
+tests/lab/test_install.py runs these commands.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def test_every_extra_is_known() -> None:
         ("uv-receipt.toml", {}, PIP),
     ],
 )
-def test_the_command_fits_the_installation(
+def test_install_command_matches_the_installation(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
     file: str,
@@ -64,7 +64,8 @@ def test_the_command_fits_the_installation(
     monkeypatch.setattr(sys, "prefix", str(environment))
     monkeypatch.setattr(paths, "IS_INSTALLED", True)
     monkeypatch.setenv("PATH", "")
-    monkeypatch.setitem(sys.modules, "testinfra", None)  # age is there, verify is not
+    # The age extra is installed, but the verify extra is not.
+    monkeypatch.setitem(sys.modules, "testinfra", None)
 
     hint = plain(extras.missing_extra_error("s3", "").hint)
     assert hint == f"run: {command.replace('PYTHON', shlex.quote(sys.executable))}"
@@ -72,7 +73,7 @@ def test_the_command_fits_the_installation(
 
 @pytest.mark.parametrize(("extra", "module"), extras.EXTRA_MODULES.items())
 def test_in_a_clone_only_age_needs_pyrage(extra: str, module: str) -> None:
-    """It has no wheel for musl."""
+    """pyrage has no wheel for musl."""
     lock = Path(
         shlex.split(plain(extras.missing_extra_error(extra, "").hint))[-1]
     ).read_text()

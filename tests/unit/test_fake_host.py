@@ -1,5 +1,4 @@
-"""The product's Python and scripts on fake hosts, and what keeps these apart from this
-machine."""
+"""Running task code on fake hosts, and their isolation from the local machine."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ from tests.unit.fake_host import FakeHosts
 pytestmark = pytest.mark.linux
 
 
-def test_facts_of_each_host_are_its_own(fake_hosts: FakeHosts) -> None:
+def test_each_host_has_its_own_facts(fake_hosts: FakeHosts) -> None:
     host = fake_hosts["etcd02"]
     host.put(paths.UNIT)
     host.put(paths.CONF, f"ETCD_DATA_DIR={paths.DATA_DIR}\n")
@@ -29,7 +28,7 @@ def test_facts_of_each_host_are_its_own(fake_hosts: FakeHosts) -> None:
     assert facts["etcd02"].missing_programs == ()
 
 
-def test_old_data_is_dropped_on_the_hosts_that_answer(fake_hosts: FakeHosts) -> None:
+def test_set_aside_data_is_dropped_on_reachable_hosts(fake_hosts: FakeHosts) -> None:
     old, other = "/var/lib/etcd/aside-old/db", "/var/lib/etcd/aside-other/db"
     for name in ("etcd01", "etcd03"):
         fake_hosts[name].put(old)
@@ -57,7 +56,7 @@ def test_removed_member_is_stopped_and_keeps_only_its_data(
     assert kept.endswith("-etcd03/default.etcd/db")
 
 
-def test_command_is_not_root_and_sees_neither_our_files_nor_our_programs(
+def test_command_is_unprivileged_and_isolated(
     fake_hosts: FakeHosts,
 ) -> None:
     host = fake_hosts.run().fleet["etcd01"]

@@ -1,4 +1,4 @@
-"""Texts as editors, shells and web pages leave them."""
+"""Decoding and re-encoding of text saved by various editors, shells and browsers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SAVED = {
 
 
 @pytest.mark.parametrize("data", SAVED.values(), ids=SAVED)
-def test_a_text_is_read_as_an_editor_shows_it(data: bytes) -> None:
+def test_text_is_decoded_as_an_editor_displays_it(data: bytes) -> None:
     assert file_encoding.decode(data) == TEXT
 
 
@@ -34,7 +34,7 @@ def test_a_text_is_read_as_an_editor_shows_it(data: bytes) -> None:
 )
 def test_an_edit_keeps_every_other_byte(data: bytes) -> None:
     text = file_encoding.decode(data)
-    # some programs stop reading there
+    # A trailing Ctrl-Z is dropped, because some programs stop reading at it.
     assert file_encoding.encode(text, data) == data.removesuffix(b"\x1a")
     edited = text.replace("b: x", "b: y")
     assert file_encoding.decode(file_encoding.encode(edited, data)) == edited
@@ -42,14 +42,14 @@ def test_an_edit_keeps_every_other_byte(data: bytes) -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_the_byte_order_mark_stays_first(encoding: str) -> None:
-    """Also when the first line is edited, or gets another one before it."""
+    """This holds even if the first line is edited or a line is inserted before it."""
     for edited in (TEXT.replace("a: 1", "a: 2"), f"z: 0\n{TEXT}"):
         assert file_encoding.encode(edited, TEXT.encode(encoding)) == edited.encode(
             encoding
         )
 
 
-def test_a_byte_of_an_old_code_page_is_not_printable() -> None:
+def test_legacy_code_page_byte_decodes_as_unprintable() -> None:
     assert [
         char.isprintable() for char in file_encoding.decode("x\u00fc".encode("cp1252"))
     ] == [True, False]

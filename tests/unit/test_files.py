@@ -1,5 +1,4 @@
-"""The shell scripts that run on the hosts: any POSIX shell must be able to read
-them."""
+"""Portability and consistency checks for the host scripts and templates."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ def test_scripts_are_found() -> None:
 
 @pytest.mark.parametrize("shell", SHELLS)
 @pytest.mark.parametrize("name", ALL)
-def test_syntax(shell: str, name: str) -> None:
+def test_script_is_valid_in_every_shell(shell: str, name: str) -> None:
     if not shutil.which(shell):
         install([PACKAGES[shell]])
     argv = [shell, "sh", "-n"] if shell == "busybox" else [shell, "-n"]
@@ -38,8 +37,8 @@ def test_syntax(shell: str, name: str) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-# What dash, or a host without more than coreutils, does not have; `sh -n` sees none of
-# it.
+# Features that dash, or a host with only coreutils, does not have. `sh -n` detects none
+# of them.
 BASHISMS = (
     r"\[\[|\bfunction\b|(?<!/)\blocal\b|<<<|<\(|\$'|\bdeclare\b|\bpipefail\b|&>|==|\becho"
     r" -[en]|\bsource\b|\bpython3?\b"
@@ -54,8 +53,10 @@ def test_posix_features_only(name: str) -> None:
 
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_no_here_documents(name: str) -> None:
-    """bash before 5.1 writes them to /tmp, which is read-only for a scheduled backup,
-    and may be full on any host."""
+    """Before 5.1, bash writes here-documents to /tmp.
+
+    That directory is read-only during a scheduled backup, and may be full on any host.
+    """
     assert re.findall(r"<<-?\s*['\"\\]?[A-Za-z_]", SCRIPTS[name]) == []
 
 
@@ -65,9 +66,9 @@ def test_no_long_options_that_busybox_lacks(name: str) -> None:
     assert re.findall(r"\b(?:date|du|head|stat|tail) [^|;&)\n]*--[a-z]+", code) == []
 
 
-# They belong to systemd, or the scripts do without them.
+# Programs that are part of systemd, or that the scripts can work without.
 OPTIONAL = {
-    "busctl",  # without it, firewall-cmd answers
+    "busctl",  # firewall-cmd is the fallback
     "findmnt",
     "awk",
     "bash",
@@ -79,11 +80,11 @@ OPTIONAL = {
     "openssl",
     "setpriv",
     "systemctl",
-    "userdel",  # it comes with useradd
+    "userdel",  # installed with useradd
     "wget",
 }
-# What the expression below takes for a program: what every shell has itself, and names
-# of variables.
+# Shell builtins and variable names that the regular expression below mistakes for
+# programs.
 NO_PROGRAMS = {
     "dir",
     "echo",
@@ -101,9 +102,8 @@ NO_PROGRAMS = {
 }
 
 
-def test_programs_of_the_scripts_are_looked_for_on_each_host() -> None:
-    """host-facts.sh reports those that are missing, and a deploy is refused before
-    anything is changed."""
+def test_required_programs_are_checked_on_each_host() -> None:
+    """host-facts.sh reports missing programs, so a deploy is refused up front."""
     (listed,) = re.findall(
         r"^for each in (base64 .*?); do",
         SCRIPTS["host-facts"],
@@ -131,14 +131,14 @@ def test_programs_of_the_scripts_are_looked_for_on_each_host() -> None:
     [name for name in SCRIPTS if re.search(r"\$\(mktemp|/run/\S*\$\$", SCRIPTS[name])],
 )
 def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
-    """A shell that dies of a signal runs no trap for EXIT."""
-    # that one runs without a line
+    """A shell that is killed by a signal does not run its EXIT trap."""
+    # The backup script runs without an SSH connection, so it need not trap SIGPIPE.
     signals = "HUP INT TERM" if name == "backup" else "HUP INT TERM PIPE"
     text = SCRIPTS["temporary-etcd" if name == "replay" else name]
     assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
 
 
-# config.yaml.j2, inv.j2 and the folders stay on this machine.
+# config.yaml.j2, inv.j2 and the subdirectories are used only on the control machine.
 ON_HOSTS = [
     path
     for path in sorted(paths.TEMPLATES.glob("*"))
@@ -147,7 +147,7 @@ ON_HOSTS = [
 
 
 @pytest.mark.parametrize("path", ON_HOSTS, ids=lambda path: path.name)
-def test_templates_folder_has_only_templates(path: Path) -> None:
-    """No editor's backup or other leftover lies among them."""
+def test_templates_directory_contains_only_templates(path: Path) -> None:
+    """This catches editor backups and other stray files."""
     assert path.suffix == ".j2"
     assert path.read_text(encoding="utf-8").startswith("# Written by etcdops")

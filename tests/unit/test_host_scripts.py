@@ -1,4 +1,4 @@
-"""The table of the programs for the hosts."""
+"""The definitions and composition of the host scripts."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from etcdops.host_scripts import HostScript
 from tests.unit.shell import ALL, SCRIPTS
 
 
-def test_each_script_belongs_to_a_program() -> None:
+def test_every_script_file_is_used_by_a_host_script() -> None:
     used = {script for program in ALL.values() for script in program.scripts}
     assert used == set(SCRIPTS)
     assert used >= host_scripts.HELPERS
 
 
-# as the records of earlier releases have them
+# The names must match those in the run records of earlier releases.
 NAMES = {
     "apply": host_scripts.APPLY,
     "restore": host_scripts.RESTORE,
@@ -46,17 +46,17 @@ NAMES = {
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_the_name_in_the_record_of_a_run(name: str) -> None:
+def test_name_in_run_records_is_stable(name: str) -> None:
     assert NAMES[name].name == name
 
 
 @pytest.mark.parametrize("text", ["", "a  b", "it's", "$(echo x) `echo y`", "a\nb"])
-def test_a_variable_reaches_the_program_as_text(text: str) -> None:
+def test_variable_reaches_the_script_verbatim(text: str) -> None:
     program = host_scripts.COMMON.with_variables(TEXT=text).then('printf %s "$TEXT"')
     assert subprocess.check_output(["sh", "-c", program.text], text=True) == text
 
 
-def test_an_included_script_comes_once_and_before_the_client() -> None:
+def test_included_script_appears_once_before_the_client() -> None:
     program = host_scripts.STATUS.including(*host_scripts.MEMBER_WALS.scripts)
     assert program.scripts[-3:] == ("member-wals", "client", "etcd-status")
     assert program.scripts.count("common") == 1

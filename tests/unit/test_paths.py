@@ -1,4 +1,4 @@
-"""Which program the systemd units and the archiver's restart run."""
+"""The executable that the systemd units run, and that the archiver restarts with."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ def test_checkout_keeps_the_environment_it_is_installed_in(
     assert paths.program() == tmp_path / expected
 
 
-def test_path_of_the_single_file_does_not_depend_on_the_working_directory(
+def test_single_file_path_is_independent_of_the_cwd(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "prod").mkdir()
-    (tmp_path / "current").symlink_to("etcdops-0.2.0")  # an update may redirect it
+    (tmp_path / "current").symlink_to("etcdops-0.2.0")  # an update may repoint it
     monkeypatch.chdir(tmp_path / "prod")
     monkeypatch.setattr(paths, "IS_INSTALLED", True)
     monkeypatch.setattr(paths, "IS_BUNDLED", True)

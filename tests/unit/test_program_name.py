@@ -24,7 +24,7 @@ def output_of(command: str, directory: Path) -> str:
         ("{directory}/rescue tool", 0o755, "{directory}"),
         ("./rescue tool", 0o755, "."),
         ("./etcdops-linux-x86_64", 0o755, "/nonexistent"),
-        ("etcdops-linux-x86_64", 0o644, "/nonexistent"),  # sh FILE
+        ("etcdops-linux-x86_64", 0o644, "/nonexistent"),  # run as `sh FILE`
         ("inv", 0o644, "/nonexistent"),
     ],
 )

@@ -1,4 +1,4 @@
-"""The kinds of refusals, which tests on real hosts assert in place of messages."""
+"""Refusal kinds, which tests on real hosts assert instead of message text."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ THEIR_KINDS = {"port-taken": ["etcd02", "etcd03"], "bad-release": []}
 
 
 def kinds_in(path: Path) -> Iterator[str]:
-    """The kinds that are written in a file of the product."""
+    """Yield the literal refusal kinds in a source file."""
     text = path.read_text()
     if "kind=" not in text:
         return
@@ -53,9 +53,11 @@ def kinds_in(path: Path) -> Iterator[str]:
                     yield str(keyword.value.value)
 
 
-def test_the_kinds_are_those_of_the_list() -> None:
-    """Add a new kind to refusal_kinds.txt. Before you rename or remove one, search the
-    tests on real hosts for it."""
+def test_kinds_in_the_code_match_the_pinned_list() -> None:
+    """Add new kinds to refusal_kinds.txt.
+
+    Before renaming or removing a kind, search the tests on real hosts for it.
+    """
     files = (ROOT / "etcdops").rglob("*.py")
     assert {kind for path in files for kind in kinds_in(path)} == set(PINNED)
 
@@ -69,13 +71,13 @@ def test_a_summary_has_the_kinds_of_its_reasons() -> None:
     assert refusal_kinds(TWO_REASONS) == THEIR_KINDS
 
 
-def test_a_refusal_is_found_among_the_failures_of_hosts() -> None:
+def test_refusal_kinds_are_found_among_host_failures() -> None:
     away = HostError("no answer", host="etcd01")
     assert refusal_kinds(away) == {}
     assert refusal_kinds(HostsFailed([away, TWO_REASONS])) == THEIR_KINDS
 
 
-def test_kinds_are_in_the_record_and_history_does_not_show_them(
+def test_kinds_are_recorded_but_not_shown_by_history(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(tmp_path / "config.yaml")

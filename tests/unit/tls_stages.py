@@ -1,4 +1,4 @@
-"""Members at each stage of a switch of TLS."""
+"""Host facts for members at each stage of enabling or disabling TLS."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ def settings(stage: TlsStage, name: str = "etcd01") -> dict[str, str]:
 def at(
     stage: TlsStage, name: str = "etcd01", *, dialled: str = "", **known: object
 ) -> HostFacts:
-    """A member that serves at ``stage``, which the others dial by the scheme
-    ``dialled``."""
+    """Return the facts of a member that is serving at ``stage``.
+
+    ``dialled`` overrides the scheme that its peers use to connect to it.
+    """
     own = member(name, peer_urls=(urls(name, 2380, dialled or stage.peers),))
     running = settings(stage, name)
     return serving(

@@ -1,4 +1,4 @@
-"""The write-ahead logs of real releases (tests/golden/wal), and what is in them."""
+"""Access to the recorded WALs of real releases (tests/golden/wal)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from etcdops.formats.etcd_files.wal_entries import (
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "wal"
 NAMES = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
-ZEROS = bytes(1 << 16)  # what follows the last record
+ZEROS = bytes(1 << 16)  # the padding after the last record
 CLIENTS = [name for name in NAMES if name.startswith("clients-")]
 
 

@@ -1,5 +1,4 @@
-"""config.yaml edited by the tool: the member's lines change, and nothing else by a
-byte."""
+"""Edits to config.yaml change the affected lines and preserve every other byte."""
 
 from __future__ import annotations
 
@@ -26,8 +25,8 @@ NEW = Member(name="new", address="192.0.2.9")
 FULL = Member(name="new", address="2001:db8::9", ssh="[::1]", port=2222)
 MOVED = "192.0.2.7"
 
-# Each: the text, and what it becomes with `new` added, and without the first, the
-# second, the last member.
+# Each value holds the original text, followed by the (old, new) replacements expected
+# for adding `new` and for removing the first, second and last member.
 STYLES = {
     "flow in block": (
         (
@@ -187,7 +186,7 @@ STYLES = {
 
 
 def whole(members: str) -> str:
-    """A file with these members: JSON where they are."""
+    """Return a complete file containing ``members``, in JSON if they are in JSON."""
     if members.startswith('"'):
         return (
             '{\n  "cluster": {"name": "c", "version": "3.6.14"},\n  ' + members + "}\n"
@@ -200,7 +199,7 @@ def whole(members: str) -> str:
 
 
 def written(tmp_path: Path, text: str) -> Config:
-    """The configuration of a file with this ``text``."""
+    """Write ``text`` to config.yaml and load it."""
     path = tmp_path / "config.yaml"
     path.write_bytes(text.encode())
     return load_config(path)
@@ -213,7 +212,7 @@ def move(config: Config, name: str) -> edit_config.Edit:
 
 
 @pytest.mark.parametrize("style", STYLES)
-def test_only_the_lines_of_the_member_change(tmp_path: Path, style: str) -> None:
+def test_edit_changes_only_the_lines_of_the_member(tmp_path: Path, style: str) -> None:
     members, add, *remove = STYLES[style]
     text = whole(members)
     config = written(tmp_path, text)
@@ -264,9 +263,7 @@ def test_shipped_config_and_lab_config_can_be_edited(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("start", ["\ufeff", "\ufeff---\n", "# top\n---\n"], ids=ascii)
-def test_byte_order_mark_document_start_and_tabs_stay(
-    tmp_path: Path, start: str
-) -> None:
+def test_edit_preserves_bom_document_start_and_tabs(tmp_path: Path, start: str) -> None:
     text = (
         f"{start}members:\t# all\n- {{name: a, address: 192.0.2.1}}\t# rack 1\n{HEAD}"
     )
@@ -280,7 +277,7 @@ def test_byte_order_mark_document_start_and_tabs_stay(
     "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"]
 )
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-def test_a_file_keeps_its_encoding_and_line_ends(
+def test_edit_preserves_encoding_and_line_endings(
     tmp_path: Path, encoding: str, line_end: str
 ) -> None:
     text = (
@@ -317,7 +314,7 @@ def test_a_file_keeps_its_encoding_and_line_ends(
     ],
     ids=["plain", "single quotes", "double quotes"],
 )
-def test_new_member_has_the_quotes_of_the_others(
+def test_new_member_matches_existing_quoting_style(
     tmp_path: Path, members: str, line: str
 ) -> None:
     new = edit_config.add_member(written(tmp_path, HEAD + members), FULL).new.decode()
@@ -326,7 +323,7 @@ def test_new_member_has_the_quotes_of_the_others(
     ), new
 
 
-def test_an_empty_list_of_a_member_is_written(tmp_path: Path) -> None:
+def test_empty_list_in_a_member_is_written(tmp_path: Path) -> None:
     new = Member(name="new", address="192.0.2.9", names=[])
     config = written(tmp_path, HEAD + "members: [{name: a, address: 192.0.2.1}]")
     assert (
@@ -358,9 +355,7 @@ BY_HAND = {
 
 
 @pytest.mark.parametrize("case", BY_HAND)
-def test_member_that_cannot_be_removed_is_left_to_the_user(
-    tmp_path: Path, case: str
-) -> None:
+def test_unremovable_member_requires_a_manual_edit(tmp_path: Path, case: str) -> None:
     members, words = BY_HAND[case]
     with pytest.raises(UsageError) as caught:
         edit_config.remove_member(written(tmp_path, HEAD + members), "a")
@@ -382,7 +377,7 @@ def test_member_that_cannot_be_removed_is_left_to_the_user(
     ],
     ids=["name", "address"],
 )
-def test_second_member_with_the_same_name_or_address_is_refused(
+def test_duplicate_member_name_or_address_is_refused(
     tmp_path: Path, new: Member, words: str
 ) -> None:
     config = written(
@@ -404,7 +399,7 @@ def test_second_member_with_the_same_name_or_address_is_refused(
         assert caught.value.hint.startswith("choose another ")
 
 
-def test_address_that_is_used_elsewhere_is_left_to_the_user(tmp_path: Path) -> None:
+def test_aliased_address_cannot_be_changed(tmp_path: Path) -> None:
     config = written(
         tmp_path, HEAD + "members: [{name: a, address: &a 192.0.2.1, ssh: *a}]\n"
     )
@@ -412,10 +407,10 @@ def test_address_that_is_used_elsewhere_is_left_to_the_user(tmp_path: Path) -> N
         move(config, "a")
 
 
-def test_file_keeps_mode_owner_and_link(tmp_path: Path) -> None:
+def test_edit_preserves_mode_owner_and_symlink(tmp_path: Path) -> None:
     config = written(tmp_path, HEAD + STYLES["block"][0])
     config.path.chmod(0o640)
-    # only root can give a file away
+    # Only root can transfer a file to another user.
     owner = (12, 34) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
     os.chown(config.path, *owner)
     (tmp_path / "other").mkdir()
@@ -429,11 +424,13 @@ def test_file_keeps_mode_owner_and_link(tmp_path: Path) -> None:
     assert [member.name for member in load_config(link).members] == ["a", "d"]
 
 
-def test_file_with_a_group_of_others_can_be_edited(
+def test_file_with_a_foreign_group_can_be_edited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On macOS, new files have the group of their folder, which the user may not be
-    in."""
+    """On macOS, a new file inherits its directory's group.
+
+    The user may not be a member of that group.
+    """
     config = written(tmp_path, HEAD + STYLES["block"][0])
 
     def refuse(*_: int) -> None:
@@ -447,7 +444,7 @@ def test_file_with_a_group_of_others_can_be_edited(
         edit_config.remove_member(load_config(config.path), "a")
 
 
-def test_file_that_was_changed_meanwhile_is_left_as_it_is(tmp_path: Path) -> None:
+def test_concurrently_modified_file_is_not_overwritten(tmp_path: Path) -> None:
     config = written(tmp_path, HEAD + STYLES["block"][0])
     edit = edit_config.remove_member(config, "b")
     text = config.path.read_text() + "# note\n"
@@ -455,7 +452,7 @@ def test_file_that_was_changed_meanwhile_is_left_as_it_is(tmp_path: Path) -> Non
     with pytest.raises(Refused, match="was modified while this command was running"):
         edit.write()
     assert config.path.read_text() == text
-    # a comment makes no other configuration
+    # A new comment does not change the configuration, so a fresh edit succeeds.
     edit_config.remove_member(config, "b").write()
     with pytest.raises(Refused, match="was modified while this command was running"):
         edit_config.remove_member(config, "b")
@@ -465,7 +462,7 @@ def test_file_that_was_changed_meanwhile_is_left_as_it_is(tmp_path: Path) -> Non
     assert not config.path.exists()
 
 
-def test_a_hash_in_a_value_is_no_comment(tmp_path: Path) -> None:
+def test_hash_in_a_value_is_not_a_comment(tmp_path: Path) -> None:
     text = whole(STYLES["one line"][0])
     member = Member(name="new", address="192.0.2.9", ssh="a#b")
     edit_config.add_member(written(tmp_path, text), member).write()
@@ -521,7 +518,7 @@ def test_removing_added_members_restores_the_text(
     assert left.rstrip("\n") == text.rstrip("\n")
 
 
-# settings as they stand, what replaces them, and what stands there then
+# Each value holds the original settings, the replacements, and the expected result.
 SETTINGS = {
     "none": ("", {}, ""),
     "one, in block": (
@@ -666,7 +663,9 @@ MEMBERS = (
     ],
     ids=["no section", "other settings", "another time", "other values"],
 )
-def test_schedule_in_the_text(tmp_path: Path, before: str, after: str) -> None:
+def test_schedule_time_is_added_or_replaced_in_place(
+    tmp_path: Path, before: str, after: str
+) -> None:
     config = written(tmp_path, MEMBERS + before)
     edit = edit_config.change_settings(config, {"backup.schedule.at": "02:30"})
     assert edit.new.decode() == MEMBERS + after
@@ -677,19 +676,19 @@ def change_as_typed(config: Config, key: str, typed: str) -> None:
 
 
 @pytest.mark.parametrize("empty", ["''", '""'])
-def test_an_empty_text_gets_a_value(tmp_path: Path, empty: str) -> None:
+def test_empty_string_is_replaced_with_a_value(tmp_path: Path, empty: str) -> None:
     config = written(tmp_path, f"{MEMBERS}notify:\n  url: {empty}  # ours\n")
     change_as_typed(config, "notify.url", "https://a.example")
     after = f'{MEMBERS}notify:\n  url: "https://a.example"  # ours\n'
     assert config.path.read_text() == after
 
 
-def test_a_number_that_is_too_large_is_named(tmp_path: Path) -> None:
+def test_out_of_range_number_is_reported_with_its_key(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"ssh\.port: must be less than or equal"):
         change_as_typed(written(tmp_path, MEMBERS), "ssh.port", "99999")
 
 
-def test_a_wrong_time_is_refused(tmp_path: Path) -> None:
+def test_invalid_schedule_time_is_refused(tmp_path: Path) -> None:
     config = written(tmp_path, MEMBERS)
     with pytest.raises(UsageError, match=r"schedule\.at: write a time of day in UTC"):
         edit_config.change_settings(config, {"backup.schedule.at": "25:00"})
@@ -717,7 +716,7 @@ def test_a_wrong_time_is_refused(tmp_path: Path) -> None:
         ("pki.names", "[2026-01-01]", 'pki: {names: ["2026-01-01"]}\n'),
     ],
 )
-def test_a_setting_as_it_was_typed(
+def test_typed_value_is_quoted_to_match_the_setting_type(
     tmp_path: Path, key: str, typed: str, after: str
 ) -> None:
     config = written(tmp_path, MEMBERS)
@@ -737,7 +736,7 @@ def test_a_setting_as_it_was_typed(
         ),
     ],
 )
-def test_a_wrong_setting_is_refused(
+def test_invalid_setting_is_refused_and_not_written(
     tmp_path: Path, key: str, typed: str, why: str
 ) -> None:
     config = written(tmp_path, MEMBERS)

@@ -1,5 +1,4 @@
-"""config.yaml as people write it: what is accepted, and every mistake with line, key
-and what to do."""
+"""Loading of config.yaml: accepted input, and errors with line, key and remedy."""
 
 from __future__ import annotations
 
@@ -75,7 +74,7 @@ NO_ADDRESS = "is neither an IP address nor a DNS name such as etcd1.example.net"
 
 
 def mistakes(text: str) -> list[str]:
-    """What is said of ``text``, without the name of the file."""
+    """Return the error lines for ``text``, without the file name."""
     with pytest.raises(ConfigError) as caught:
         parse_config(text, PATH)
     return [
@@ -84,22 +83,22 @@ def mistakes(text: str) -> list[str]:
 
 
 def cluster(line: str) -> str:
-    """A file with ``line`` in its section `cluster`, as line 4."""
+    """Return a config with ``line`` in its ``cluster`` section, on line 4."""
     return f"cluster:\n  name: c\n  version: 3.6.14\n  {line}\n{MEMBERS}"
 
 
 def members(*lines: str) -> str:
-    """A file with these members, the first in line 3."""
+    """Return a config with these members, starting on line 3."""
     return f"{CLUSTER}members:\n" + "".join(f"- {line}\n" for line in lines)
 
 
 def section(line: str) -> str:
-    """A file with ``line`` at its end, as line 3."""
+    """Return a config with ``line`` appended as line 3."""
     return f"{GOOD}{line}\n"
 
 
 MISTAKES = {
-    # the file as a whole
+    # Top-level structure
     "empty": ("", ["1: the file must have the keys 'cluster' and 'members'"]),
     "only a comment": (
         "# nothing\n",
@@ -116,13 +115,13 @@ MISTAKES = {
     ),
     "an empty mapping": ("{}", ["1: cluster: is missing", "1: members: is missing"]),
     "no members": (CLUSTER, ["1: members: is missing"]),
-    # not YAML
+    # Invalid YAML
     "two documents": (
         GOOD + "---\na: b\n",
         ["3: a second document starts here: remove it, or the '---'"],
     ),
     "wrong tag": (section("x: !!int y"), [f"3: {UNKNOWN}"]),
-    # keys
+    # Keys
     "unknown key, near": (
         section("clutser: 1"),
         ["3: clutser: unknown key; did you mean 'cluster'?"],
@@ -172,7 +171,7 @@ MISTAKES = {
             f"3: 'a\\nb': unknown key; known: {KEYS}",
         ],
     ),
-    # kinds of value
+    # Value types
     "cluster is a list": ("cluster: [a]\n" + MEMBERS, [f"1: cluster: {MAPPING}"]),
     "cluster is empty": (
         "cluster:\n" + MEMBERS,
@@ -225,7 +224,7 @@ MISTAKES = {
     ),
     "list for text": (section("pki: {dir: [a]}"), ["3: pki.dir: must be text"]),
     "empty text": (section("backup: {dir: ''}"), ["3: backup.dir: must not be empty"]),
-    # cluster
+    # Cluster
     "name": (
         "cluster: {name: my cluster, version: 3.6.14}\n" + MEMBERS,
         [
@@ -317,7 +316,7 @@ MISTAKES = {
             " cluster.settings instead"
         ],
     ),
-    # members
+    # Members
     "same name": (
         members("{name: a, address: 192.0.2.1}", "{name: a, address: 192.0.2.2}"),
         ["4: members[1].name: 'a' is already used in members[0].name"],
@@ -418,7 +417,7 @@ MISTAKES = {
         members("{name: a, address: 192.0.2.1, port: 65536}"),
         ["3: members[0].port: must be less than or equal to 65535, not 65536"],
     ),
-    # the rest
+    # SSH, PKI and release
     "host keys": (
         section("ssh: {host_keys: off}"),
         ["3: ssh.host_keys: must be 'strict' or 'accept-new', not 'off'"],
@@ -483,7 +482,7 @@ MISTAKES = {
             "https://x/\ty",
         )
     },
-    # backups
+    # Backups
     "unknown key of a store": (
         section("backup: {s3: {bucket: abc, bukcet: abc}}"),
         ["3: backup.s3.bukcet: unknown key; did you mean 'bucket'?"],
@@ -622,11 +621,13 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize(("text", "said"), MISTAKES.values(), ids=MISTAKES.keys())
-def test_mistake(text: str, said: list[str]) -> None:
+def test_invalid_config_is_reported_with_line_and_key(
+    text: str, said: list[str]
+) -> None:
     assert mistakes(text) == said
 
 
-def test_every_mistake_at_once_in_the_order_of_the_file() -> None:
+def test_all_errors_are_reported_in_file_order() -> None:
     text = """\
 cluster:
   name: -x
@@ -689,7 +690,7 @@ def test_invalid_version_is_refused(version: str) -> None:
 
 
 @pytest.mark.parametrize("version", ["2.3.8", "3.3.27", "3.8.0", "v4.0.0"])
-def test_version_that_is_not_supported(version: str) -> None:
+def test_unsupported_version_is_refused(version: str) -> None:
     text = f"cluster: {{name: c, version: {version}}}\n{MEMBERS}"
     assert mistakes(text) == [
         "1: cluster.version: only 3.4, 3.5, 3.6, 3.7 are supported"
@@ -704,7 +705,7 @@ def test_version_that_is_not_supported(version: str) -> None:
         ("'3.7.1'", "3.7.1", "3.7"),
     ],
 )
-def test_version(written: str, version: str, minor: str) -> None:
+def test_version_is_normalized(written: str, version: str, minor: str) -> None:
     section = parse_config(
         f"cluster: {{name: c, version: {written}}}\n{MEMBERS}", PATH
     ).cluster
@@ -742,7 +743,7 @@ MANAGED = [
 ]
 
 
-def test_the_data_has_its_place() -> None:
+def test_data_and_wal_dir_settings_point_to_their_own_keys() -> None:
     for setting, key in (("data-dir", "data_dir"), ("wal-dir", "wal_dir")):
         line = f"settings: {{{setting}: /srv}}"
         assert mistakes(cluster(line)) == [
@@ -789,7 +790,7 @@ def test_settings_keep_their_values() -> None:
     feature-gates: "'\\"\\\\$`#%"
   """)
     settings = parse_config(text, PATH).cluster.settings
-    # and none of the YAML reader's own
+    # The values must be plain Python types, not the YAML reader's subclasses.
     assert {type(value) for value in settings.values()} == {str, int, float, bool}
     assert settings == {
         "max-txn-ops": 16,
@@ -866,13 +867,15 @@ BACKUP = """backup:
 
 
 @pytest.mark.parametrize(("part", "key", "written", "value"), ACCEPTED)
-def test_accepted(part: str, key: str, written: str, value: object) -> None:
+def test_valid_value_is_accepted(
+    part: str, key: str, written: str, value: object
+) -> None:
     quote = "'" if isinstance(value, str) else ""
     config = parse_config(section(f"{part}: {{{key}: {quote}{written}{quote}}}"), PATH)
     assert getattr(getattr(config, part), key) == value
 
 
-def test_every_key_of_backups() -> None:
+def test_backup_section_is_parsed() -> None:
     backup = parse_config(GOOD + BACKUP, PATH).backup
     assert (backup.keep.last, backup.keep.daily, backup.keep.weekly) == (7, 14, 8)
     assert backup.s3
@@ -908,7 +911,7 @@ def test_every_key_of_backups() -> None:
         ("", ["", "", ""]),
     ],
 )
-def test_url_for_each_event(url: str, urls: list[str]) -> None:
+def test_notification_url_is_derived_for_each_event(url: str, urls: list[str]) -> None:
     notify = parse_config(section(f"notify: {{url: '{url}'}}"), PATH).notify
     assert notify.urls("upkeep") == dict(
         zip(("start", "success", "fail"), urls, strict=True)
@@ -919,12 +922,12 @@ def test_url_for_each_event(url: str, urls: list[str]) -> None:
 @pytest.mark.parametrize(
     ("text", "minutes"), [("15m", 15), ("90m", 90), ("6h", 360), ("7d", 10080)]
 )
-def test_intervals(text: str, minutes: int) -> None:
+def test_backup_interval_is_parsed(text: str, minutes: int) -> None:
     config = parse_config(section(f"backup: {{schedule: {{every: {text}}}}}"), PATH)
     assert config.backup.schedule.every == timedelta(minutes=minutes)
 
 
-def test_a_sum_for_each_architecture() -> None:
+def test_checksum_can_be_given_per_architecture() -> None:
     text = section(f"release: {{sha256: {{amd64: {64 * 'A'}, arm64: {64 * 'b'}}}}}")
     assert parse_config(text, PATH).release.sha256 == {
         "amd64": 64 * "a",
@@ -932,14 +935,14 @@ def test_a_sum_for_each_architecture() -> None:
     }
 
 
-def test_how_a_member_is_reached() -> None:
+def test_member_can_override_ssh_host_and_port() -> None:
     (member,) = parse_config(
         members("{name: a, address: 192.0.2.1, ssh: etcd01.example, port: 65535}"), PATH
     ).members
     assert (member.ssh, member.port) == ("etcd01.example", 65535)
 
 
-def test_names_differ_by_case() -> None:
+def test_member_names_are_case_sensitive() -> None:
     config = parse_config(
         members("{name: a, address: 192.0.2.1}", "{name: A, address: 192.0.2.2}"), PATH
     )
@@ -971,7 +974,7 @@ def test_the_shipped_file_is_valid() -> None:
         ("2001:DB8:0:0::1", "https://[2001:db8::1]:2380"),
     ],
 )
-def test_url_of_a_member(address: str, url: str) -> None:
+def test_peer_url_uses_the_normalized_address(address: str, url: str) -> None:
     (member,) = parse_config(
         members(f"{{name: a, address: '{address}'}}"), PATH
     ).members
@@ -1005,7 +1008,7 @@ ssh: {port: *port}
         "cluster: &c {settings: *c}\n",
     ],
 )
-def test_an_alias_inside_its_own_anchor_ends_the_check(text: str) -> None:
+def test_recursive_alias_is_refused(text: str) -> None:
     assert mistakes(text)
 
 
@@ -1019,7 +1022,7 @@ def test_an_alias_inside_its_own_anchor_ends_the_check(text: str) -> None:
         ("a b", "/conf/a b"),
     ],
 )
-def test_paths_resolve_from_the_folder_of_the_file(
+def test_paths_resolve_relative_to_the_config_file(
     written: str, means: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", "/home/ada")
@@ -1029,8 +1032,8 @@ def test_paths_resolve_from_the_folder_of_the_file(
     assert config.resolve(config.pki.dir) == Path(means)
 
 
-def test_a_folder_that_looks_mistyped_and_exists_is_meant(tmp_path: Path) -> None:
-    """Earlier releases have made it, with the backups in it."""
+def test_path_with_a_variable_is_accepted_if_it_exists(tmp_path: Path) -> None:
+    """An earlier release may have created the directory and stored backups in it."""
     text, path = section("backup: {dir: $HOME/backup}"), tmp_path / "config.yaml"
     with pytest.raises(ConfigError, match="variables are not expanded here"):
         parse_config(text, path)
@@ -1040,13 +1043,13 @@ def test_a_folder_that_looks_mistyped_and_exists_is_meant(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("setting", ["MemoryMax: 4GB", "memoryMax: 4G"])
 def test_unit_setting_that_systemd_ignores_is_accepted(setting: str) -> None:
-    """Clusters run with it, and inv status must not fail there."""
+    """Existing clusters have such settings, and `inv status` must still work there."""
     assert parse_config(
         cluster(f"unit: {{Service: {{{setting}}}}}"), PATH
     ).cluster.unit["Service"]
 
 
-def test_member_by_name() -> None:
+def test_member_is_looked_up_by_name() -> None:
     config = parse_config(
         members("{name: a, address: 192.0.2.1}", "{name: b, address: 192.0.2.2}"), PATH
     )
@@ -1056,7 +1059,7 @@ def test_member_by_name() -> None:
     assert caught.value.hint == "members: a, b"
 
 
-def test_missing_file(tmp_path: Path) -> None:
+def test_missing_config_file_is_a_usage_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
         load_config(tmp_path / "none.yaml")
     assert str(caught.value) == f"{tmp_path}/none.yaml: No such file or directory"
@@ -1068,7 +1071,7 @@ def test_missing_file(tmp_path: Path) -> None:
     assert caught.value.exit_code == 2
 
 
-def test_folder_instead_of_a_file(tmp_path: Path) -> None:
+def test_directory_as_config_file_is_a_usage_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=f"{tmp_path}: Is a directory") as caught:
         load_config(tmp_path)
     assert (
@@ -1078,7 +1081,7 @@ def test_folder_instead_of_a_file(tmp_path: Path) -> None:
     )
 
 
-def test_link_to_a_file_that_is_gone(tmp_path: Path) -> None:
+def test_dangling_config_symlink_is_reported(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("gone.yaml")
     with pytest.raises(
         UsageError, match=r"link: is a link to gone.yaml, which does not exist"
@@ -1086,7 +1089,7 @@ def test_link_to_a_file_that_is_gone(tmp_path: Path) -> None:
         load_config(tmp_path / "link")
 
 
-def test_a_value_in_an_old_code_page_is_refused_and_a_comment_is_not(
+def test_legacy_encoding_is_accepted_only_in_comments(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "config.yaml"
@@ -1100,7 +1103,7 @@ def test_a_value_in_an_old_code_page_is_refused_and_a_comment_is_not(
         load_config(path)
 
 
-def test_a_byte_order_mark_is_no_part_of_the_text(tmp_path: Path) -> None:
+def test_byte_order_mark_is_ignored(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_bytes(b"\xef\xbb\xbf" + GOOD.replace("\n", "\r\n").encode())
     assert load_config(path).cluster.name == "c"
@@ -1118,7 +1121,7 @@ def test_tabs_are_accepted_where_libyaml_accepts_them(line: str) -> None:
     assert parse_config(text, Path("config.yaml")).cluster.name == "prod"
 
 
-def test_mistake_has_the_path_that_was_given(tmp_path: Path) -> None:
+def test_error_includes_the_given_path(tmp_path: Path) -> None:
     path = tmp_path / "other.yaml"
     path.write_text(GOOD + "a: b\n")
     with pytest.raises(ConfigError) as caught:
@@ -1126,13 +1129,13 @@ def test_mistake_has_the_path_that_was_given(tmp_path: Path) -> None:
     assert str(caught.value).startswith(f"{path}:3: a: unknown key")
 
 
-def test_nothing_can_be_changed_after_loading() -> None:
+def test_loaded_config_is_immutable() -> None:
     config = parse_config(GOOD, PATH)
     with pytest.raises(ValueError, match="frozen"):
         config.cluster.name = "other"  # type: ignore[misc]
 
 
-# Any text in any field: a ConfigError or a Config, never anything else.
+# Fuzzing: any text in any field must yield a Config or raise a ConfigError.
 PLACES = [
     "cluster: {name: @, version: 3.6.14}\n" + MEMBERS,
     "cluster: {name: c, version: @}\n" + MEMBERS,
@@ -1180,7 +1183,7 @@ QUOTE = {
     | st.from_regex(r"[0-9a-z~:./%{}\[\]!&*'\"\\-]{1,20}", fullmatch=True),
 )
 @settings(max_examples=150)
-def test_any_text_anywhere_is_accepted_or_a_mistake_in_the_file(
+def test_arbitrary_text_is_accepted_or_raises_config_error(
     quote: object, place: str, text: str
 ) -> None:
     assert callable(quote)
@@ -1201,7 +1204,7 @@ def test_any_text_anywhere_is_accepted_or_a_mistake_in_the_file(
             os.fsencode(config.resolve(path))
 
 
-def test_a_member_has_the_ports_of_the_cluster_or_its_own() -> None:
+def test_member_inherits_or_overrides_cluster_ports() -> None:
     text = (
         cluster("client_port: 12379")
         + "- {name: b, address: 192.0.2.2, client_port: 22379, peer_port: 22380}\n"
@@ -1235,19 +1238,22 @@ def test_a_member_has_the_ports_of_the_cluster_or_its_own() -> None:
         ),
     ],
 )
-def test_ports_of_one_host_differ(text: str, mistake: str) -> None:
+def test_conflicting_ports_are_refused(text: str, mistake: str) -> None:
     assert mistakes(text) == [mistake]
 
 
 @pytest.mark.parametrize(
     "name", ["10.0.0.11.nip.io", "10-0-0-11", "1.2.io", "node1.dc1.l1"]
 )
-def test_names_that_only_look_like_mistyped_addresses_are_names(name: str) -> None:
+def test_dns_names_that_resemble_addresses_are_accepted(name: str) -> None:
     assert certificate_name(name) == name
 
 
-def test_two_names_are_no_name_and_address() -> None:
-    """The second may be in /etc/hosts, and the new member would get its host."""
+def test_member_name_is_refused_as_an_address() -> None:
+    """A second member name must not be accepted as the address.
+
+    It may resolve through /etc/hosts, so the new member would end up on that host.
+    """
     known = config()
     with pytest.raises(
         UsageError, match="etcd05 looks like a member name, but an address is required"
@@ -1265,13 +1271,13 @@ def test_two_names_are_no_name_and_address() -> None:
         ("fd00::22", "fd00::22", 0),
     ],
 )
-def test_the_option_ssh_may_have_a_port(option: str, ssh: str, port: int) -> None:
+def test_ssh_option_accepts_a_port(option: str, ssh: str, port: int) -> None:
     member = member_from_options(config().cluster, "etcd04", "10.0.0.4", option)
     assert (member.ssh, member.port) == (ssh, port)
 
 
 @pytest.mark.parametrize("port", [0, 65536])
-def test_the_option_ssh_takes_no_impossible_port(port: int) -> None:
+def test_ssh_option_refuses_an_out_of_range_port(port: int) -> None:
     with pytest.raises(UsageError, match=f"--ssh: .* not {port}"):
         member_from_options(config().cluster, "etcd04", "10.0.0.4", f"jump:{port}")
 
@@ -1285,12 +1291,12 @@ def test_the_option_ssh_takes_no_impossible_port(port: int) -> None:
         f"---\n# a licence\n---\n{GOOD}",
     ],
 )
-def test_empty_documents_do_not_count(text: str) -> None:
+def test_empty_documents_are_ignored(text: str) -> None:
     assert parse_config(text, PATH) == parse_config(GOOD, PATH)
 
 
 def aliases(first: str, times: int, levels: int) -> str:
-    """Lists that each have the one before them so many ``times``."""
+    """Return YAML lists that each repeat the previous one ``times`` times by alias."""
     lines = [f"x0: &a0 {first}"]
     for level in range(1, levels + 1):
         lines.append(f"x{level}: &a{level} [{f'*a{level - 1},' * times}]")
@@ -1311,12 +1317,12 @@ def aliases(first: str, times: int, levels: int) -> str:
     ],
     ids=range(8),
 )
-def test_the_limits_of_depth_and_size(lines: str, said: str) -> None:
+def test_depth_and_size_limits_are_enforced(lines: str, said: str) -> None:
     (mistake,) = mistakes(section(lines))
     assert mistake.startswith(said)
 
 
-def test_a_large_file_is_not_read(tmp_path: Path) -> None:
+def test_oversized_file_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_text(GOOD.ljust(256 << 10, "#"))
     assert load_config(path).names == parse_config(GOOD, PATH).names
@@ -1325,7 +1331,7 @@ def test_a_large_file_is_not_read(tmp_path: Path) -> None:
         load_config(path)
 
 
-def test_at_most_twenty_mistakes_are_printed() -> None:
+def test_at_most_twenty_errors_are_printed() -> None:
     said = mistakes(GOOD + "".join(f"x{number}: 1\n" for number in range(50)))
     assert len(said) == 20
     assert said[-1].endswith("(and 30 more, starting at line 23)")

@@ -1,5 +1,4 @@
-"""Typing mistakes in config.yaml: one message, with the line where the mistake is and
-what to write."""
+"""A typo in config.yaml produces a single message with its line and a remedy."""
 
 # ruff: noqa: RUF001 - pasted text has characters that look like others
 
@@ -27,7 +26,7 @@ pki:
   dir: keys
 """
 
-# What stands in FILE, what somebody wrote instead, and the message.
+# Each case holds the correct text in FILE, the mistyped text, and the expected message.
 MISTAKES = [
     ("name: lab", "name:lab", "2: write 'name: ', with a colon and a space"),
     (
@@ -166,7 +165,8 @@ MISTAKES = [
         "2: '#' starts a comment: put quotes around a value that starts with it",
     ),
 ]
-# What stands in FILE, what somebody wrote instead, and where the parser stops.
+# Each case holds the correct text in FILE, the mistyped text, and the line at which the
+# parser stops.
 OTHERS = [
     ("etcd.example", "*.example", 11),
     ("192.0.2.1\n", "192.0.2.1 port: 22\n", 8),
@@ -193,7 +193,7 @@ OTHERS = [
 @pytest.mark.parametrize(
     ("right", "wrong", "message"), MISTAKES, ids=[message for *_, message in MISTAKES]
 )
-def test_one_message_with_the_line_of_the_mistake(
+def test_known_typo_gets_one_message_with_its_line(
     right: str, wrong: str, message: str
 ) -> None:
     assert right in FILE
@@ -202,7 +202,7 @@ def test_one_message_with_the_line_of_the_mistake(
     assert str(caught.value) == f"c:{message}"
 
 
-def test_other_mistakes_are_reported_with_it() -> None:
+def test_typo_is_reported_together_with_other_errors() -> None:
     text = FILE.replace("{name: m2", "{name:m2").replace("dir: keys", "dri: keys")
     with pytest.raises(ConfigError) as caught:
         parse_config(text, Path("c"))
@@ -210,7 +210,7 @@ def test_other_mistakes_are_reported_with_it() -> None:
 
 
 @pytest.mark.parametrize(("right", "wrong", "line"), OTHERS)
-def test_other_mistakes_have_the_line_of_the_parser_and_a_hint(
+def test_unknown_typo_gets_the_parser_line_and_a_hint(
     right: str, wrong: str, line: int
 ) -> None:
     assert right in FILE
@@ -219,7 +219,7 @@ def test_other_mistakes_have_the_line_of_the_parser_and_a_hint(
     assert str(caught.value) == f"c:{line}: {UNKNOWN}"
 
 
-def test_lines_that_are_not_indented() -> None:
+def test_unindented_section_is_reported_as_empty() -> None:
     with pytest.raises(ConfigError) as caught:
         parse_config(
             FILE.replace("  names", "names").replace("  dir", "dir"), Path("c")
@@ -235,7 +235,7 @@ def test_lines_that_are_not_indented() -> None:
         "cluster:\n  unit:\n    Environment:\n      - http_proxy=http://192.0.2.8",
     ],
 )
-def test_good_text_before_the_mistake_is_not_blamed(good: str) -> None:
+def test_valid_text_before_a_typo_is_not_blamed(good: str) -> None:
     text = f"pki:\n{good}\n" if good.startswith(" ") else f"{good}\n"
     with pytest.raises(ConfigError) as caught:
         parse_config(

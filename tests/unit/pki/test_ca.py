@@ -1,4 +1,4 @@
-"""CAs and leaves: what stands in them, and what real TLS handshakes make of them."""
+"""CA and leaf certificates: their contents, and their behavior in TLS handshakes."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def sign(
     *extensions: x509.ExtensionType,
     end: datetime = NOW + YEAR,
 ) -> bytes:
-    """A certificate as somebody else's tool writes it."""
+    """Return a certificate like one issued by a third-party tool."""
     builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -87,8 +87,7 @@ def sign(
 
 
 def guide_name(common_name: str) -> x509.Name:
-    """The names of the guide's csr, in the string type that Go (and so cfssl) picks for
-    them."""
+    """Return the subject from the guide's CSR, in the string type that cfssl uses."""
     parts = [(NameOID.COUNTRY_NAME, "CN"), (NameOID.STATE_OR_PROVINCE_NAME, "Changsha")]
     parts += [(NameOID.LOCALITY_NAME, "Hunan"), (NameOID.COMMON_NAME, common_name)]
     return x509.Name(
@@ -105,7 +104,7 @@ CA_TRUE = x509.BasicConstraints(ca=True, path_length=None)
 def brought(
     key: PrivateKey, *extensions: x509.ExtensionType, name: x509.Name | None = None
 ) -> bytes:
-    """A self-signed certificate of the user's own."""
+    """Return a self-signed certificate like one that a user would supply."""
     subject = name or guide_name("etcd ca")
     return sign(
         key,
@@ -125,7 +124,7 @@ def context(
     result.load_verify_locations(cadata=trust.decode())
     if pair:
         file = directory / f"{side}.pem"
-        file.write_bytes(pair.pem)  # one file for certificate and key, as on a host
+        file.write_bytes(pair.pem)  # certificate and key in one file, as on a host
         result.load_cert_chain(file, file)
     return result
 
@@ -139,8 +138,7 @@ def handshake(
     client_trusts: bytes,
     host: str,
 ) -> str:
-    """A mutual TLS handshake between OpenSSL and itself: the client's CN as the server
-    sees it."""
+    """Perform a mutual TLS handshake and return the client CN that the server sees."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     accept = context(ssl.PROTOCOL_TLS_SERVER, trusts, server, directory)
     dial = context(ssl.PROTOCOL_TLS_CLIENT, client_trusts, client, directory)
@@ -214,7 +212,7 @@ MEMBER_SANS = {
     ],
     ids=["server", "peer", "client"],
 )
-def test_names_and_usages_of_a_certificate(
+def test_certificate_has_the_names_and_usages_of_its_role(
     request_: LeafRequest,
     usages: set[x509.ObjectIdentifier],
     sans: set[str],
@@ -271,8 +269,8 @@ def test_addresses_are_ip_sans_and_names_dns_sans() -> None:
         ("etcd01", {"etcd01"}),
         ("Etcd-01.Example.org", {"etcd-01.example.org"}),
         ("etcd_01", {"etcd_01"}),
-        ("a..b", set()),  # an empty label: Go refuses the whole certificate
-        ("10.0.0.9", set()),  # an address that is not the member's
+        ("a..b", set()),  # Go rejects a certificate with an empty label
+        ("10.0.0.9", set()),  # not the member's address
         ("1", set()),
     ],
 )
@@ -291,7 +289,7 @@ def test_certificate_is_not_valid_for_longer_than_its_ca() -> None:
     assert inspect(issue(ca).certificate_pem).not_after == NOW + timedelta(days=30)
 
 
-def test_lifetime_beyond_the_latest_date() -> None:
+def test_lifetime_is_capped_at_year_9999() -> None:
     ca = make_ca(lifetime=timedelta(hours=24 * 9_999_999))
     assert inspect(ca.certificate_pem).not_after.year == 9999
     assert (
@@ -302,7 +300,7 @@ def test_lifetime_beyond_the_latest_date() -> None:
     )
 
 
-def test_repr_has_no_key() -> None:
+def test_repr_omits_the_private_key() -> None:
     ca = make_ca()
     assert "PRIVATE" not in repr(ca) + repr(issue(ca))
 
@@ -333,7 +331,7 @@ def test_client_accepts_each_name_of_the_member(
     assert seen == "root"
 
 
-def test_connections_between_members(tmp_path: Path) -> None:
+def test_members_can_authenticate_each_other(tmp_path: Path) -> None:
     ca = make_ca()
     for request in (SERVER, PEER):
         pair = issue(ca, request)
@@ -355,7 +353,7 @@ def refused(directory: Path, **sides: Any) -> str:
     return str(caught.value)
 
 
-def test_client_certificate_is_no_peer_certificate(tmp_path: Path) -> None:
+def test_client_certificate_is_rejected_as_a_peer(tmp_path: Path) -> None:
     clients, peers = make_ca(), make_ca("etcd peer CA")
     for pair in (issue(clients, OPERATOR), issue(clients, SERVER), None):
         reason = refused(
@@ -388,7 +386,7 @@ def test_client_refuses_wrong_certificates(tmp_path: Path) -> None:
     )
 
 
-# A CA that the user brought
+# User-supplied CAs
 
 KEYS: dict[str, tuple[PrivateKey, PrivateFormat, str]] = {
     "cfssl: RSA in PKCS#1": (
@@ -408,7 +406,9 @@ KEYS: dict[str, tuple[PrivateKey, PrivateFormat, str]] = {
 
 
 @pytest.mark.parametrize("name", KEYS)
-def test_own_ca_of_the_user_issues(name: str, tmp_path: Path) -> None:
+def test_user_supplied_ca_issues_working_certificates(
+    name: str, tmp_path: Path
+) -> None:
     key, format, label = KEYS[name]
     pem = key_pem(key, format)
     assert pem.startswith(f"-----BEGIN {label}PRIVATE KEY-----".encode())
@@ -431,7 +431,7 @@ def test_own_ca_of_the_user_issues(name: str, tmp_path: Path) -> None:
     assert seen == "root"
 
 
-def test_key_identifier_of_another_tool(tmp_path: Path) -> None:
+def test_custom_ca_key_identifier_is_preserved(tmp_path: Path) -> None:
     key = KEYS["EC in PKCS#8"][0]
     ca = CA.load(
         brought(key, CA_TRUE, x509.SubjectKeyIdentifier(b"own way")), key_pem(key)
@@ -464,7 +464,7 @@ def test_intermediate_ca_sends_its_chain(tmp_path: Path) -> None:
     assert ca.certificate_pem == middle + root
     pair, client = issue(ca), issue(ca, OPERATOR)
     assert ca.why_unusable(pair, SERVER, NOW) == ""
-    # the leaf and the intermediate, no root
+    # The chain contains the leaf and the intermediate, but not the root.
     assert len(x509.load_pem_x509_certificates(pair.certificate_pem)) == 2
     handshake(
         tmp_path,
@@ -486,13 +486,13 @@ def test_ca_with_the_key_issues_during_a_rotation() -> None:
         == "this CA did not sign it"
     )
     assert new.why_unusable(issue(CA.load(bundle, new.key_pem)), SERVER, NOW) == ""
-    # With the key elsewhere, the leaves of both are in order.
+    # Without a CA key, leaves signed by either CA are accepted.
     assert [
         CA.load(bundle, None).why_unusable(issue(ca), SERVER, NOW) for ca in (old, new)
     ] == ["", ""]
 
 
-def test_renewed_ca_with_the_same_key() -> None:
+def test_renewed_ca_is_preferred_over_its_expired_certificate() -> None:
     key = KEYS["EC in PKCS#8"][0]
     name = guide_name("etcd ca")
     expired = sign(key, name, name, key.public_key(), CA_TRUE, end=NOW - YEAR)
@@ -556,7 +556,7 @@ NOT_FOR_SIGNING = x509.KeyUsage(
         ),
     ],
 )
-def test_files_that_are_no_ca(
+def test_invalid_ca_files_are_refused(
     certificate: bytes, key: bytes | None, part: str, message: str
 ) -> None:
     with pytest.raises(PemError) as caught:
@@ -566,7 +566,7 @@ def test_files_that_are_no_ca(
     assert "\n" not in caught.value.message
 
 
-# What Go's TLS, and so etcd, does not accept
+# CAs that Go's TLS library, and therefore etcd, rejects
 
 
 def limited_to(*usages: x509.ObjectIdentifier) -> x509.ExtendedKeyUsage:
@@ -576,7 +576,7 @@ def limited_to(*usages: x509.ObjectIdentifier) -> x509.ExtendedKeyUsage:
 def constrained(
     *permitted: str, excluded: tuple[str, ...] = ()
 ) -> x509.NameConstraints:
-    """Name constraints: networks, and domains."""
+    """Return name constraints for the given networks and domains."""
 
     def subtrees(texts: tuple[str, ...]) -> list[x509.GeneralName] | None:
         networks = [
@@ -657,7 +657,7 @@ def critical(key: PrivateKey, extension: x509.ExtensionType) -> bytes:
         ),
     ],
 )
-def test_ca_that_etcd_cannot_use(
+def test_ca_that_etcd_does_not_support_is_refused(
     certificate: bytes, key: PrivateKey, message: str
 ) -> None:
     for key_file in (key_pem(key), None):
@@ -666,7 +666,7 @@ def test_ca_that_etcd_cannot_use(
         assert message in caught.value.message and "gen-ca" in caught.value.hint
 
 
-def test_rsa_pss_key_of_a_ca(tmp_path: Path) -> None:
+def test_ca_with_an_rsa_pss_key_is_refused(tmp_path: Path) -> None:
     key, certificate = tmp_path / "ca-key.pem", tmp_path / "ca.pem"
     argv = [
         "openssl",
@@ -700,7 +700,9 @@ def test_rsa_pss_key_of_a_ca(tmp_path: Path) -> None:
         constrained(excluded=(".localhost", "etcd02", "10.0.0.0/8")),
     ],
 )
-def test_ca_with_limits_that_etcd_can_use(extension: x509.ExtensionType) -> None:
+def test_ca_with_compatible_constraints_is_accepted(
+    extension: x509.ExtensionType,
+) -> None:
     ca = CA.load(brought(EC, CA_TRUE, extension), key_pem(EC))
     assert ca.why_unusable(issue(ca), SERVER, NOW) == ""
 
@@ -716,17 +718,19 @@ def test_ca_with_limits_that_etcd_can_use(extension: x509.ExtensionType) -> None
         ),
     ],
 )
-def test_name_constraints_of_a_ca(limits: x509.NameConstraints, forbidden: str) -> None:
+def test_ca_name_constraints_are_enforced(
+    limits: x509.NameConstraints, forbidden: str
+) -> None:
     ca = CA.load(brought(EC, CA_TRUE, limits), key_pem(EC))
     with pytest.raises(PemError, match=f"name constraints forbid {forbidden}, which"):
         issue(ca)
-    # the same CA for whoever does not look at its limits
+    # The same CA without its constraints, like a tool that ignores them.
     free = CA.load(brought(EC), key_pem(EC))
     assert (
         ca.why_unusable(issue(free), SERVER, NOW)
         == f"its CA's name constraints forbid {forbidden}"
     )
-    assert issue(ca, OPERATOR)  # it has no names
+    assert issue(ca, OPERATOR)  # a client certificate has no SANs
 
 
 CERT, OTHER_CERT = brought(EC), brought(RSA)
@@ -738,14 +742,17 @@ CERT, OTHER_CERT = brought(EC), brought(RSA)
         (b"\xef\xbb\xbf" + CERT, CERT),
         (CERT.rstrip() + b" the old one\n" + OTHER_CERT, CERT + OTHER_CERT),
         (CERT + b"-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n", CERT),
-        # etcd reads these, and a running cluster may have them: not a byte may change.
+        # etcd accepts these and a running cluster may use them, so they must not
+        # change.
         (b"# the old one\n" + CERT + b"\n# the new one\n" + OTHER_CERT, None),
         (CERT.replace(b"\n", b"\r\n"), None),
         (CERT.rstrip(), None),
         (CERT.replace(b"-----\n", b"-----\n\n", 1), None),
     ],
 )
-def test_hosts_get_what_etcd_can_read(content: bytes, expected: bytes | None) -> None:
+def test_ca_file_is_normalized_only_if_etcd_cannot_read_it(
+    content: bytes, expected: bytes | None
+) -> None:
     assert CA.load(content, key_pem(EC)).certificate_pem == (
         content if expected is None else expected
     )
@@ -776,10 +783,10 @@ def test_ca_without_key_does_not_issue() -> None:
         issue(CA.load(make_ca().certificate_pem, None))
 
 
-# What is wrong with a leaf
+# Unusable leaf certificates
 
 
-def test_find_problem() -> None:
+def test_unusable_leaf_is_explained() -> None:
     ca, other = make_ca(), make_ca()
     leaf, client = issue(ca), issue(ca, OPERATOR)
     moved = LeafRequest("server", "etcd01", ("198.18.40.12", "2001:db8::12"))
@@ -825,7 +832,7 @@ def test_find_problem() -> None:
         assert bool(ca.why_unusable(pair, request, now)) == bool(fault)
 
 
-def test_extended_key_usages() -> None:
+def test_member_leaf_must_allow_server_and_client_auth() -> None:
     ca = CA.load(brought(EC), key_pem(EC))
     names = x509.SubjectAlternativeName(
         [x509.DNSName("etcd01"), x509.DNSName("localhost")]
@@ -864,10 +871,10 @@ def test_extended_key_usages() -> None:
 @given(
     st.lists(st.ip_addresses(), min_size=1, max_size=4, unique=True), st.ip_addresses()
 )
-def test_certificate_names_only_its_addresses(
+def test_certificate_is_valid_only_for_its_addresses(
     addresses: list[Address], other: Address
 ) -> None:
-    texts = [text.upper() for text in map(str, addresses)]  # any spelling
+    texts = [text.upper() for text in map(str, addresses)]  # non-canonical spelling
     request = LeafRequest("peer", "m", tuple(texts))
     pair = issue(SHARED_CA, request)
     assert SHARED_CA.why_unusable(pair, request, NOW) == ""
@@ -880,12 +887,12 @@ def test_zone_of_an_ipv6_address_is_removed() -> None:
     assert "2001:db8::1" in LeafRequest("peer", "m", ("2001:db8::1%eth0",)).sans
 
 
-# Reading
+# Inspecting certificates
 
 
 def test_inspect_agrees_with_openssl(tmp_path: Path) -> None:
     file = tmp_path / "leaf.pem"
-    for _ in range(4):  # serials of different lengths
+    for _ in range(4):  # serials vary in length
         pair = issue(SHARED_CA)
         file.write_bytes(pair.certificate_pem)
         said = subprocess.run(
@@ -910,7 +917,7 @@ def test_inspect_agrees_with_openssl(tmp_path: Path) -> None:
     )
 
 
-def test_inspect_of_an_invalid_certificate() -> None:
+def test_inspect_refuses_an_invalid_certificate() -> None:
     with pytest.raises(PemError, match="is not a PEM certificate"):
         inspect(key_pem(EC))
 
@@ -924,14 +931,16 @@ def test_inspect_of_an_invalid_certificate() -> None:
         (timedelta(hours=1), timedelta(minutes=30)),
     ],
 )
-def test_renew_from(lifetime: timedelta, left: timedelta) -> None:
+def test_renewal_window_scales_with_the_lifetime(
+    lifetime: timedelta, left: timedelta
+) -> None:
     info = inspect(issue(SHARED_CA, lifetime=lifetime).certificate_pem)
     assert abs(info.not_after - renew_from(info) - left) <= BACKDATE
     assert renew_from(info) > NOW
 
 
-def test_the_subject_of_an_application() -> None:
-    """Its CN is its user in etcd; a client of the JSON gateway must have none."""
+def test_application_subject_has_a_cn_except_for_the_gateway() -> None:
+    """The CN is the application's etcd user; a JSON gateway client must have no CN."""
     user, gateway = (
         LeafRequest("client", "app", exact_names=True, for_gateway=is_gateway)
         for is_gateway in (False, True)

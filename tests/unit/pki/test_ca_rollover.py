@@ -1,5 +1,4 @@
-"""New CAs in the place of old ones: what the folder holds at each stage, whatever CA
-there was; kills anywhere."""
+"""CA rotation: the PKI directory at each stage, and recovery from interruptions."""
 
 from __future__ import annotations
 
@@ -34,7 +33,7 @@ NAMES = {"ca": "etcd client CA", "peer-ca": "etcd peer CA"}
 
 
 def own(directory: Path) -> Keystore:
-    """Two CAs, as gen-ca makes them, and a member's leaves."""
+    """Return a keystore with the two CAs from gen-ca and one member's leaves."""
     store = Keystore(directory, PkiSection())
     make_ca(store, NOW)
     make_leaves(store, ONE, NOW)
@@ -42,7 +41,7 @@ def own(directory: Path) -> Keystore:
 
 
 def brought(directory: Path) -> Keystore:
-    """One CA that signs for both roles."""
+    """Return a keystore with one user-supplied CA that signs for both roles."""
     directory.mkdir()
     ca = CA.create("etcd ca", "ecdsa-p256", YEAR, NOW)
     (directory / "ca.pem").write_bytes(ca.certificate_pem)
@@ -54,7 +53,7 @@ def brought(directory: Path) -> Keystore:
 
 
 def without_keys(directory: Path, make: Callable[[Path], Keystore]) -> Keystore:
-    """The same, but the CA's key is elsewhere."""
+    """Return the keystore from ``make`` with its CA keys removed."""
     store = make(directory)
     for stem in CA_STEMS:
         (directory / f"{stem}-key.pem").unlink(missing_ok=True)
@@ -75,7 +74,7 @@ def ours(store: Keystore) -> MemberPki:
 
 
 def walk(store: Keystore, now: datetime = LATER) -> None:
-    """From where it stands to the end, as rotate-ca goes, but for the hosts."""
+    """Run the remaining stages as rotate-ca would, without touching any hosts."""
     rollover = CaRollover(store)
     if rollover.stage in {"", "trust"}:
         rollover.add_new_cas(now)
@@ -90,7 +89,7 @@ def prints(*pems: bytes | None) -> frozenset[str]:
     return fingerprints(b"".join(pem or b"" for pem in pems).decode())
 
 
-def test_a_pki_folder_made_by_hand_has_no_next_folder_afterwards(
+def test_rotation_removes_next_from_a_manually_created_pki_dir(
     tmp_path: Path,
 ) -> None:
     store = own(tmp_path / "pki")
@@ -100,7 +99,9 @@ def test_a_pki_folder_made_by_hand_has_no_next_folder_afterwards(
 
 
 @kinds
-def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
+def test_each_stage_trusts_and_issues_with_the_right_cas(
+    tmp_path: Path, make: Callable[[Path], Keystore]
+) -> None:
     store = make(tmp_path / "pki")
     first, before = ours(store), files(store)
     rollover = CaRollover(store)
@@ -119,7 +120,7 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
     now = ours(store)
     assert prints(now.client_ca) == prints(first.client_ca, new["ca"])
     assert prints(now.peer_ca) == prints(first.peer_ca, new["peer-ca"])
-    # the old ones issue still
+    # The old CAs are still the issuers.
     assert (now.client_issuer, now.peer_issuer) == (
         first.client_issuer,
         first.peer_issuer,
@@ -139,7 +140,7 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
     rollover.issue_with_new_cas()
     assert rollover.stage == "leaves"
     now = ours(store)
-    # both are trusted still
+    # The old and new CAs are both still trusted.
     assert (now.client_ca, now.peer_ca) == (after["ca.pem"], after["peer-ca.pem"])
     assert (prints(now.client_issuer), prints(now.peer_issuer)) == (
         prints(new["ca"]),
@@ -164,10 +165,10 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
     assert left[f"{RETIRED}/ca.pem"] == before["ca.pem"]
     assert left.get(f"{RETIRED}/ca-key.pem") == before.get("ca-key.pem")
     assert not any(name.startswith(("next", "old")) for name in left)
-    # two CAs, whatever there was
+    # A rotation always ends with two CAs, even if it started with one.
     assert [item.action for item in plan_ca(store, LATER)] == ["keep", "keep"]
 
-    walk(store, LATER + timedelta(days=1))  # and again
+    walk(store, LATER + timedelta(days=1))  # a second rotation
     assert [item.action for item in plan_ca(store, LATER + timedelta(days=1))] == [
         "keep",
         "keep",
@@ -194,7 +195,7 @@ def test_killed_rotation_can_be_repeated(
             break
         held = b"".join(files(store).values())
         assert all(data in held for data in old), "nothing of an old CA is ever lost"
-        # Any other task finds its way, whatever stage this is.
+        # Other tasks must work at any stage.
         make_ca(store, LATER)
         make_leaves(store, ONE, LATER)
         pki = ours(store)
@@ -219,18 +220,20 @@ def test_killed_rotation_can_be_repeated(
         assert not prints(ours(store).client_ca, ours(store).peer_ca) & prints(
             before["ca.pem"]
         )
-    assert 20 < at < 59  # every step has had its turn
+    assert 20 < at < 59  # every kill point was exercised
 
 
 @kinds
 @pytest.mark.parametrize(
     "keys", [True, False], ids=["as the page says", "the certificates alone"]
 )
-def test_rotation_undone_in_its_first_stage(
+def test_rotation_can_be_undone_in_its_first_stage(
     tmp_path: Path, make: Callable[[Path], Keystore], keys: bool
 ) -> None:
-    """``old/`` is moved back, ``next/`` away, as docs/certificates.md says; then it can
-    be begun anew."""
+    """Follow the undo steps in docs/certificates.md, then rotate again.
+
+    The steps move the files in ``old/`` back and move ``next/`` away.
+    """
     store = make(tmp_path / "pki")
     first, before = ours(store), files(store)
     rollover = CaRollover(store)
@@ -253,7 +256,7 @@ def test_rotation_undone_in_its_first_stage(
     )
 
 
-def test_empty_folder_is_no_rotation(tmp_path: Path) -> None:
+def test_empty_old_directory_is_not_a_rotation(tmp_path: Path) -> None:
     store = own(tmp_path / "pki")
     (store.directory / "old").mkdir()
     assert CaRollover(store).stage == ""

@@ -1,5 +1,4 @@
-"""The pki folder: what is made, what is kept, what is refused; kills, full disks and
-hostile umasks."""
+"""The PKI directory: creating, keeping and renewing files, and handling failures."""
 
 from __future__ import annotations
 
@@ -46,7 +45,7 @@ from tests.unit.keystore import (
     plan_leaves,
 )
 
-ROLES = ("server", "peer", "client")  # of what a member has
+ROLES = ("server", "peer", "client")  # each member has all three
 THREE = [
     *ONE,
     Member(name="etcd02", address="198.18.40.12"),
@@ -57,13 +56,13 @@ CAS = {"ca.pem", "ca-key.pem", "peer-ca.pem", "peer-ca-key.pem"}
 
 @pytest.fixture
 def store(tmp_path: Path) -> Keystore:
-    """An empty folder, not yet made."""
+    """A keystore whose directory does not exist yet."""
     return Keystore(tmp_path / "pki", PkiSection())
 
 
 @pytest.fixture
 def full(store: Keystore) -> Keystore:
-    """A folder with everything that one member needs."""
+    """A keystore with all the files that one member needs."""
     make_ca(store, NOW)
     make_leaves(store, ONE, NOW)
     return store
@@ -77,7 +76,7 @@ def hostile_umask(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 def stamps(store: Keystore) -> dict[str, tuple[int, int]]:
-    """What would change if a file were written again, even with the same content."""
+    """Return the inode and mtime of each file, which reveal even identical rewrites."""
     states = {path: path.stat() for path in store.directory.rglob("[!.]*")}
     return {
         str(path): (state.st_ino, state.st_mtime_ns) for path, state in states.items()
@@ -85,7 +84,7 @@ def stamps(store: Keystore) -> dict[str, tuple[int, int]]:
 
 
 def put(store: Keystore, **contents: bytes) -> None:
-    """Files that the user brought: ``ca`` becomes ca.pem, ``ca_key`` ca-key.pem."""
+    """Write user-supplied files: ``ca`` to ca.pem, ``ca_key`` to ca-key.pem, etc."""
     store.directory.mkdir(exist_ok=True)
     for name, data in contents.items():
         path = store.directory / f"{name.replace('_', '-')}.pem"
@@ -105,13 +104,13 @@ def bring_ca(store: Keystore, ca: CA) -> None:
     put(store, ca=ca.certificate_pem, ca_key=ca.key_pem or b"")
 
 
-# Making and keeping
+# Creating and keeping files
 
 
-def test_files_of_gen_ca_and_gen_server_cert(store: Keystore) -> None:
+def test_gen_ca_and_gen_server_cert_create_the_expected_files(store: Keystore) -> None:
     assert actions(plan_ca(store, NOW)) == {"ca.pem": "make", "peer-ca.pem": "make"}
     planned = plan_leaves(store, THREE, NOW)
-    assert not store.directory.exists()  # a plan reads
+    assert not store.directory.exists()  # planning writes nothing
     make_ca(store, NOW)
     assert files(store).keys() == CAS
     assert make_leaves(store, THREE, NOW) == planned
@@ -151,8 +150,10 @@ def with_names(
     shared: list[str] | None,
     member: Member = ONE[0],
 ) -> Any:
-    """What happens to the member's certificates with these names in config.yaml, and
-    which of them they then have."""
+    """Update the member's certificates with these names in config.yaml.
+
+    Return the action taken, followed by the resulting non-default SANs.
+    """
     changed = Keystore(store.directory, PkiSection(names=shared))
     done = actions(
         make_leaves(changed, [member.model_copy(update={"names": own})], NOW)
@@ -175,7 +176,7 @@ def lose_keys(store: Keystore) -> None:
         path.unlink()
 
 
-def test_names_of_config_yaml_are_in_the_certificates(full: Keystore) -> None:
+def test_configured_names_are_in_the_certificates(full: Keystore) -> None:
     address, own, shared = "198.18.40.11", "etcd1.example.net", "lb.example.net"
     assert with_names(full, None, None) == ("keep", address)
     assert with_names(full, [own], [shared, "192.0.2.9"]) == (
@@ -191,7 +192,7 @@ def test_names_of_config_yaml_are_in_the_certificates(full: Keystore) -> None:
     assert with_names(full, [], None) == ("renew", address)
 
 
-def test_a_new_certificate_has_the_names_of_the_old_one(full: Keystore) -> None:
+def test_renewed_certificate_inherits_the_old_names(full: Keystore) -> None:
     with_names(full, ["etcd1.example.net", "192.0.2.9"], None)
     lose_keys(full)
     assert with_names(full, None, None) == (
@@ -212,7 +213,7 @@ def test_a_new_certificate_has_the_names_of_the_old_one(full: Keystore) -> None:
 @pytest.mark.parametrize(
     "change", [{"address": "etcd1.example.net"}, {"listen": ["10.1.0.11"]}]
 )
-def test_a_member_that_has_not_moved_keeps_the_addresses_of_its_certificates(
+def test_unmoved_member_keeps_its_certificate_addresses(
     full: Keystore, change: dict[str, Any]
 ) -> None:
     with_names(full, ["192.0.2.9"], None)
@@ -279,7 +280,7 @@ def test_certificate_and_key_of_a_role_are_one_file(
     assert "PRIVATE" not in repr(got)
 
 
-def test_modes_under_any_umask(
+def test_file_modes_are_correct_under_any_umask(
     store: Keystore, hostile_umask: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     born = []
@@ -375,7 +376,7 @@ def test_new_address_needs_new_certificates(full: Keystore) -> None:
 def test_new_ca_replaces_all_certificates(full: Keystore) -> None:
     for name in ("ca", "ca-key"):
         lose(f"{name}.pem")(full)
-    # Before it is made: everything is to be renewed, and nothing can be handed out.
+    # Until the CA is recreated, its leaves need renewal and cannot be deployed.
     assert actions(plan_leaves(full, ONE, NOW)) == {
         SERVER: "renew",
         "members/etcd01/peer.pem": "keep",
@@ -406,7 +407,7 @@ def test_new_ca_replaces_all_certificates(full: Keystore) -> None:
         (366 * DAY, "renew", "it expired on"),
     ],
 )
-def test_renewal_before_and_after_expiry(
+def test_certificate_is_renewed_near_or_after_expiry(
     full: Keystore, later: timedelta, action: str, why: str
 ) -> None:
     now = NOW + later
@@ -419,7 +420,7 @@ def test_renewal_before_and_after_expiry(
 
 
 def test_a_revoked_certificate_is_replaced(full: Keystore) -> None:
-    """As after the list of a host was copied into an older copy of the folder."""
+    """This happens when a host's CRL is copied into a stale project directory."""
     (serial,) = revocation.serials_of(files(full)[SERVER])
     revocation.add(full.directory, {serial}, NOW, for_members=True)
     assert full.member_files(ONE[0], NOW).server is None
@@ -436,11 +437,11 @@ def test_no_renewal_without_a_longer_validity(store: Keystore) -> None:
     assert {item.action for item in plan_leaves(store, ONE, almost)} == {"keep"}
 
 
-# Every leaf anew
+# Rotating all leaves
 
 
 def rotate(store: Keystore, now: datetime) -> list[str]:
-    """Begin to replace every leaf, or go on with it; what was issued for that."""
+    """Start or resume a leaf rotation, and return the paths that were issued."""
     rotating = store.for_rotation(now)
     plan_leaves(rotating, ONE, now)  # raises errors first, as rotate-certs does
     rotating.start_rotation(now)
@@ -459,7 +460,7 @@ def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
     assert {name for name in before if before[name] == after[name]} == CAS
     assert full.rotating_since(later) == later
     again = later + timedelta(days=3)
-    # it was interrupted: what was issued for it will do
+    # A resumed rotation keeps the certificates that it has already issued.
     assert rotate(full, again) == []
     assert full.rotating_since(again) == later
     full.for_rotation(again).finish_rotation()
@@ -467,11 +468,11 @@ def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
         name: data for name, data in after.items() if name != "rotating"
     }
     assert full.rotating_since(again) is None
-    assert len(rotate(full, again)) == 4  # another one
+    assert len(rotate(full, again)) == 4  # a new rotation
 
 
-def test_a_rotation_that_began_in_the_future_is_continued_now(full: Keystore) -> None:
-    """The clock was two hours ahead. What is issued since then must stay."""
+def test_rotation_with_a_future_start_keeps_new_certificates(full: Keystore) -> None:
+    """The clock was two hours fast; certificates issued afterward must be kept."""
     rotate(full, NOW + timedelta(hours=2))
     for now in (NOW, NOW + timedelta(seconds=3)):
         make_leaves(full, ONE, now)
@@ -492,8 +493,8 @@ def test_any_run_continues_a_rotation(full: Keystore) -> None:
     assert full.member_files(ONE[0], later).server is not None
 
 
-def test_rotation_that_began_in_the_future(full: Keystore) -> None:
-    # the clock of the control machine was wrong
+def test_rotation_with_a_future_start_renews_only_once(full: Keystore) -> None:
+    # The control machine's clock was wrong.
     full.for_rotation(NOW + YEAR).start_rotation(NOW + YEAR)
     assert len(rotate(full, NOW + DAY)) == 4
     assert rotate(full, NOW + DAY) == []
@@ -510,18 +511,20 @@ def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
     assert files(full) == before
 
 
-def test_invalid_start_of_a_rotation(full: Keystore) -> None:
+def test_invalid_rotation_start_time_is_reported(full: Keystore) -> None:
     (full.directory / "rotating").write_text("soon")
     with pytest.raises(UsageError, match="rotating: does not contain a date and time"):
         plan_leaves(full, ONE, NOW)
 
 
-# A CA that the user brought
+# User-supplied CAs
 
 
 def openssl_ca(directory: Path) -> None:
-    """The guide's `cfssl gencert -initca`, by openssl: RSA 2048 in PKCS#1, the guide's
-    names."""
+    """Imitate the guide's `cfssl gencert -initca` with openssl.
+
+    The CA has the guide's subject and a 2048-bit RSA key in PKCS#1 format.
+    """
     key, certificate = directory / "ca-key.pem", directory / "ca.pem"
     made = rsa.generate_private_key(65537, 2048)
     key.write_bytes(
@@ -569,8 +572,8 @@ def test_ca_of_the_guide_signs_for_both_roles(store: Keystore) -> None:
     }
 
 
-def test_members_of_a_new_cluster_get_a_ca_of_their_own(store: Keystore) -> None:
-    """One that the user has brought may have signed for anybody."""
+def test_new_cluster_gets_a_separate_peer_ca(store: Keystore) -> None:
+    """A user-supplied CA may have issued certificates to anyone."""
     bring_ca(store, own_ca())
     made = {"ca.pem": "keep", "peer-ca.pem": "make"}
     assert actions(plan_ca(store, NOW, is_new=True)) == made
@@ -581,13 +584,13 @@ def test_members_of_a_new_cluster_get_a_ca_of_their_own(store: Keystore) -> None
     assert got.peer and issuer_of(got.peer) == "CN=etcd peer CA"
 
 
-def test_one_ca_that_has_signed_for_members_stays(store: Keystore) -> None:
+def test_single_ca_is_kept_once_it_has_signed_for_members(store: Keystore) -> None:
     bring_ca(store, own_ca())
     make_leaves(store, ONE, NOW)
     assert actions(make_ca(store, NOW, is_new=True)) == {"ca.pem": "keep"}
 
 
-def test_two_cas_of_the_user(store: Keystore) -> None:
+def test_user_supplied_client_and_peer_cas_are_used(store: Keystore) -> None:
     bring_ca(store, own_ca())
     peers = own_ca()
     put(store, peer_ca=peers.certificate_pem, peer_ca_key=peers.key_pem or b"")
@@ -634,13 +637,13 @@ def test_permissions_of_keys_are_corrected(full: Keystore) -> None:
     } == {"keep"}
 
 
-# With the CA's key offline
+# Offline CA keys
 
 
-def test_missing_ca_key_with_valid_certificates(full: Keystore) -> None:
+def test_ca_key_is_not_needed_while_certificates_are_valid(full: Keystore) -> None:
     lose("ca-key.pem")(full)
     lose("peer-ca-key.pem")(full)
-    later = NOW + 329 * DAY  # time to renew, but not too late
+    later = NOW + 329 * DAY  # due for renewal, but not expired
     items = (
         make_ca(full, NOW) + make_leaves(full, ONE, NOW) + make_leaves(full, ONE, later)
     )
@@ -656,7 +659,9 @@ def test_missing_ca_key_with_valid_certificates(full: Keystore) -> None:
         ("peer-ca", "members/etcd01/peer"),
     ],
 )
-def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> None:
+def test_missing_ca_key_is_an_error_when_issuing(
+    full: Keystore, stem: str, name: str
+) -> None:
     for path in (f"{name}.pem", f"{stem}-key.pem"):
         lose(path)(full)
     before = files(full)
@@ -672,7 +677,7 @@ def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> 
     assert files(full) == before
 
 
-# What is wrong in the folder
+# Invalid files
 
 
 @pytest.mark.parametrize(
@@ -703,7 +708,7 @@ def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> 
         ),
     ],
 )
-def test_error_names_the_wrong_file(
+def test_error_identifies_the_invalid_file(
     full: Keystore, damage: Callable[[Keystore], object], file: str, message: str
 ) -> None:
     damage(full)
@@ -727,7 +732,7 @@ def test_error_names_the_wrong_file(
     assert files(full) == before
 
 
-def test_server_certificate_as_ca(store: Keystore) -> None:
+def test_leaf_certificate_is_refused_as_a_ca(store: Keystore) -> None:
     leaf = own_ca().issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
     put(store, ca=leaf.certificate_pem, ca_key=leaf.key_pem)
     with pytest.raises(UsageError, match=r"ca\.pem: is not a CA certificate"):
@@ -735,7 +740,7 @@ def test_server_certificate_as_ca(store: Keystore) -> None:
 
 
 @pytest.mark.parametrize("stem", ["ca", "peer-ca"])
-def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
+def test_ca_with_kubeadm_file_names_must_be_renamed(store: Keystore, stem: str) -> None:
     ca = own_ca()
     store.directory.mkdir()
     (store.directory / f"{stem}.crt").write_bytes(ca.certificate_pem)
@@ -758,7 +763,7 @@ def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
     assert actions(make_ca(store, NOW))[f"{stem}.pem"] == "keep"
 
 
-def test_ca_that_forbids_the_names_of_members(store: Keystore) -> None:
+def test_ca_that_forbids_member_names_is_refused(store: Keystore) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "company CA")])
 
@@ -810,7 +815,7 @@ def test_expired_ca_is_not_replaced(full: Keystore) -> None:
 
 
 @pytest.mark.parametrize("name", ["ca.pem", "members/etcd01/server-key.pem"])
-def test_unreadable_file(full: Keystore, name: str) -> None:
+def test_unreadable_file_is_reported(full: Keystore, name: str) -> None:
     path = full.directory / name
     path.unlink()
     path.mkdir()
@@ -819,7 +824,7 @@ def test_unreadable_file(full: Keystore, name: str) -> None:
     assert str(caught.value) == f"{path}: Is a directory" and caught.value.hint
 
 
-def test_file_instead_of_the_folder(tmp_path: Path) -> None:
+def test_file_in_place_of_the_pki_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "pki").write_text("")
     store = Keystore(tmp_path / "pki", PkiSection())
     for act in (plan_ca, make_ca):
@@ -827,7 +832,7 @@ def test_file_instead_of_the_folder(tmp_path: Path) -> None:
             act(store, NOW)
 
 
-# Kills, failing disks, two runs at once
+# Crashes, disk failures and concurrent runs
 
 
 def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
@@ -843,7 +848,7 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
         done = actions(plan_ca(store, NOW)) if store.directory.exists() else {}
         made = make_ca(store, NOW)
         if done:
-            assert actions(made) == done  # the plan said what would be done
+            assert actions(made) == done  # the plan was accurate
         for name, data in cas.items():
             assert files(store)[name] == data, (
                 "a key or CA that was in place is never lost"
@@ -859,7 +864,7 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
         assert {
             item.action for item in make_ca(store, NOW) + make_leaves(store, ONE, NOW)
         } == {"keep"}
-    assert 30 < at < 149  # every step has had its turn
+    assert 30 < at < 149  # every kill point was exercised
 
 
 def test_full_disk_changes_nothing(
@@ -886,16 +891,17 @@ def test_full_disk_changes_nothing(
             ) as caught:
                 make_leaves(full, THREE, NOW)
         assert caught.value.exit_code == 1 and caught.value.hint
-        # Six files and their folder; what fails after that finds everything in place.
+        # Six files and their directory are synced first; by the next sync, all files
+        # are in place.
         assert files(full).items() >= before.items()
         assert files(full).keys() - before.keys() == (new if good == 7 else set())
     assert {item.action for item in make_leaves(full, THREE, NOW)} == {"keep"}
 
 
-def test_long_run_waits_for_one_that_writes_at_the_same_moment(
+def test_run_waits_for_a_concurrent_writer(
     full: Keystore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """client.renew by cron must not stop rotate-ca between two members."""
+    """A client.renew run from cron must not abort rotate-ca between two members."""
     with ExitStack() as other:
         other.enter_context(atomic_file.locked(full.directory))
         monkeypatch.setattr(
@@ -904,7 +910,7 @@ def test_long_run_waits_for_one_that_writes_at_the_same_moment(
         assert make_leaves(full, ONE, NOW)
 
 
-def test_second_run_at_the_same_time_is_refused(
+def test_concurrent_run_is_refused_after_the_lock_timeout(
     full: Keystore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(atomic_file, "LOCK_TIMEOUT", 0)
@@ -920,7 +926,7 @@ def test_second_run_at_the_same_time_is_refused(
     make_ca(full, NOW)
 
 
-def test_key_of_the_ca_is_made_private_also_if_a_certificate_fails(full):
+def test_ca_key_is_made_private_even_if_issuing_fails(full):
     (full.directory / "ca-key.pem").chmod(0o644)
     (full.directory / "peer-ca-key.pem").unlink()
     with pytest.raises(UsageError, match="the CA's key is missing"):
@@ -928,7 +934,7 @@ def test_key_of_the_ca_is_made_private_also_if_a_certificate_fails(full):
     assert (full.directory / "ca-key.pem").stat().st_mode & 0o777 == 0o600
 
 
-def test_nothing_is_written_beside_a_ca_that_has_expired(store):
+def test_nothing_is_written_if_the_ca_has_expired(store):
     bring_ca(store, own_ca(DAY, NOW - 2 * DAY))
     with pytest.raises(UsageError, match="the CA expired"):
         make_ca(store, NOW)

@@ -1,7 +1,7 @@
-"""The files in which a folder notes what another copy of it has done.
+"""Files that record what other copies of the project directory have issued.
 
-No sample has them, so their contents stand here as 0.2.0 writes them. If a test fails,
-change the code: users have such files.
+No compatibility sample contains these files, so their contents appear here as 0.2.0
+writes them. Users have such files: if a test fails, fix the code, not the test.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Certificates, keys and requests as people save, copy, export and name them."""
+"""Handling of certificates, keys and CSRs that are mangled, misnamed or not PEM."""
 
 from __future__ import annotations
 
@@ -59,13 +59,13 @@ READ: dict[str, Callable[[bytes], bytes]] = {
 
 @pytest.mark.parametrize("change", READ.values(), ids=READ.keys())
 @pytest.mark.parametrize("pem", [CERT, KEY, CERT + CERT])
-def test_etcd_gets_what_it_can_read(
+def test_mangled_pem_is_normalized(
     pem: bytes, change: Callable[[bytes], bytes]
 ) -> None:
     assert normalize_pem(change(pem)) == pem
 
 
-def test_good_files_stay_as_they_are() -> None:
+def test_only_pem_that_needs_repair_is_changed() -> None:
     for pem in (
         CERT,
         b"Our CA:\n\n" + CERT.replace(b"\n", b"\r\n") + b"\n# end",
@@ -77,7 +77,8 @@ def test_good_files_stay_as_they_are() -> None:
     assert normalize_pem(CERT.strip() + CERT) == CERT + CERT
 
 
-# content of ca.pem -> what is said of it, and whether the hint is a command that helps
+# Each case holds the content of ca.pem, the expected diagnosis, and whether the hint is
+# a command that fixes the file.
 KINDS: dict[str, tuple[bytes, str, bool]] = {
     "empty": (b"\n", "it is empty", False),
     "DER": (DER, "it is DER", True),
@@ -107,7 +108,7 @@ KINDS: dict[str, tuple[bytes, str, bool]] = {
 
 
 @pytest.mark.parametrize(("content", "said", "helps"), KINDS.values(), ids=KINDS.keys())
-def test_other_files_are_named(
+def test_non_pem_formats_are_identified(
     content: bytes, said: str, helps: bool, tmp_path: Path
 ) -> None:
     store = Keystore(tmp_path / "a FILE", PkiSection())
@@ -125,14 +126,14 @@ def test_other_files_are_named(
 
 
 def _follow(error: UsageError) -> None:
-    """Run the commands that the hint of ``error`` has."""
+    """Run the commands in the hint of ``error``."""
     commands = re.sub("(-nokeys|-nocerts)", r"\1 -passin pass:", plain(error.hint))
     subprocess.run(["sh", "-ec", commands], check=True)
 
 
 @pytest.mark.parametrize("content", [KEY_DER, PFX], ids=["DER", "PKCS#12"])
 def test_the_hint_for_a_key_does_not_destroy_it(content: bytes, tmp_path: Path) -> None:
-    """`openssl pkey` empties its input if that is its output as well."""
+    """`openssl pkey` truncates its input file if that is also the output file."""
     store = Keystore(tmp_path, PkiSection())
     (tmp_path / "ca.pem").write_bytes(CERT)
     (tmp_path / "ca-key.pem").write_bytes(content)
@@ -172,7 +173,7 @@ def test_a_ca_with_another_name_is_not_ignored(
     assert plan_ca(store, NOW)[0].action == "keep"
 
 
-def test_a_link_to_a_disk_that_is_not_mounted(tmp_path: Path) -> None:
+def test_dangling_pki_symlink_is_reported(tmp_path: Path) -> None:
     (tmp_path / "pki").symlink_to("/mnt/no-such-disk")
     with pytest.raises(
         UsageError, match="pki: is a link to /mnt/no-such-disk, which does not exist"
@@ -180,13 +181,13 @@ def test_a_link_to_a_disk_that_is_not_mounted(tmp_path: Path) -> None:
         plan_ca(Keystore(tmp_path / "pki", PkiSection()), NOW)
 
 
-def test_a_file_instead_of_the_folder(tmp_path: Path) -> None:
+def test_file_in_place_of_the_pki_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "pki").write_text("/mnt/usb/pki")
     with pytest.raises(UsageError, match="pki: Not a directory"):
         plan_ca(Keystore(tmp_path / "pki", PkiSection()), NOW)
 
 
-def test_a_link_stays_when_its_certificate_is_renewed(tmp_path: Path) -> None:
+def test_symlink_is_preserved_when_its_certificate_is_renewed(tmp_path: Path) -> None:
     store = Keystore(tmp_path / "pki", PkiSection())
     make_ca(store, NOW)
     (tmp_path / "mine.pem").write_text("old")
@@ -196,7 +197,7 @@ def test_a_link_stays_when_its_certificate_is_renewed(tmp_path: Path) -> None:
     assert link.is_symlink() and read_certificate((tmp_path / "mine.pem").read_bytes())
 
 
-def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
+def test_certificates_from_an_external_ca_are_checked(tmp_path: Path) -> None:
     store = Keystore(tmp_path, PkiSection())
     (tmp_path / "ca.pem").write_bytes(CERT)
     wanted = store.requests(ONE)
@@ -243,7 +244,7 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
 
 
 @pytest.mark.sshd
-def test_a_key_in_the_format_of_openssh_is_named(tmp_path: Path) -> None:
+def test_openssh_key_is_identified_and_can_be_converted(tmp_path: Path) -> None:
     key = serialization.load_der_private_key(KEY_DER, None).private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.OpenSSH,

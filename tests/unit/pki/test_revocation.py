@@ -1,4 +1,4 @@
-"""The revocation list: DER, with all serials of an application and none of a member."""
+"""The certificate revocation list (CRL): its format, contents and deployment."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SETTING_NAME = "ETCD_CLIENT_CRL_FILE"
 SETTING = b'ETCD_CLIENT_CRL_FILE="/etc/etcd/ssl/revoked.crl"\n'
 
 
-def test_a_list_is_der_and_is_read_again() -> None:
+def test_crl_round_trips_as_der() -> None:
     der = revocation.build_crl({1, 2**150}, NOW)
     assert der.startswith(b"\x30")
     assert revocation.parse(der, "x") == {1, 2**150}
@@ -48,7 +48,7 @@ def test_serials_are_added_even_if_one_is_already_listed(tmp_path: Path) -> None
 
 
 def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
-    """They work until they expire."""
+    """Superseded certificates would otherwise keep working until they expire."""
     store = Keystore(tmp_path, PkiSection())
     make_ca(store, NOW)
     seen = set()
@@ -70,7 +70,7 @@ def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
 
 @pytest.fixture
 def store(tmp_path: Path) -> Keystore:
-    """With all that a deploy makes."""
+    """A keystore with all the files that a deploy creates."""
     store = Keystore(tmp_path, PkiSection())
     make_ca(store, NOW)
     make_leaves(store, [MEMBER], NOW)
@@ -78,7 +78,7 @@ def store(tmp_path: Path) -> Keystore:
 
 
 def wanted(store: Keystore, facts: HostFacts, **cluster: Any) -> bytes | None:
-    """The list that a host would get; etcd.conf names it, if there is one."""
+    """Return the CRL that a host would get, checking that etcd.conf is consistent."""
     want = desired.DesiredHost(
         config(**cluster), MEMBER, facts, TOKEN, store.member_files(MEMBER, NOW)
     )
@@ -91,7 +91,7 @@ def wanted(store: Keystore, facts: HostFacts, **cluster: Any) -> bytes | None:
     return files.get(paths.REVOKED)
 
 
-def test_a_new_member_begins_with_an_empty_list(store: Keystore) -> None:
+def test_new_member_starts_with_an_empty_crl(store: Keystore) -> None:
     assert wanted(store, fresh()) == revocation.empty()
     assert revocation.parse(revocation.empty(), "x") == frozenset()
     with_list = serving(conf={"ETCD_CLIENT_CRL_FILE": paths.REVOKED})
@@ -99,11 +99,10 @@ def test_a_new_member_begins_with_an_empty_list(store: Keystore) -> None:
     assert wanted(store, fresh(), settings={"client-crl-file": "/my.crl"}) is None
 
 
-def test_members_without_a_list_get_it_with_the_first_revocation(
+def test_existing_members_get_a_crl_at_the_first_revocation(
     store: Keystore,
 ) -> None:
-    """Until then, their hosts have the same files as before there were lists, and
-    nobody restarts."""
+    """Until then the hosts' files stay unchanged, so no member has to restart."""
     assert wanted(store, serving()) is None
     listed = revocation.build_crl({1}, NOW)
     (store.directory / "revoked.crl").write_bytes(listed)
@@ -113,10 +112,10 @@ def test_members_without_a_list_get_it_with_the_first_revocation(
 @pytest.mark.parametrize(
     "running", [{}, {"ETCD_CLIENT_CRL_FILE": paths.REVOKED}], ids=["no list", "clients"]
 )
-def test_the_port_for_members_gets_the_list_once_it_matters_there(
+def test_peer_port_gets_the_crl_once_a_member_is_revoked(
     store: Keystore, running: dict[str, str]
 ) -> None:
-    """A member from an earlier release would restart for it."""
+    """Adding the CRL sooner would needlessly restart members of existing clusters."""
 
     def has_list(facts: HostFacts) -> bool:
         want = desired.DesiredHost(
@@ -131,7 +130,7 @@ def test_the_port_for_members_gets_the_list_once_it_matters_there(
         ),
     )
     assert (has_list(fresh()), has_list(old), has_list(new)) == (True, False, True)
-    # of an application, which this port refuses anyway
+    # An application's certificate, which the peer port rejects anyway.
     revocation.add(store.directory, {1}, NOW, for_members=False)
     assert not has_list(old)
     revocation.add(store.directory, {2}, NOW, for_members=True)
@@ -156,7 +155,7 @@ ONE, TWO = revocation.build_crl({1}, NOW), revocation.build_crl({1, 2}, NOW)
         (TWO, ONE, True),
     ],
 )
-def test_nobody_is_let_in_again(
+def test_crl_that_would_undo_a_revocation_is_refused(
     on_host: bytes, here: bytes | None, refused: bool
 ) -> None:
     reasons = list(revocation_list_lost(fresh(revocation_list=on_host), here))
@@ -165,7 +164,7 @@ def test_nobody_is_let_in_again(
     ] * refused
 
 
-def test_a_killed_renewal_leaves_no_certificate_that_is_not_noted(
+def test_interrupted_renewal_still_records_the_new_serial(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = Keystore(tmp_path, PkiSection())
@@ -184,5 +183,5 @@ def test_a_killed_renewal_leaves_no_certificate_that_is_not_noted(
     with pytest.raises(KeyboardInterrupt):
         certificate.issue(replace(store, since=later), shop, later)
     directory = client_dir(store, "shop")
-    (directory / "client.pem").unlink()  # somebody has moved it to the application
+    (directory / "client.pem").unlink()  # moved to the application's host
     assert len(revocation.serials_in(directory)) == 2

@@ -1,5 +1,4 @@
-"""Who we are to etcd: where the password comes from, how it reaches etcdctl on a host,
-what etcd's refusals mean."""
+"""Logging in to etcd: obtaining the password, passing it on, and handling denials."""
 
 from __future__ import annotations
 
@@ -57,7 +56,7 @@ def test_without_a_user_there_is_no_prompt() -> None:
     assert get_credentials("", ask) == Credentials()
 
 
-def test_password_from_the_environment_else_from_a_prompt(
+def test_password_comes_from_the_environment_or_a_prompt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     prompts = []
@@ -73,7 +72,9 @@ def test_password_from_the_environment_else_from_a_prompt(
     assert SECRET not in repr(get_credentials("ops", ask))
 
 
-def test_password_from_a_windows_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_is_stripped_of_bom_and_carriage_return(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv(PASSWORD_ENV_VAR, f"\ufeff{SECRET}\r")
     assert get_credentials("ops", None).password == SECRET
 
@@ -89,7 +90,7 @@ def test_missing_password_is_refused(
     assert password == "" or password not in str(caught.value)
 
 
-def test_a_new_password_is_typed_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_password_must_be_confirmed(monkeypatch: pytest.MonkeyPatch) -> None:
     who = Credentials("ops", "typed")
     credentials.confirm_password(who, lambda prompt: "typed")
     credentials.confirm_password(Credentials(), lambda prompt: "anything")
@@ -103,7 +104,7 @@ def test_a_new_password_is_typed_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     "who", [Credentials(), Credentials("ops", SECRET)], ids=["certificate", "password"]
 )
 @pytest.mark.parametrize("chunks", [False, True])
-def test_user_and_password_reach_etcdctl_in_its_environment_and_the_rest_of_stdin(
+def test_etcdctl_gets_credentials_in_env_and_value_on_stdin(
     tmp_path: Path, who: Credentials, chunks: bool
 ) -> None:
     fake = tmp_path / "etcdctl"
@@ -126,7 +127,7 @@ def test_user_and_password_reach_etcdctl_in_its_environment_and_the_rest_of_stdi
 
 
 def test_without_user_and_stdin_nothing_is_sent() -> None:
-    """An empty standard input says the same as two empty lines, and costs no packet."""
+    """Empty input is equivalent to two empty lines, and saves a packet."""
     assert Credentials().prepend_to(b"") == b""
 
 
@@ -139,7 +140,7 @@ def test_denied_login_is_explained(complaint: str) -> None:
     assert SECRET not in str(denied)
 
 
-def test_other_errors_are_no_denied_login() -> None:
+def test_unrelated_errors_are_not_login_denials() -> None:
     assert Credentials().denial("context deadline exceeded") is None
     assert (
         Credentials().denial(
@@ -150,7 +151,7 @@ def test_other_errors_are_no_denied_login() -> None:
 
 
 class Member:
-    """A host whose etcd has said ``complaint`` to the question for its health."""
+    """A host whose etcd fails the health query with ``complaint``."""
 
     def __init__(self, complaint: str) -> None:
         self.credentials = Credentials("ops", SECRET)
@@ -167,7 +168,7 @@ class Member:
         return CommandResult(0, self.said, "", 0.0)
 
 
-def test_member_that_denies_the_login_is_not_called_unhealthy() -> None:
+def test_denied_login_is_not_reported_as_unhealthy() -> None:
     with pytest.raises(Denied, match="etcd rejected the password for ops"):
         query_member(
             cast(Any, Member("authentication failed, invalid user ID or password"))
@@ -175,7 +176,7 @@ def test_member_that_denies_the_login_is_not_called_unhealthy() -> None:
     assert not query_member(cast(Any, Member("no leader"))).healthy
 
 
-def test_denied_login_ends_the_run_for_all_hosts() -> None:
+def test_denied_login_stops_the_run_on_all_hosts() -> None:
     def work(host: object) -> None:
         raise Denied("not let in", hint="try again")
 
@@ -188,7 +189,7 @@ def test_denied_login_ends_the_run_for_all_hosts() -> None:
     assert str(caught.value) == "not let in"
 
 
-# What auth-enable does
+# Steps of auth-enable
 
 
 def words(who: Credentials, *users: str) -> list[str]:
@@ -199,7 +200,7 @@ def words(who: Credentials, *users: str) -> list[str]:
 
 GRANT = "etcdctl user grant-role root root"
 RESCUE = "etcdctl user add etcdops-rescue"
-# From here on they are the same every time.
+# The final steps are the same in every case.
 ENABLE = [
     GRANT.replace("role root", "role etcdops-rescue"),
     "etcdctl auth enable",
@@ -248,13 +249,13 @@ OPS = Credentials("ops", "given")
         ),
     ],
 )
-def test_what_is_done_and_in_which_order(
+def test_auth_enable_plans_its_steps_in_order(
     who: Credentials, users: list[str], expected: list[str]
 ) -> None:
     assert words(who, *users) == expected
 
 
-def test_the_given_password_is_set_and_stands_in_no_argument() -> None:
+def test_passwords_are_passed_on_stdin_not_in_arguments() -> None:
     commands = auth.user_commands(
         Credentials(ROOT, "given"), Credentials(auth.RESCUE_USER, "spare"), []
     )
@@ -263,7 +264,7 @@ def test_the_given_password_is_set_and_stands_in_no_argument() -> None:
 
 
 class Etcd:
-    """One that knows users, and lets in by password alone."""
+    """A fake etcd that tracks users and accepts only password logins."""
 
     def __init__(self) -> None:
         self.credentials, self.users, self.on = (
@@ -308,7 +309,7 @@ class Etcd:
 
 
 class Hosts(dict[str, Etcd]):
-    """A fleet of one."""
+    """A minimal fleet of fake etcd hosts."""
 
     def all(self, work: Callable[[Any], Any]) -> dict[str, Any]:
         return {name: work(host) for name, host in self.items()}
@@ -321,7 +322,7 @@ TEXT = (
 
 
 def one(etcd: Etcd, directory: Path) -> Any:
-    """A run on a cluster of one, with this folder for its configuration."""
+    """Return a fake run on a single-member cluster with this project directory."""
     return SimpleNamespace(
         names=["etcd01"],
         credentials=Credentials(),
@@ -341,8 +342,7 @@ def one(etcd: Etcd, directory: Path) -> Any:
 def permit(
     monkeypatch: pytest.MonkeyPatch, etcd: Etcd, *applications: Application
 ) -> None:
-    """auth-enable finds a healthy cluster with these ``applications``, and nothing
-    against it."""
+    """Make auth-enable find a healthy cluster with ``applications`` and no lockouts."""
     used = auth.lockout_checks.ClusterUsage(applications=applications)
     monkeypatch.setattr(auth, "_inspect_healthy_cluster", lambda run: {})
     monkeypatch.setattr(
@@ -362,17 +362,16 @@ def permit(
     )
 
 
-def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
+def test_killed_auth_enable_is_rolled_back_by_the_next_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The password is there before the user is, for nobody but ourselves, and until it
-    is needed no more."""
+    """The rescue password is saved privately until the rescue user is deleted."""
     etcd = Etcd()
     run = one(etcd, tmp_path)
     kept = tmp_path / "pki" / auth.RESCUE_USER
     permit(monkeypatch, etcd)
     with monkeypatch.context() as patch, pytest.raises(SystemExit):
-        # as with a kill: it does nothing more
+        # Exit before the rollback, as if the process had been killed.
         patch.setattr(auth, "_roll_back_auth", lambda *known: sys.exit(9))
         auth.auth_enable(run)
     assert etcd.on
@@ -397,7 +396,7 @@ def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
 
 
 @pytest.mark.parametrize("killed", [False, True])
-def test_there_is_a_way_back_where_root_has_a_password_that_nobody_knows(
+def test_auth_enable_rolls_back_without_the_root_password(
     killed: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     etcd = Etcd()
@@ -411,7 +410,7 @@ def test_there_is_a_way_back_where_root_has_a_password_that_nobody_knows(
     assert (etcd.on, etcd.users) == (False, {ROOT: "nobody knows"})
 
 
-def test_applications_that_need_a_password_are_named_first(
+def test_auth_enable_first_warns_about_password_clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     patroni = Application(name="db", prefix="/service/", program="patroni")
@@ -441,7 +440,9 @@ def test_applications_that_need_a_password_are_named_first(
     ("tls", "user", "refused"),
     [(True, "", False), (False, "root", False), (False, "", True)],
 )
-def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> None:
+def test_snapshot_with_auth_requires_tls_or_a_user(
+    tls: bool, user: str, refused: bool
+) -> None:
     snapshot = info("large")
     assert snapshot.auth_enabled
     config = build.config(tls=tls).model_copy(
@@ -457,8 +458,8 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
     assert any(expected in message for message in messages) is refused
 
 
-def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:
-    """Two lines, which temporary-etcd.sh makes files of."""
+def test_temporary_etcd_gets_fresh_certificates(tmp_path: Path) -> None:
+    """temporary-etcd.sh receives the certificates as two lines of standard input."""
     body = (
         f'programs=x seconds=1\n{functions_of(host_scripts.SAVE_STOPPED_MEMBER)}\necho "$ca" | base64'
         ' -d; echo "$pair" | base64 -d\n'

@@ -1,5 +1,4 @@
-"""What etcd says, as recorded from real releases, and what we make of it; arithmetic;
-settings of each release."""
+"""Parsing of recorded etcdctl output, quorum arithmetic, and default settings."""
 
 from __future__ import annotations
 
@@ -36,8 +35,8 @@ def recorded(version: str, situation: str) -> View:
     return parse_view(seen["answers"], seen["complaints"])
 
 
-# situation: healthy, role, members (started, learners), complaint; then where a release
-# answers otherwise
+# Maps each situation to the expected (healthy, role, (started members, learners),
+# error), followed by overrides for releases that respond differently.
 SITUATIONS: dict[str, tuple[tuple[object, ...], dict[str, tuple[object, ...]]]] = {
     "down": (
         (False, None, None, f"Error while dialing: {REFUSED}"),
@@ -90,7 +89,7 @@ SITUATIONS: dict[str, tuple[tuple[object, ...], dict[str, tuple[object, ...]]]] 
 
 @pytest.mark.parametrize("version", RECORDED)
 @pytest.mark.parametrize("situation", SITUATIONS)
-def test_recorded_answer(version: str, situation: str) -> None:
+def test_recorded_responses_are_parsed(version: str, situation: str) -> None:
     view = recorded(version, situation)
     usual, others = SITUATIONS[situation]
     counts = None
@@ -104,7 +103,7 @@ def test_recorded_answer(version: str, situation: str) -> None:
 
 
 @pytest.mark.parametrize("version", RECORDED)
-def test_recorded_status(version: str) -> None:
+def test_recorded_status_fields_are_consistent(version: str) -> None:
     leader, follower = (
         recorded(version, "leader").status,
         recorded(version, "follower").status,
@@ -122,7 +121,7 @@ def test_recorded_status(version: str) -> None:
 
 
 @pytest.mark.parametrize("version", RECORDED)
-def test_recorded_alarm_stands_in_the_status(version: str) -> None:
+def test_recorded_alarm_appears_in_the_status(version: str) -> None:
     view = recorded(version, "no space")
     assert view.status is not None
     (owner,) = [
@@ -134,7 +133,7 @@ def test_recorded_alarm_stands_in_the_status(version: str) -> None:
 
 
 @pytest.mark.parametrize("version", RECORDED)
-def test_recorded_full_quota_is_all_that_is_wrong(version: str) -> None:
+def test_recorded_full_member_is_otherwise_healthy(version: str) -> None:
     view = recorded(version, "no space").without_nospace()
     assert view.status is not None
     assert (view.healthy, view.error, view.status.errors, view.status.alarms) == (
@@ -170,7 +169,9 @@ def test_recorded_full_quota_is_all_that_is_wrong(version: str) -> None:
         "no alarm",
     ],
 )
-def test_alarm_in_the_status(error: str, words: str, alarm: Alarm | None) -> None:
+def test_alarm_is_parsed_from_status_errors(
+    error: str, words: str, alarm: Alarm | None
+) -> None:
     answers = {
         "status": json.dumps([{"Status": {"errors": [error]}}]),
         "members": json.dumps(
@@ -183,18 +184,18 @@ def test_alarm_in_the_status(error: str, words: str, alarm: Alarm | None) -> Non
     assert status.alarms == ((alarm,) if alarm else ())
 
 
-def test_kinds_of_alarms() -> None:
+def test_alarm_kinds_combine_health_and_status() -> None:
     status = parse_view(
         {"status": json.dumps([{"Status": {"errors": ["memberID:1 alarm:CORRUPT "]}}])},
         {},
     ).status
-    # in 3.4, `endpoint health` knows no alarms
+    # In 3.4, `endpoint health` does not report alarms.
     assert View(True, status=status).alarm_kinds == {CORRUPT}
     assert View(False, error=NO_SPACE, status=status).alarm_kinds == {CORRUPT, NOSPACE}
     assert View(False, error="context deadline exceeded").alarm_kinds == set()
 
 
-def test_full_quota_hides_nothing_else() -> None:
+def test_ignoring_nospace_keeps_other_errors() -> None:
     both = View(False, error="Active Alarm(s): NOSPACE CORRUPT ")
     assert both.without_nospace() == both
     down = View(False, error="context deadline exceeded")
@@ -214,7 +215,7 @@ def test_full_quota_hides_nothing_else() -> None:
 
 
 @pytest.mark.parametrize("version", RECORDED)
-def test_recorded_loss_of_the_leader(version: str) -> None:
+def test_recorded_quorum_loss_reports_no_leader(version: str) -> None:
     view = recorded(version, "no quorum")
     assert view.status is not None
     assert view.status.leader == 0
@@ -222,7 +223,7 @@ def test_recorded_loss_of_the_leader(version: str) -> None:
 
 
 @pytest.mark.parametrize("version", RECORDED)
-def test_recorded_members(version: str) -> None:
+def test_recorded_member_list_shows_the_unstarted_learner(version: str) -> None:
     members = recorded(version, "member added").members
     assert members is not None
     by_url = {member.peer_urls: member for member in members}
@@ -297,7 +298,7 @@ COMPLAINTS = {
 @pytest.mark.parametrize(
     ("answers", "complaints", "seen"), COMPLAINTS.values(), ids=COMPLAINTS.keys()
 )
-def test_error_of_a_member(
+def test_member_error_is_extracted_from_any_output(
     answers: dict[str, str], complaints: dict[str, str], seen: tuple[bool | None, str]
 ) -> None:
     view = parse_view(answers, complaints)
@@ -332,13 +333,13 @@ def test_error_of_a_member(
         "no exit code",
     ],
 )
-def test_reason_in_the_output_of_etcdctl(
+def test_reason_is_the_last_non_log_line_of_stderr(
     stderr: str, rc: int | None, said: str
 ) -> None:
     assert reason(stderr, rc) == said
 
 
-def test_zero_values_are_left_out_of_the_json() -> None:
+def test_omitted_json_fields_default_to_zero() -> None:
     view = parse_view(
         {
             "status": '[{"Status":{"header":{}}}]',
@@ -369,7 +370,7 @@ def test_applied_index_defaults_to_the_raft_index() -> None:
         ({"leader": "", "member_id": 0}, "no leader"),
     ],
 )
-def test_role(known: dict[str, Any], role: str) -> None:
+def test_role_is_derived_from_the_status(known: dict[str, Any], role: str) -> None:
     assert status("etcd01", **known).role == role
 
 
@@ -385,7 +386,9 @@ def test_role(known: dict[str, Any], role: str) -> None:
         ("soon", 0.0),
     ],
 )
-def test_duration(took: str, milliseconds: float) -> None:
+def test_health_duration_is_parsed_as_milliseconds(
+    took: str, milliseconds: float
+) -> None:
     view = parse_view({"health": json.dumps([{"health": True, "took": took}])}, {})
     assert view.took == pytest.approx(milliseconds)
 
@@ -393,7 +396,7 @@ def test_duration(took: str, milliseconds: float) -> None:
 @pytest.mark.parametrize(
     ("voters", "expected"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)]
 )
-def test_quorum(voters: int, expected: int) -> None:
+def test_quorum_is_a_majority_of_voters(voters: int, expected: int) -> None:
     assert quorum(voters) == expected
 
 
@@ -410,7 +413,9 @@ def test_quorum(voters: int, expected: int) -> None:
         (5, 3, False),
     ],
 )
-def test_may_stop_one(voters: int, healthy: int, may: bool) -> None:
+def test_one_member_can_stop_only_if_quorum_remains(
+    voters: int, healthy: int, may: bool
+) -> None:
     assert can_stop_one(voters, healthy) is may
 
 
@@ -430,12 +435,12 @@ def test_releases_compare_as_numbers() -> None:
         ("3.6.0", False),
     ],
 )
-def test_data_loss_bug(version: str, bad: bool) -> None:
+def test_data_loss_bug_affects_3_5_0_to_3_5_2(version: str, bad: bool) -> None:
     assert bool(data_loss_bug(version)) is bad
 
 
 @pytest.mark.parametrize("version", [*RECORDED, "3.5.16"])
-def test_the_release_knows_every_setting_that_we_choose(version: str) -> None:
+def test_release_supports_every_default_setting(version: str) -> None:
     flags = (GOLDEN / "etcd" / f"{version}.flags").read_text().split()
     assert set(default_settings(version)) <= set(flags)
 
@@ -453,7 +458,7 @@ def test_the_release_knows_every_setting_that_we_choose(version: str) -> None:
         *((version, "listen-metrics-urls") for version in RECORDED),
     ],
 )
-def test_a_setting_that_each_release_gets(version: str, name: str) -> None:
+def test_default_setting_is_applied_to_its_release(version: str, name: str) -> None:
     assert default_settings(version)[name]
 
 
@@ -465,9 +470,9 @@ def test_a_setting_that_each_release_gets(version: str, name: str) -> None:
         ("3.5.4", "experimental-compact-hash-check-enabled"),
         ("3.6.0", "snapshot-count"),
         ("3.6.0", "experimental-initial-corrupt-check"),
-        # only a warning to it, and dead
+        # 3.7 ignores this variable and only logs a warning.
         ("3.7.0", "experimental-initial-corrupt-check"),
     ],
 )
-def test_a_setting_that_a_release_does_not_get(version: str, name: str) -> None:
+def test_default_setting_is_omitted_for_other_releases(version: str, name: str) -> None:
     assert name not in default_settings(version)

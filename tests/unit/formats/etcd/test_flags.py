@@ -1,5 +1,4 @@
-"""The table of settings is what real releases have, and a misspelt one is a mistake of
-config.yaml."""
+"""etcd flags: the table of known flags, validation, and translation across releases."""
 
 from __future__ import annotations
 
@@ -17,8 +16,8 @@ from etcdops.formats.etcd.releases import SUPPORTED_MINORS
 from etcdops.formats.etcd.translate_settings import translate_flags
 from tests.unit.golden import GOLDEN
 
-# Flags that `etcd --help` leaves out: etcdmain/config.go of 3.4.23 and 3.5.14 has them,
-# and test-config.sh accepts them with these releases.
+# Flags that `etcd --help` omits. They are defined in etcdmain/config.go of 3.4.23 and
+# 3.5.14, and test-config.sh accepts them with those releases.
 NOT_IN_HELP = {
     "3.4": {"enable-grpc-gateway", "experimental-enable-lease-checkpoint-persist"},
     "3.5": {"experimental-snapshot-catchup-entries"},
@@ -28,7 +27,8 @@ RECORDED = sorted(path.stem for path in (GOLDEN / "etcd").glob("*.flags"))
 RETENTION = "auto-compaction-retention"
 
 DEFAULT = "CompactHashCheck=true,InitialCorruptCheck=true"
-# settings, the release that comes: its settings, reasons
+# Each case holds the settings, the target release, the expected translated settings,
+# and the expected reasons for refusal.
 CASES: dict[str, tuple[dict[str, Any], str, dict[str, Any], list[str]]] = {
     "nothing": ({}, "3.7.3", {}, []),
     "the same everywhere": (
@@ -131,9 +131,11 @@ CASES: dict[str, tuple[dict[str, Any], str, dict[str, Any], list[str]]] = {
 
 
 @pytest.mark.parametrize("minor", SUPPORTED_MINORS)
-def test_the_table_is_what_was_recorded(minor: str) -> None:
-    """A flag that one release of a minor has counts for all of them: each host checks
-    with its own."""
+def test_flag_table_matches_recorded_releases(minor: str) -> None:
+    """A flag of any patch release is accepted for the entire minor version.
+
+    Each host later validates the flags against the release that it runs.
+    """
     recorded = {
         flag
         for version in RECORDED
@@ -147,7 +149,7 @@ def test_the_table_is_what_was_recorded(minor: str) -> None:
 
 
 @pytest.mark.parametrize("version", RECORDED)
-def test_our_own_settings_are_known(version: str) -> None:
+def test_default_settings_are_known_flags(version: str) -> None:
     assert set(default_settings(version)) <= flags.known(version)
 
 
@@ -196,7 +198,7 @@ def test_newer_releases_may_have_unknown_flags(version: str) -> None:
         ),
     ],
 )
-def test_a_setting_that_the_release_does_not_have(
+def test_setting_is_validated_against_the_release(
     version: str, setting: str, says: str
 ) -> None:
     text = (
@@ -230,7 +232,7 @@ def test_a_setting_that_the_release_does_not_have(
         "",
     ],
 )
-def test_times_that_etcd_reads(value: str) -> None:
+def test_valid_durations_are_accepted(value: str) -> None:
     assert (
         invalid_value_hint(RETENTION, value)
         == invalid_value_hint("grpc-keepalive-timeout", value)
@@ -300,26 +302,26 @@ def test_times_that_etcd_reads(value: str) -> None:
         ),
     ],
 )
-def test_values_that_etcd_refuses(name: str, value: object, said: str) -> None:
+def test_only_invalid_values_get_a_hint(name: str, value: object, said: str) -> None:
     advice = invalid_value_hint(name, value)
     assert advice.startswith(said)
     assert bool(advice) == bool(said)
 
 
-def test_every_flag_that_takes_a_time_is_known() -> None:
+def test_every_duration_flag_is_recognized() -> None:
     names = {
         name
         for minor in releases.SUPPORTED_MINORS
         for name in flags.known(f"{minor}.0")
     }
     ends = ("-interval", "-time", "-timeout", "-duration", "-retention")
-    numbers = {"election-timeout", "heartbeat-interval"}  # of milliseconds
+    numbers = {"election-timeout", "heartbeat-interval"}  # in milliseconds
     assert {name for name in names if name.endswith(ends)} - numbers == set(
         filter(DURATION_FLAGS.fullmatch, names)
     )
 
 
-def test_the_mistake_is_reported_with_its_line() -> None:
+def test_invalid_value_is_reported_with_its_line() -> None:
     text = (
         "cluster:\n  name: prod\n  version: 3.5.16\n  settings:"
         " {auto-compaction-retention: 7d}\nmembers:\n  - {name: m1, address:"
@@ -337,7 +339,7 @@ def test_the_mistake_is_reported_with_its_line() -> None:
 @pytest.mark.parametrize(
     ("settings", "version", "wanted", "reasons"), CASES.values(), ids=CASES.keys()
 )
-def test_translate(
+def test_settings_are_translated_for_the_target_release(
     settings: dict[str, Any], version: str, wanted: dict[str, Any], reasons: list[str]
 ) -> None:
     translated = translate_flags(settings, version)
@@ -375,12 +377,12 @@ def test_translation_is_described() -> None:
         ("election-timeout", "2s", 2000),
         ("heartbeat-interval", "200ms", 200),
         ("quota-backend-bytes", 8, 8),
-        # etcd reads these units itself
+        # etcd parses these units itself.
         ("auto-compaction-retention", "10h", "10h"),
         ("name", "1g", "1g"),
     ],
 )
-def test_a_size_or_a_time_may_have_a_unit(
+def test_sizes_and_durations_accept_units(
     name: str, written: object, number: object
 ) -> None:
     assert flag_values.convert_units(name, written) == number

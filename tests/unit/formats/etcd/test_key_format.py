@@ -1,4 +1,4 @@
-"""Keys and values in a transaction for etcdctl, as text and in hexadecimal."""
+"""Quoting, parsing and display of keys and values, as text and in hexadecimal."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from etcdops.formats.etcd.key_format import (
         ("ü".encode(), r'"\xc3\xbc"'),
     ],
 )
-def test_quote(data: bytes, expected: str) -> None:
+def test_quote_escapes_special_bytes(data: bytes, expected: str) -> None:
     assert quote(data) == expected
 
 
-def test_request_and_condition() -> None:
+def test_request_and_condition_quote_their_keys() -> None:
     assert request("get --limit=5", b"/a", b"/b") == 'get --limit=5 -- "/a" "/b"'
     assert unchanged_since(7, b'/"') == r'mod("/\x22") = "7"'
 

@@ -1,4 +1,4 @@
-"""What is made of etcd's last words."""
+"""Extracting a failure reason and a hint from etcd's log output."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def log(level: str, msg: str, **more: str) -> str:
 NAME = 'couldn\'t find local name "etcd09" in the initial cluster configuration'
 BUSY = "listen tcp 192.0.2.11:2380: bind: address already in use"
 
-# The last lines of real releases, in short: 3.4 has lines that are no JSON, to 3.5 and
-# later a wrong flag is a warning.
+# Shortened final log lines of real releases. 3.4 writes some lines that are not JSON,
+# and 3.5 and later log an invalid flag as a warning.
 EXPLAINED = {
     "nothing said": ("", ""),
     "fatal": (
@@ -123,11 +123,11 @@ EXPLAINED = {
 
 
 @pytest.mark.parametrize(("output", "reason"), EXPLAINED.values(), ids=EXPLAINED.keys())
-def test_explain_failure(output: str, reason: str) -> None:
+def test_failure_reason_is_extracted_from_the_log(output: str, reason: str) -> None:
     assert explain_failure(output) == reason
 
 
-def test_an_older_error_does_not_explain_a_start_that_failed_before_etcd() -> None:
+def test_older_error_is_not_blamed_for_a_pre_start_failure() -> None:
     journal = (
         "Starting etcd.service...",
         "Started etcd.service",
@@ -202,7 +202,7 @@ WAYS: dict[str, tuple[str, str]] = {
 
 
 @pytest.mark.parametrize(("why", "words"), WAYS.values(), ids=WAYS.keys())
-def test_find_hint(why: str, words: str) -> None:
+def test_hint_matches_the_failure(why: str, words: str) -> None:
     hint = find_hint(why, "etcd02")
     assert words in hint
     assert bool(words) == bool(hint)
@@ -219,8 +219,8 @@ def test_find_hint(why: str, words: str) -> None:
             ),
             True,
         ),
-        ("panic: cannot use none as id", True),  # the log has lost its beginning
-        ("fatal error: fault", True),  # the database is shorter than it was
+        ("panic: cannot use none as id", True),  # the start of the WAL is missing
+        ("fatal error: fault", True),  # the database is truncated
         (
             (
                 "panic: assertion failed: Page expected to be: 3, but self identifies"
@@ -240,11 +240,11 @@ def test_find_hint(why: str, words: str) -> None:
         ("write wal: no space left on device", False),
         ("failed to open database: checksum error", True),
         ("discovery failed: proto: Record: illegal tag 0 (wire type 7)", True),
-        # from 3.7 on, sometimes with this kind of space
+        # Since 3.7, the message sometimes contains a no-break space.
         ("discovery failed: proto:\xa0cannot parse invalid wire-format data", True),
-        # it can be read, and only lacks its end
+        # The WAL is readable; only its end is missing.
         ("tocommit(81) is out of range [lastIndex(3)]", False),
     ],
 )
-def test_damage(why: str, damaged: bool) -> None:
+def test_damage_is_distinguished_from_other_failures(why: str, damaged: bool) -> None:
     assert is_damage(why) is damaged

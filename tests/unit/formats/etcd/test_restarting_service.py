@@ -1,4 +1,4 @@
-"""What etcd-status.sh reports while systemd starts a failed etcd again."""
+"""What etcd-status.sh reports while systemd is restarting a failed etcd."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from etcdops.remote.hosts.script_report import Report
 pytestmark = pytest.mark.linux
 
 NEVER = 1000
-# etcd is ready after $READY pauses of the script, and its process ends after $LIFE
-# pauses. The pauses take no time.
+# etcd becomes ready after the script has slept $READY times, and exits after $LIFE
+# times. The sleeps return immediately.
 HOST = """
 QUERIES= WAIT=1 pauses=0
 sleep() { pauses=$((pauses + 1)); }
@@ -31,7 +31,7 @@ journalctl() { printf '%s\n' 'Starting etcd' 'panic: invalid database' 'Starting
 
 
 def look(directory, life=NEVER, ready=NEVER, restarts=10, age=0):
-    """What is known about the member, and how often the script has paused."""
+    """Run the script, and return the member's view and the number of sleeps."""
     (directory / "uptime").write_text("100.00 0\n")
     script = host_scripts.SERVICE_STATUS.text.replace("/proc/uptime", "uptime")
     values = f"LIFE={life} READY={ready} RESTARTS={restarts} AGE={age}"
@@ -47,21 +47,21 @@ def look(directory, life=NEVER, ready=NEVER, restarts=10, age=0):
 
 
 @pytest.mark.parametrize("life", [0, 3])
-def test_a_try_that_fails_shows_the_damage(tmp_path, life):
+def test_failed_restart_is_reported_as_damage(tmp_path, life):
     view, pauses = look(tmp_path, life)
     assert view.is_damaged
     assert pauses == life
 
 
-def test_a_process_that_stays_is_not_damaged(tmp_path):
-    """Somebody may have repaired the data since the last error."""
+def test_surviving_process_is_not_reported_as_damaged(tmp_path):
+    """The data may have been repaired since the last error."""
     view, pauses = look(tmp_path)
     assert not view.is_damaged
     assert pauses == 40
 
 
 @pytest.mark.parametrize(("ready", "hangs"), [(0, True), (3, False)])
-def test_a_member_hangs_only_if_it_was_ready_for_the_query(tmp_path, ready, hangs):
+def test_member_hangs_only_if_it_was_ready_when_queried(tmp_path, ready, hangs):
     view, pauses = look(tmp_path, ready=ready)
     assert replace(view, error=messages.TIMED_OUT).hangs == hangs
     assert not view.is_damaged
@@ -73,7 +73,7 @@ def test_a_member_hangs_only_if_it_was_ready_for_the_query(tmp_path, ready, hang
     [{"restarts": 0}, {"age": 10}, {"ready": 0}],
     ids=["first start", "waits for the others", "is ready"],
 )
-def test_nothing_else_is_waited_for(tmp_path, service):
+def test_script_waits_only_for_a_recent_restart(tmp_path, service):
     view, pauses = look(tmp_path, **service)
     assert not view.is_damaged
     assert pauses == 0

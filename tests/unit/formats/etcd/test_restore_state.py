@@ -1,4 +1,4 @@
-"""What etcd-status.sh reports of the restores on a host."""
+"""The restore state that etcd-status.sh reports for a host."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def test_no_output_means_no_restores() -> None:
     assert RestoreState().unfinished == ""
 
 
-def test_every_line_of_the_output() -> None:
+def test_every_kind_of_restore_line_is_parsed() -> None:
     state = parse(
         "swapped A", "sealed B", "blocks recover", "set_aside C", "set_aside D"
     )
@@ -33,7 +33,7 @@ def test_every_line_of_the_output() -> None:
         (["swapped A"], "A"),
         (["blocks A"], "A"),
         (["swapped A", "sealed A"], "A"),
-        (["sealed A"], "A"),  # its data is set aside, its folder not yet deleted
+        (["sealed A"], "A"),  # data set aside, directory not yet deleted
         (["swapped A", "blocks A"], "A"),
         (["swapped A", "blocks recover"], "A"),
         (["set_aside B"], ""),
@@ -56,7 +56,7 @@ def test_restore_is_unfinished_once_it_has_changed_something(
         (ServiceFacts(manager="kubeadm"), "etcd (run by kubeadm)"),
     ],
 )
-def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
+def test_restore_is_the_cause_unless_pods_were_restarted(
     service: ServiceFacts, cause: str
 ) -> None:
     assert find_cause(service, "etcd01", parse("swapped A")).message.startswith(cause)
@@ -69,7 +69,7 @@ def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
         ("swapped A", "restore A was interrupted; run the same restore again"),
     ],
 )
-def test_status_names_what_was_cut_short_where_etcd_serves(
+def test_status_reports_interrupted_restore_on_a_live_member(
     fact: str, said: str
 ) -> None:
     views = {"etcd01": view(restore=parse(fact)), "etcd02": view("etcd02")}

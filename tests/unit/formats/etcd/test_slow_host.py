@@ -1,4 +1,4 @@
-"""How long etcd-status.sh waits for etcd, on a quick host and on a slow one."""
+"""How long etcd-status.sh waits for etcd on fast and slow hosts."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ from etcdops.remote.hosts.script_report import Report
 pytestmark = pytest.mark.linux
 
 NEVER = 1000
-# Takes $START seconds to start, for an etcd that takes $ANSWER seconds. The seconds
-# pass on the clock in the file `uptime`, so that no test has to wait for them.
+# A fake etcdctl that takes $START seconds to start, talking to an etcd that takes
+# $ANSWER seconds to respond. It advances the clock in the `uptime` file instead of
+# sleeping.
 ETCDCTL = f"""#!/bin/sh
 for word; do
     case $word in --command-timeout=*) limit=$(echo "$word" | tr -dc 0-9) ;; esac
@@ -31,7 +32,7 @@ echo '[{{"Status": {{"version": "3.6.16"}}}}]'
 
 
 def ask(directory: Path, start: int, answer: int, killed: str = "") -> tuple[View, int]:
-    """What the script reports, and after how many seconds."""
+    """Run the script, and return the member's view and the elapsed seconds."""
     (directory / "etcdctl").write_text(ETCDCTL)
     (directory / "etcdctl").chmod(0o755)
     (directory / "uptime").write_text("100.00 0\n")
@@ -60,7 +61,9 @@ def ask(directory: Path, start: int, answer: int, killed: str = "") -> tuple[Vie
     [(0, 0, 0), (9, 1, 10), (2, 7, (2 + 4) + (2 + 7))],
     ids=["quick host", "etcdctl is slow", "etcd is slow, too"],
 )
-def test_etcd_answers(tmp_path: Path, start: int, answer: int, seconds: int) -> None:
+def test_response_is_received_even_on_a_slow_host(
+    tmp_path: Path, start: int, answer: int, seconds: int
+) -> None:
     view, took = ask(tmp_path, start, answer)
     assert view.status
     assert (view.error, took) == ("", seconds)
@@ -71,7 +74,9 @@ def test_etcd_answers(tmp_path: Path, start: int, answer: int, seconds: int) -> 
     [(0, 4), (1, (1 + 4) + (1 + 8)), (20, (20 + 4) + (20 + 20))],
     ids=["quick host", "slow host", "very slow host"],
 )
-def test_etcd_hangs(tmp_path: Path, start: int, seconds: int) -> None:
+def test_timeout_for_a_hung_etcd_scales_with_host_speed(
+    tmp_path: Path, start: int, seconds: int
+) -> None:
     view, took = ask(tmp_path, start, NEVER)
     assert (view.status, view.error, took) == (None, messages.TIMED_OUT, seconds)
 

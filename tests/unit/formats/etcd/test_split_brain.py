@@ -1,4 +1,4 @@
-"""Which answers show separate clusters, and which only an election or a new member."""
+"""Distinguishing separate clusters from an election or a newly added member."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.build import NAMES, config, member, serving, status, three, view
 
 
 def restored(name: str, revision: int = 41) -> View:
-    """After `etcdutl snapshot restore` without flags."""
+    """Return a member's view after `etcdutl snapshot restore` without flags."""
     own = replace(
         status(cluster_id=0xCD, member_id=0x8E, revision=revision), leader=0x8E
     )
@@ -47,7 +47,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("views", "parts"), CASES.values(), ids=CASES)
-def test_parts(views: list[View], parts: int) -> None:
+def test_separate_clusters_are_counted(views: list[View], parts: int) -> None:
     assert len(find_subclusters(dict(zip(NAMES, views, strict=True)))) == parts
 
 
@@ -57,7 +57,7 @@ SPLIT = three(
 )
 
 
-def test_it_is_the_only_reason_and_its_cure_is_not_refused() -> None:
+def test_split_brain_is_the_only_refusal_and_allows_restore() -> None:
     with pytest.raises(Refused) as caught:
         preflight.refuse(preflight.for_deploy(config(), SPLIT))
     assert refusal_kinds(caught.value) == {"separate-clusters": []}
@@ -68,7 +68,7 @@ def test_it_is_the_only_reason_and_its_cure_is_not_refused() -> None:
     assert not [*preflight.member_list.member_address_mismatches(config(), SPLIT)]
 
 
-def test_without_all_hosts_the_cure_is_recover() -> None:
+def test_split_brain_with_an_unreachable_host_suggests_recover() -> None:
     facts = HostResults({**SPLIT, "etcd03": Unreachable("no answer")})
     (reason,) = preflight.split_brain.separate_clusters(facts)
     assert "inv recover" in reason.hint

@@ -1,4 +1,4 @@
-"""By which stops, and what stands in the way."""
+"""The intermediate releases of upgrades and downgrades, and unsupported paths."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_downgrade_path(ends: tuple[str, str], hops: list[str]) -> None:
         ),
     ],
 )
-def test_refused_paths(
+def test_unsupported_path_is_refused(
     road: object, start: str, to: str, code: int, words: str
 ) -> None:
     with pytest.raises(OpsError, match=words) as caught:
@@ -85,7 +85,7 @@ def test_refused_paths(
     assert caught.value.hint
 
 
-# does the log begin anew; the way back
+# Each value holds whether the step needs a new WAL, and its rollback hint.
 HOPS: dict[tuple[str, str], tuple[bool, str]] = {
     ("3.4.23", "3.5.35"): (True, "only the backup from before: inv restore"),
     ("3.4.23", "3.5.16"): (False, "only the backup from before: inv restore"),
@@ -102,7 +102,7 @@ HOPS: dict[tuple[str, str], tuple[bool, str]] = {
 
 
 @pytest.mark.parametrize(("ends", "expected"), HOPS.items(), ids=map("-".join, HOPS))
-def test_how_a_step_changes_the_wal_and_is_undone(
+def test_step_reports_wal_requirement_and_rollback_hint(
     ends: tuple[str, str], expected: tuple[bool, str]
 ) -> None:
     hop = VersionStep(*ends)

@@ -1,4 +1,4 @@
-"""Why etcd does not serve on a host, and what helps."""
+"""Diagnosis of why etcd is not serving on a host, and the suggested remedy."""
 
 from __future__ import annotations
 
@@ -162,7 +162,9 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @pytest.mark.parametrize(("known", "text"), CAUSES.values(), ids=CAUSES.keys())
-def test_cause(known: dict[str, Any], text: str) -> None:
+def test_cause_and_hint_match_the_service_facts(
+    known: dict[str, Any], text: str
+) -> None:
     reason = find_cause(ServiceFacts(**known), "etcd02")
     assert (reason.text, reason.host) == (text, "etcd02")
 
@@ -200,7 +202,7 @@ TRACE = ["goroutine 1 [running]:", "main.main()", "\t/go/main.go:1 +0x1"]
         "it says nothing that matters",
     ],
 )
-def test_last_failure(
+def test_last_failure_is_reported_only_while_relevant(
     tmp_path: Path, state: str, result: str, journal: list[str], failure: str
 ) -> None:
     shown = [f"ActiveState={state}", f"Result={result}", "MainPID=0"]
@@ -218,10 +220,10 @@ def test_last_failure(
 
 
 @pytest.mark.parametrize("is_main", [True, False])
-def test_only_the_main_process_of_a_unit_stands_for_it(
+def test_port_owner_is_a_unit_only_for_its_main_process(
     tmp_path: Path, is_main: bool
 ) -> None:
-    """A program that somebody runs in a session may belong to ssh.service."""
+    """A program started from a login session may be in the cgroup of ssh.service."""
     cgroup = tmp_path / "cgroup"
     cgroup.write_text("0::/system.slice/ssh.service\n")
     own = os.getpid()
@@ -249,7 +251,7 @@ def test_only_the_main_process_of_a_unit_stands_for_it(
     assert service.port_owner == ("ssh.service" if is_main else f"{name} (pid {own})")
 
 
-def test_an_adopted_etcd_has_a_unit_of_its_own(tmp_path: Path) -> None:
+def test_adopted_etcd_is_inspected_through_its_own_unit(tmp_path: Path) -> None:
     record = tmp_path / "adopted.conf"
     record.write_text("UNIT=my-etcd.service\n")
     systemctl = tmp_path / "systemctl"
@@ -268,10 +270,10 @@ def test_an_adopted_etcd_has_a_unit_of_its_own(tmp_path: Path) -> None:
     )
     service = parse(Report(done.stdout).rows)
     assert service and service.active == "my-etcd.service"
-    assert service.drop_ins == ()  # nobody is told to remove it
+    assert service.drop_ins == ()  # so no hint suggests removing it
 
 
-def test_facts_that_are_numbers() -> None:
+def test_service_facts_are_parsed() -> None:
     journal = json.dumps({"level": "fatal", "msg": "no"})
     encoded = base64.b64encode(journal.encode()).decode()
     facts = {
@@ -294,9 +296,9 @@ def test_facts_that_are_numbers() -> None:
 
 
 def reported(state: str, journal: str = "") -> ServiceFacts | None:
-    """What etcd-status.sh reports if systemd and the journal say this.
+    """Return what etcd-status.sh reports for this systemd state and journal.
 
-    ``state`` is printed by the shell, which may open 100 files.
+    The shell expands ``state``, and is limited to 100 open files.
     """
     program = f"""
     ulimit -n 100
@@ -316,14 +318,14 @@ def reported(state: str, journal: str = "") -> ServiceFacts | None:
     return parse(Report(done.stdout).rows)
 
 
-def test_a_process_that_can_hardly_open_more_files() -> None:
+def test_process_near_its_open_file_limit_is_reported() -> None:
     service = reported("ActiveState=active Result=success MainPID=$$")
     assert service and service.runs
     assert re.fullmatch("[0-9]+ of 100", service.files)
 
 
-def test_registers_are_no_reason() -> None:
-    """Go prints them after all else when a signal has ended it."""
+def test_register_dump_is_not_taken_as_the_failure() -> None:
+    """Go prints the CPU registers last when a signal terminates the process."""
     state = "ActiveState=failed Result=exit-code ExecMainStatus=2 MainPID=0"
     trace = "created by main in goroutine 7\nrax    0xca\nrflags 0x286\ngs     0x0\n"
     service = reported(state, "Starting etcd\n" + trace)
@@ -331,7 +333,7 @@ def test_registers_are_no_reason() -> None:
     assert (service.exit_status, service.failure) == ("2", "")
 
 
-def test_what_systemd_ignores_does_not_hide_damaged_data() -> None:
+def test_error_ignored_by_systemd_does_not_hide_damage() -> None:
     state = "ActiveState=failed Result=exit-code ExecMainStatus=2 MainPID=0"
     journal = (
         "Starting etcd\n"
@@ -354,7 +356,7 @@ def test_what_systemd_ignores_does_not_hide_damaged_data() -> None:
     ],
     ids=["at its last start", "an hour before", "of another program", "only logged"],
 )
-def test_a_denial_in_the_audit_log(
+def test_only_relevant_selinux_denials_are_reported(
     fake_hosts: FakeHosts, time: int, program: str, permissive: int, is_named: bool
 ) -> None:
     denial = (

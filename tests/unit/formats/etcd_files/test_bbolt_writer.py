@@ -1,4 +1,4 @@
-"""A written database passes the page check, and has what was put into it."""
+"""A written database passes the page check and contains the items written to it."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Which changes stand out among many, and from which revision on they belong
-together."""
+"""Grouping of related changes, and finding the revision where a mistake started."""
 
 from __future__ import annotations
 
@@ -17,9 +16,9 @@ from etcdops.formats.etcd_files.change_groups import (
     most_damaging,
 )
 
-# the revision of the first change by a mistake, which begins at step 4000
+# The revision of the first mistaken change, which happens at step 4000.
 FIRST = 2 + 1500 + 4001
-# what somebody does at a step, with the keys that exist
+# Returns the mistaken changes at a step, given the existing keys.
 Mistake = Callable[[int, set[bytes]], list[KeyValue]]
 
 
@@ -32,8 +31,10 @@ def delete(key: bytes, revision: int) -> KeyValue:
 
 
 def history(mistake: Mistake, steps: int = 6000) -> Iterator[KeyValue]:
-    """Applications that renew their keys, add some and delete some; and the
-    ``mistake``, in its own revisions."""
+    """Yield routine application traffic, interleaved with ``mistake``.
+
+    The applications update, add and delete keys. The mistake gets separate revisions.
+    """
     keys = {
         f"/{directory}/{number}".encode()
         for directory in ("config", "school/a", "school/b")
@@ -86,7 +87,7 @@ def changed(step: int, keys: set[bytes]) -> list[KeyValue]:
         (changed, "changed", 500, b"/config/"),
     ],
 )
-def test_a_mistake_stands_out_and_begins_at_its_first_revision(
+def test_mistake_is_found_with_its_first_revision(
     mistake: Mistake, kind: str, keys: int, prefix: bytes
 ) -> None:
     worst_group = most_damaging(group(history(mistake)).largest(20))
@@ -99,7 +100,7 @@ def test_a_mistake_stands_out_and_begins_at_its_first_revision(
     ) == (kind, keys, prefix, FIRST)
 
 
-def test_keys_that_are_there_again_are_not_lost() -> None:
+def test_recreated_keys_do_not_count_as_lost() -> None:
     keys = [f"/a/{number}".encode() for number in range(200)]
     changes = (
         [delete(key, 5) for key in keys]
@@ -111,7 +112,7 @@ def test_keys_that_are_there_again_are_not_lost() -> None:
     assert worst_group.first == 7
 
 
-def test_few_changes_have_a_line_each() -> None:
+def test_few_changes_are_listed_individually() -> None:
     groups = group(
         [
             put("/a", 5, 2),
@@ -133,7 +134,7 @@ def test_few_changes_have_a_line_each() -> None:
     assert newest.first == 6
 
 
-def test_keys_that_went_with_their_lease_are_nobodys_mistake() -> None:
+def test_keys_deleted_with_their_lease_are_not_suspect() -> None:
     changes = [
         put("/leader", 3, lease=9),
         put("/x", 3),
@@ -148,12 +149,12 @@ def test_keys_that_went_with_their_lease_are_nobodys_mistake() -> None:
     assert most_damaging(groups[:4]) is None
 
 
-def test_only_the_wanted_keys_after_a_revision() -> None:
+def test_changes_are_filtered_by_prefix_and_revision() -> None:
     changes = [put("/a/1", 3), put("/b/1", 4), put("/a/2", 5), put("/a/3", 6)]
     assert [entry.first for entry in group(changes, b"/a/", after=3).all] == [5, 6]
 
 
-def test_folders_that_are_keys_of_one_kind_are_one_group() -> None:
+def test_sibling_prefixes_with_similar_keys_form_one_group() -> None:
     changes = [
         put(f"/users/{number}/settings", 2 + number, 2) for number in range(3000)
     ]
@@ -180,14 +181,14 @@ def test_number_of_groups_is_limited() -> None:
     assert worst_group.first == 10**9
 
 
-def test_many_folders_at_the_top_are_one_group() -> None:
+def test_many_top_level_prefixes_form_one_group() -> None:
     (users,) = group(
         put(f"{name}/x", 2 + name, 2) for name in range(2 * MAX_GROUPS)
     ).all
     assert (users.prefix, users.keys) == (b"", 2 * MAX_GROUPS)
 
 
-def test_a_key_may_look_like_a_folder() -> None:
+def test_key_with_a_trailing_slash_is_a_single_key() -> None:
     (locks,) = group([put("/locks/", 3, 2), put("/locks/", 4, 3)]).largest(1)
     assert locks.is_single
     (locks,) = group([put("/locks/a", 3, 2), put("/locks/b", 3, 2)]).largest(1)

@@ -1,4 +1,4 @@
-"""What is read from a damaged database is true, and what is left out is said."""
+"""Reading a damaged database recovers what it can and reports what it skips."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WHOLE = snapshots.content("3.6.16")
 PAGE = 4096
 
 
-def test_no_revision_is_left_out_in_silence(tmp_path: Path) -> None:
+def test_lost_revisions_are_always_reported_as_gaps(tmp_path: Path) -> None:
     path = snapshots.put(tmp_path / "a.db", WHOLE)
     revisions = {change.changed for change in read_changes(path)}
     assert find_readable(path).gaps == []
@@ -28,14 +28,14 @@ def test_no_revision_is_left_out_in_silence(tmp_path: Path) -> None:
         snapshots.put(path, bytes(data))
         left = {change.changed for change in read_changes(path, reader=DamagedDatabase)}
         gaps = find_readable(path).gaps
-        # Only a smaller number of elements in a page leaves no trace.
+        # A reduced element count in the page header is the only undetectable damage.
         if revisions - left and at % PAGE not in (10, 11):
             assert gaps, at
             losses += 1
     assert losses > 10
 
 
-def test_no_bit_in_the_header_of_a_top_page_hides_a_key(tmp_path: Path) -> None:
+def test_bit_flip_in_a_root_page_header_loses_no_keys(tmp_path: Path) -> None:
     path = snapshots.put(tmp_path / "a.db", WHOLE)
     changes = {*read_changes(path)}
     with Database(path) as db:

@@ -1,5 +1,7 @@
-"""A higher raft index in restored data. tests/lab/test_applications.py starts a real
-etcd with it."""
+"""Raising the Raft index of restored data.
+
+tests/lab/test_applications.py starts a real etcd on such data.
+"""
 
 import io
 
@@ -12,7 +14,7 @@ from tests.unit import snapshots
 INDEX = 1_798_296_111_604_084
 
 
-def test_the_log_ends_at_the_new_index():
+def test_wal_ends_at_the_raised_index():
     log = b""
     checksum = 0
     for kind, content in (
@@ -27,7 +29,7 @@ def test_the_log_ends_at_the_new_index():
     assert (raised.position, raised.vote) == (wal.Position(1, INDEX, INDEX), 77)
 
 
-def test_the_place_of_a_value_in_the_database(tmp_path):
+def test_value_offset_allows_overwriting_in_place(tmp_path):
     path = snapshots.put(tmp_path / "db", snapshots.content("3.6.16"))
     with Database(path) as db, path.open("r+b") as file:
         before = dict(db.bucket(b"meta"))

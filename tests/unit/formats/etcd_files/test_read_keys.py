@@ -1,4 +1,4 @@
-"""What happened to the keys, read from a snapshot."""
+"""Reading the history of key changes from a snapshot."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ number = st.integers(1, 2**63 - 1)
 
 
 @pytest.mark.parametrize("name", [name for name in snapshots.NAMES if name[0] == "3"])
-def test_changes_of_a_snapshot(name: str, tmp_path: Path) -> None:
+def test_snapshot_changes_are_read_in_revision_order(name: str, tmp_path: Path) -> None:
     path = snapshots.put(tmp_path / "a.db", snapshots.content(name))
     changes = list(read_changes(path))
     last = verify_snapshot(path).revision
@@ -34,7 +34,7 @@ def test_changes_of_a_snapshot(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("key", [b"/after", b"/registry/pods/default/pod-29"])
-def test_only_the_wanted_keys(key, tmp_path):
+def test_changes_are_filtered_by_key(key, tmp_path):
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
     expected = [change for change in read_changes(path) if change.key == key]
     assert expected
@@ -48,7 +48,7 @@ def test_only_the_wanted_keys(key, tmp_path):
     number,
     st.integers(0, 2**63 - 1),
 )
-def test_change_as_etcd_writes_it(
+def test_change_is_parsed_from_etcd_encoding(
     key: bytes, value: bytes, revision: int, version: int, lease: int
 ) -> None:
     fields = [

@@ -1,5 +1,4 @@
-"""Verifying snapshots of real etcd releases: their contents, and all kinds of
-damage."""
+"""Verification of snapshots from real etcd releases, both intact and damaged."""
 
 from __future__ import annotations
 
@@ -74,8 +73,7 @@ def test_info_agrees_with_etcd(name: str, tmp_path: Path) -> None:
 
 
 def test_revision_is_at_least_that_of_the_compaction(tmp_path: Path) -> None:
-    """`snapshot status` ignores deletions that compaction has removed, but etcd
-    continues after them."""
+    """etcd resumes after compacted deletions, which `snapshot status` ignores."""
     path = put(tmp_path / "a.db", snapshots.content("deleted-3.4.23"))
     assert snapshots.said("deleted-3.4.23")["status"]["revision"] == 2
     assert (verify_snapshot(path).revision, verify_snapshot(path).compact_revision) == (
@@ -85,7 +83,7 @@ def test_revision_is_at_least_that_of_the_compaction(tmp_path: Path) -> None:
 
 
 def test_count_keys_during_a_compaction(whole: bytes, tmp_path: Path) -> None:
-    """Older revisions of a key may then exist or not, so the newest one counts."""
+    """Older revisions of a key may or may not remain, so only the newest counts."""
     data = bytearray(whole)
     finished = data.rindex(b"finishedCompactRev") + len("finishedCompactRev")
     assert data[finished : finished + 8] == (33).to_bytes(8)
@@ -112,7 +110,9 @@ def test_a_truncated_file_is_found(whole: bytes, tmp_path: Path, seed: int) -> N
 
 
 @pytest.mark.parametrize("length", [1, 9999])
-def test_a_text_is_not_shown(tmp_path: Path, length: int) -> None:
+def test_text_file_is_refused_without_showing_its_content(
+    tmp_path: Path, length: int
+) -> None:
     path = put(tmp_path / "a.db", b"AGE-SECRET-KEY-1QQQQ\r\n" + b"\n" * length)
     assert complaint(path) == "is a text file, not a snapshot"
 
@@ -147,7 +147,7 @@ ENDS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
 
 
 @pytest.mark.parametrize(("change", "said"), ENDS.values(), ids=ENDS.keys())
-def test_other_files_are_refused(
+def test_file_with_an_invalid_header_or_trailer_is_refused(
     whole: bytes, tmp_path: Path, change: Callable[[bytes], bytes], said: str
 ) -> None:
     assert complaint(put(tmp_path / "a.db", change(whole))) == said
@@ -181,7 +181,7 @@ def zipped(data: bytes) -> bytes:
         zipped,
     ],
 )
-def test_packed_files_are_refused(
+def test_compressed_files_and_archives_are_refused(
     whole: bytes, tmp_path: Path, pack: Callable[[bytes], bytes]
 ) -> None:
     path = put(tmp_path / "a.db", pack(whole))
@@ -190,7 +190,7 @@ def test_packed_files_are_refused(
     assert "decompress it first" in caught.value.hint
 
 
-def test_no_file(tmp_path: Path) -> None:
+def test_unreadable_path_is_reported(tmp_path: Path) -> None:
     assert (
         complaint(tmp_path / "missing") == "cannot be read: No such file or directory"
     )
@@ -208,7 +208,7 @@ def test_raw_accepts_the_database_of_a_member(name: str, tmp_path: Path) -> None
 
 
 def test_one_valid_meta_is_enough(whole: bytes, tmp_path: Path) -> None:
-    """A power failure may damage the one that was being written."""
+    """A power failure can damage the meta page that is being written."""
     for page in (0, 1):
         data = bytearray(whole[:-32])
         data[page * PAGE + 16 + 40] ^= 1
@@ -216,8 +216,7 @@ def test_one_valid_meta_is_enough(whole: bytes, tmp_path: Path) -> None:
 
 
 def page_of(data: bytes, kind: int) -> int:
-    """The number of the root page of etcd's keys, which is a branch, or of the first
-    leaf below it."""
+    """Return the page number of the key bucket's root branch or of its first leaf."""
     metas = [struct.unpack_from("<32x6Q", data, at) for at in (0, PAGE)]
     root = max(metas, key=lambda meta: int(meta[4]))[0] * PAGE
     for at in range(
@@ -234,8 +233,10 @@ def page_of(data: bytes, kind: int) -> int:
 def change(
     form: str, offset: int, value: int, kind: int = LEAF
 ) -> Callable[[bytearray], int]:
-    """A function that writes ``value`` at ``offset`` of a page, and returns the number
-    of the page."""
+    """Return a function that writes ``value`` at ``offset`` within a page.
+
+    The function returns the page number.
+    """
 
     def apply(data: bytearray) -> int:
         page = page_of(data, kind)
@@ -256,7 +257,7 @@ def swap_keys(data: bytearray) -> int:
 
 
 def foreign_key(element: int, revision: int) -> Callable[[bytearray], int]:
-    """A function that changes a key of a leaf, so that it belongs to another page."""
+    """Return a function that changes a leaf's key to one outside the page's range."""
 
     def apply(data: bytearray) -> int:
         page = page_of(data, LEAF) * PAGE
@@ -318,8 +319,7 @@ def test_a_missing_page_is_found(whole: bytes, tmp_path: Path) -> None:
 
 
 def test_random_damage_never_crashes(whole: bytes, tmp_path: Path, seed: int) -> None:
-    """Random numbers in the headers of pages give an error or a result, but no
-    traceback and no endless loop."""
+    """Random values in page headers must not cause a traceback or an infinite loop."""
     chance = random.Random(seed)
     errors = 0
     for _ in range(300):
@@ -341,9 +341,9 @@ def test_random_damage_never_crashes(whole: bytes, tmp_path: Path, seed: int) ->
 
 
 def with_freelist(data: bytes, free: list[int]) -> bytes:
-    """The database with a list of free pages.
+    """Return a snapshot of the database with a freelist added.
 
-    bbolt writes one by default, but etcd turns that off.
+    bbolt writes a freelist by default, but etcd disables it.
     """
     last = len(data) // PAGE
     page = struct.pack("<QHHI", last, 0x10, len(free), 0) + struct.pack(
@@ -358,7 +358,7 @@ def with_freelist(data: bytes, free: list[int]) -> bytes:
     return snapshots.signed(changed)
 
 
-def test_the_list_of_free_pages(whole: bytes, tmp_path: Path) -> None:
+def test_freelist_is_validated(whole: bytes, tmp_path: Path) -> None:
     path, free = tmp_path / "a.db", []
     for _ in range(len(whole) // PAGE):
         put(path, with_freelist(whole[:-32], free))

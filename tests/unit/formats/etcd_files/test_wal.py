@@ -1,4 +1,4 @@
-"""Reading write-ahead logs: of real members (tests/golden/wal), and incomplete ones."""
+"""Reading intact, incomplete and damaged WALs of real members (tests/golden/wal)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def read(records: list[bytes]) -> wal.Wal:
 
 
 def frames(data: bytes) -> list[bytes]:
-    """The records of a WAL, each with the 8 bytes before it."""
+    """Split a WAL into records, each including its 8-byte length prefix."""
     records, at = [], 0
     while at < len(data):
         frame = struct.unpack_from("<Q", data, at)[0]
@@ -37,7 +37,7 @@ def frames(data: bytes) -> list[bytes]:
 
 
 def entries(data: bytes) -> list[tuple[int, int]]:
-    """Term and index of each entry, in the order of the WAL."""
+    """Return the term and index of each entry, in WAL order."""
     positions = []
     for kind, content, *_ in wal.records(io.BytesIO(b"".join(frames(data)))):
         if kind == wal.ENTRY:
@@ -47,7 +47,7 @@ def entries(data: bytes) -> list[tuple[int, int]]:
 
 
 def record(content: bytes, crc: int) -> bytes:
-    """A frame with an entry's record of ``content``, as etcd writes it."""
+    """Return a framed entry record for ``content``, as etcd would write it."""
     data = b"\x08\x02\x10" + varint(crc) + b"\x1a" + varint(len(content)) + content
     padding = -len(data) % 8
     flag = (0x80 | padding) << 56 if padding else 0
@@ -75,7 +75,7 @@ def entry(term: int, index: int, value: bytes) -> bytes:
     )
 
 
-def test_there_are_logs_of_each_minor_version() -> None:
+def test_recorded_wals_cover_every_minor_version() -> None:
     assert {
         "3.4.23",
         "3.5.30",
@@ -95,8 +95,8 @@ def test_position_agrees_with_the_member(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["3.4.23", "3.7.3", "segments"])
-def test_the_ids_are_those_that_etcd_has_given(name: str) -> None:
-    """etcd makes the id of a first member from its peer URL and the cluster's token."""
+def test_member_and_cluster_ids_match_etcds(name: str) -> None:
+    """etcd derives an initial member's ID from its peer URL and the cluster token."""
     parsed = read(frames(log(name)))
     assert (
         parsed.member_id.to_bytes(8, "big")
@@ -118,7 +118,7 @@ def test_all_segments_are_read() -> None:
 
 
 def test_replaced_entries_do_not_count() -> None:
-    """A new leader may replace the last entries by fewer ones, with a higher term."""
+    """A new leader can replace the last entries with fewer entries of a higher term."""
     written = entries(log("overwritten"))
     (at,) = (i for i in range(1, len(written)) if written[i][1] <= written[i - 1][1])
     assert written[at][0] > written[at - 1][0]
@@ -137,7 +137,7 @@ def test_a_snapshot_replaces_missing_entries() -> None:
     )
 
 
-def test_an_empty_log() -> None:
+def test_empty_wal_has_the_initial_position() -> None:
     assert of(b"") == of(ZEROS) == Position()
 
 
@@ -174,8 +174,8 @@ def test_a_record_with_a_missing_sector_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("name", ["3.4.23", "3.7.3"])
-def test_a_changed_byte_in_any_record_is_damage_and_not_the_end(name: str) -> None:
-    """Also in the last record: a torn one has zeros."""
+def test_changed_byte_is_damage_rather_than_the_end_of_the_wal(name: str) -> None:
+    """This includes the last record, because a torn write would leave zeros."""
     records = frames(log(name))
     whole = read(records)
     for at, frame in enumerate(records):
@@ -188,22 +188,22 @@ def test_a_changed_byte_in_any_record_is_damage_and_not_the_end(name: str) -> No
         assert (parsed.is_damaged, parsed.end) == (True, whole.end), at
 
 
-def test_a_log_may_begin_with_a_later_file() -> None:
-    """etcd deletes the oldest files."""
+def test_wal_may_start_with_a_later_file() -> None:
+    """etcd deletes the oldest WAL files."""
     records = frames(log("segments"))
     second = [at for at, frame in enumerate(records) if frame[8:10] == b"\x08\x04"][1]
     parsed = read(records[second:])
     assert (parsed.is_damaged, parsed.crc) == (False, read(records).crc)
 
 
-def test_a_member_with_a_damaged_log_is_not_saved(tmp_path: Path) -> None:
+def test_member_with_a_damaged_wal_is_not_saved(tmp_path: Path) -> None:
     damaged = replace(read([]), is_damaged=True)
     host: Any = SimpleNamespace(name="etcd02")
     with pytest.raises(HostError, match="etcd02: its WAL is damaged"):
         save_stopped_member(host, "test", "/opt", tmp_path / "a.db", damaged, 0, print)
 
 
-def test_a_value_of_zeros_is_no_damage() -> None:
+def test_all_zero_value_is_not_damage() -> None:
     data = b"".join(frames(log("3.6.16")))
     before = wal._parse_record(frames(data)[-1][8:])[2]
     content = entry(3, 30, bytes(2000))
@@ -223,7 +223,7 @@ def test_positions_compare_as_in_raft(less: Position, more: Position) -> None:
 
 
 def test_crc32c() -> None:
-    # RFC 3720, B.4; the check value of CRC-32C
+    # The standard CRC-32C check value; see also RFC 3720, B.4.
     assert crc32c(0, b"123456789") == 0xE3069283
     assert crc32c(crc32c(0, b"1234"), b"56789") == 0xE3069283
 
@@ -237,7 +237,7 @@ def test_every_record_of_a_real_log_has_the_right_checksum(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name != "segments"])
 def test_commit_record_is_the_same_as_etcds(name: str) -> None:
-    """Compares it with the records of the hard state in real WALs."""
+    """The record is compared with the hard state records in real WALs."""
     records = frames(log(name))
     states = [i for i, record in enumerate(records) if record[8:10] == b"\x08\x03"]
     compared = 0
@@ -276,8 +276,8 @@ def test_commit_record_commits_all_entries() -> None:
 
 @pytest.mark.parametrize("kind", [wal.ENTRY, wal.STATE])
 @pytest.mark.parametrize("name", NAMES)
-def test_a_changed_type_is_damage(name, kind):
-    """The checksum does not cover it."""
+def test_changed_record_type_is_damage(name, kind):
+    """The checksum does not cover the record type."""
     records = list(wal.records(io.BytesIO(log(name) + ZEROS)))
     assert wal.DAMAGED not in [record[0] for record in records]
     own = [content for other, content, _, _ in records if other == kind]

@@ -1,4 +1,4 @@
-"""Reading the requests in write-ahead logs of real members (tests/golden/wal)."""
+"""Reading requests from the WALs of real members (tests/golden/wal)."""
 
 from __future__ import annotations
 
@@ -17,26 +17,27 @@ from tests.unit.wal_files import CLIENTS, NAMES, read, requests, said
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_each_entry_once_and_in_order(name: str) -> None:
+def test_entries_are_read_once_and_in_order(name: str) -> None:
     entries = read(name)
     indexes = [entry.index for entry in entries]
     gaps = [index for before, index in pairwise(indexes) if index != before + 1]
     assert indexes[-1] == said(name)["index"]
-    # a member that was away for long has got a snapshot instead of the entries
+    # A member that was down for a long time received a snapshot instead of entries.
     assert len(gaps) == (name == "snapshot")
 
 
-def test_an_entry_that_a_new_leader_has_replaced_is_left_out() -> None:
+def test_entry_replaced_by_a_new_leader_is_skipped() -> None:
     values = [request.content for request in requests("overwritten")]
-    # key0 to key2 by all; key0 to key4 by a leader alone, who did not say it to anybody
+    # All members logged key0 to key2. An isolated leader then logged key0 to key4, but
+    # never replicated them.
     assert sum(b"\x04key0" in value for value in values) == 1
     assert not any(b"\x04key4" in value for value in values)
     assert any(b"after" in value for value in values)
 
 
 @pytest.mark.parametrize("name", CLIENTS)
-def test_who_has_asked_for_what(name: str) -> None:
-    """Also what was refused, and what changed nothing."""
+def test_requests_have_their_client_and_kind(name: str) -> None:
+    """The WAL also contains requests that were rejected or changed nothing."""
     kinds = {"del": "delete", "lease": "lease revoke"}
     expected = [
         (user, kinds.get(word := words.split()[0], word))
@@ -51,21 +52,21 @@ def test_who_has_asked_for_what(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", CLIENTS)
-def test_which_member_took_a_request(name: str) -> None:
+def test_requests_identify_the_receiving_member(name: str) -> None:
     members = {request.member for request in requests(name) if request.client}
     assert len(members) == 1
     assert members != {0}
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_reading_ahead_changes_nothing(name: str, monkeypatch) -> None:
+def test_read_ahead_size_does_not_affect_the_entries(name: str, monkeypatch) -> None:
     entries = read(name)
     monkeypatch.setattr(wal_entries, "READ_AHEAD", 300)
     assert read(name) == entries
 
 
 @pytest.mark.parametrize("kind", [wal.ENTRY, wal.STATE])
-def test_a_record_that_is_no_protobuf_leaves_a_gap(kind: int) -> None:
+def test_undecodable_record_leaves_a_gap(kind: int) -> None:
     log = b""
     checksum = 0
     for type_, content in (*committed(1, 1), put(2), (kind, b"\xff"), *committed(4, 4)):
@@ -74,7 +75,7 @@ def test_a_record_that_is_no_protobuf_leaves_a_gap(kind: int) -> None:
     assert [entry.index for entry in read_entries(io.BytesIO(log))] == [1, 4]
 
 
-def test_an_entry_that_is_no_request() -> None:
+def test_undecodable_request_is_reported_as_damage() -> None:
     with pytest.raises(DamagedData, match="entry 7 of the WAL is damaged"):
         parse_request(WalEntry(7, 1, b"\x22\x7fshort"))
 
@@ -86,10 +87,10 @@ def test_an_entry_that_is_no_request() -> None:
         ([(77, b"new"), (100, message((1, 5)))], "77"),
     ],
 )
-def test_requests_of_the_old_api_and_of_newer_releases(fields, kind: str) -> None:
+def test_v2_and_unknown_requests_are_parsed(fields, kind: str) -> None:
     assert parse_request(WalEntry(7, 1, message(*fields))).kind == kind
 
 
-def test_releases_are_covered() -> None:
+def test_client_wals_cover_every_minor_version() -> None:
     minors = {name.removeprefix("clients-") for name in CLIENTS}
     assert minors == {"3.4", "3.5", "3.6", "3.7"}

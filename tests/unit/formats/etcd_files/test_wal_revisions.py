@@ -1,4 +1,4 @@
-"""Which requests in the WAL of a real member can have written each revision."""
+"""Matching each revision to the WAL requests that could have written it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.unit.wal_files import CLIENTS, read, said, snapshot
 
 
 def requests_between(before: Path, after: Path, name: str) -> list[Request]:
-    """Those whose effect only the second snapshot has."""
+    """Return the requests that were applied between two snapshots."""
     entries = range(last_entry_in(before) + 1, last_entry_in(after) + 1)
     return [
         request
@@ -25,7 +25,7 @@ def requests_between(before: Path, after: Path, name: str) -> list[Request]:
 
 
 @pytest.mark.parametrize("name", CLIENTS)
-def test_the_request_that_has_written_each_revision(name: str, tmp_path: Path) -> None:
+def test_each_revision_is_matched_to_its_request(name: str, tmp_path: Path) -> None:
     before = snapshot(tmp_path, f"{name}-before")
     after = snapshot(tmp_path, f"{name}-after")
     requests = requests_between(before, after, name)
@@ -44,8 +44,7 @@ def test_the_request_that_has_written_each_revision(name: str, tmp_path: Path) -
 
 
 def written(directory: Path) -> tuple[Path, int, list[Request]]:
-    """A snapshot, a revision in it, and the requests that have written the later
-    ones."""
+    """Return a snapshot, a revision in it, and the requests behind later revisions."""
     name = CLIENTS[0]
     after = snapshot(directory, f"{name}-after")
     revision = verify_snapshot(snapshot(directory, f"{name}-before")).revision
@@ -55,7 +54,7 @@ def written(directory: Path) -> tuple[Path, int, list[Request]]:
 
 
 def clients(found: dict[int, list[Request]]) -> list[str]:
-    """Who can have written each revision, the first revision first."""
+    """Return the clients that could have written each revision, oldest first."""
     return [
         " ".join(request.client for request in found[revision])
         for revision in sorted(found)
@@ -66,9 +65,12 @@ def by(client: str, requests: list[Request]) -> list[Request]:
     return [request._replace(client=client) for request in requests]
 
 
-def test_what_etcd_may_have_refused_is_not_certain(tmp_path: Path) -> None:
-    """A client without permission sends two different requests or more, and another one
-    sends the same."""
+def test_ambiguous_revision_lists_all_candidate_requests(tmp_path: Path) -> None:
+    """A rejected sequence of requests is indistinguishable from an accepted one.
+
+    Here an unauthorized client sends several different requests, and another client
+    sends the same ones.
+    """
     after, revision, requests = written(tmp_path)
     first = requests[:3]
     rest = by("c", requests[3:])
@@ -78,8 +80,8 @@ def test_what_etcd_may_have_refused_is_not_certain(tmp_path: Path) -> None:
     assert clients(find_revisions(log, after, revision)) == ["a b a"] * 3 + ["c"] * 5
 
 
-def test_what_etcd_has_refused_for_certain(tmp_path: Path) -> None:
-    """It would have changed something else than the next revision."""
+def test_request_that_etcd_must_have_rejected_is_excluded(tmp_path: Path) -> None:
+    """The request does not match the change made at the next revision."""
     after, revision, requests = written(tmp_path)
     refused = requests[0]._replace(client="a", content=b"\x0a\x04/a/2\x12\x03one")
     log = [refused, *by("b", requests), refused]
@@ -87,13 +89,12 @@ def test_what_etcd_has_refused_for_certain(tmp_path: Path) -> None:
 
 
 def operation(kind: int, *fields: tuple[int, int | bytes]) -> bytes:
-    """A RequestOp for a TxnRequest."""
+    """Return an encoded RequestOp for a TxnRequest."""
     return message((kind, message(*fields)))
 
 
-def test_transactions_in_a_transaction() -> None:
-    """Each may have changed something or not. That many combinations cannot be
-    tried."""
+def test_many_nested_transactions_are_matched() -> None:
+    """Each nested transaction may or may not write: too many combinations to try."""
     names = [b"/%d" % number for number in range(100)]
     puts = [operation(wal_revisions.PUT, (1, name), (2, b"x")) for name in names]
     inner = [(2, operation(wal_revisions.TXN, (2, put))) for put in puts]
@@ -105,13 +106,13 @@ def test_transactions_in_a_transaction() -> None:
     assert not keys.would_write(request, {**written, names[0]: (b"y", 0)})
 
 
-def test_a_log_that_does_not_lead_to_the_snapshot(tmp_path: Path) -> None:
+def test_incomplete_wal_matches_no_revisions(tmp_path: Path) -> None:
     after, revision, requests = written(tmp_path)
     assert find_revisions(requests[1:], after, revision) == {}
     assert find_revisions(requests[:-1], after, revision) == {}
 
 
-def test_too_many_requests_to_compare(
+def test_revision_with_too_many_candidates_is_unattributed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(wal_revisions, "MAX_COMPARED", 10)
@@ -129,9 +130,9 @@ def test_too_many_requests_to_compare(
         ("delete", message((1, b"a"), (2, 7))),
     ],
 )
-def test_a_damaged_request_has_written_nothing(
+def test_damaged_request_matches_no_revision(
     kind: str, content: bytes, tmp_path: Path
 ) -> None:
-    """It has a number in the place of a key or an operation."""
+    """The request has an integer where a key or an operation belongs."""
     after, revision, _ = written(tmp_path)
     assert find_revisions([Request(kind, "", 0, content)], after, revision) == {}

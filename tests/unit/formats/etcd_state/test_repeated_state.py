@@ -1,5 +1,7 @@
-"""A log leads to what real releases held after random requests, and what releases
-treat differently is left to etcd."""
+"""Replaying a WAL in Python reproduces the state of real etcd releases.
+
+Requests whose effect depends on the release are left for etcd to replay.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +32,13 @@ def state(tmp_path: Path):
 
 
 def send(state: State, kind: str, *fields: tuple[int, int | bytes]) -> int:
-    """How many keys a request changes."""
+    """Apply a request and return the number of keys that it changed."""
     return len(state.apply(Request(kind, "", 0, message(*fields))))
 
 
 @pytest.mark.parametrize("has_backup", [True, False])
 @pytest.mark.parametrize("version", VERSIONS)
-def test_a_log_leads_to_what_etcd_holds(version, has_backup, tmp_path):
+def test_replayed_wal_matches_etcds_state(version, has_backup, tmp_path):
     base = put(f"{version}.middle.db", tmp_path) if has_backup else None
     end = put(f"{version}.end.db", tmp_path)
     with (
@@ -48,18 +50,18 @@ def test_a_log_leads_to_what_etcd_holds(version, has_backup, tmp_path):
 
 
 @pytest.mark.parametrize("size", [0, 1000])
-def test_it_does_not_matter_how_many_keys_wait(size, tmp_path, monkeypatch):
+def test_pending_key_limit_does_not_affect_the_result(size, tmp_path, monkeypatch):
     monkeypatch.setattr(keys, "MAX_PENDING_BYTES", size)
     with repeated(content(f"{VERSIONS[-1]}.wal"), None, tmp_path) as state:
         assert states.keys_match(state, put(f"{VERSIONS[-1]}.end.db", tmp_path))
 
 
-def test_releases_are_covered():
+def test_recorded_states_cover_every_minor_version():
     assert [version[:3] for version in VERSIONS] == ["3.4", "3.5", "3.6", "3.7"]
 
 
 @pytest.mark.parametrize("name", snapshots.NAMES)
-def test_the_keys_of_a_revision_in_the_history(name, tmp_path):
+def test_keys_can_be_loaded_at_a_past_revision(name, tmp_path):
     source = snapshots.put(tmp_path / "source.db", snapshots.content(name))
     info = verify_snapshot(source)
     revisions = range(info.compact_revision or 1, info.revision + 1)
@@ -72,9 +74,9 @@ def test_the_keys_of_a_revision_in_the_history(name, tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["missing", "added", "value", "stale", "deleted"])
-def test_any_other_key_is_noticed(fault, tmp_path):
+def test_any_key_difference_is_detected(fault, tmp_path):
     source = snapshots.put(tmp_path / "source.db", snapshots.content("3.6.16"))
-    # revision 35 has changed pod-30, and 36 has deleted pod-29
+    # Revision 35 changed pod-30, and revision 36 deleted pod-29.
     loaded = {"stale": 34, "deleted": 35}.get(fault, 36)
     with states.empty_state(tmp_path) as state:
         states.load(state, source, loaded)
@@ -91,7 +93,7 @@ def test_any_other_key_is_noticed(fault, tmp_path):
         assert not states.keys_match(state, source)
 
 
-def test_a_request_while_the_alarm_corrupt_is_on(state):
+def test_request_during_a_corrupt_alarm_is_unsupported(state):
     send(state, "put", (1, b"a"))
     send(state, "alarm", (1, RAISE), (2, 5), (3, 2))
     with pytest.raises(UnsupportedRequest, match="CORRUPT"):
@@ -100,7 +102,7 @@ def test_a_request_while_the_alarm_corrupt_is_on(state):
     assert send(state, "delete", (1, b"a")) == 1
 
 
-def test_while_the_quota_is_full_keys_are_only_deleted(state):
+def test_nospace_alarm_allows_only_deletions(state):
     step = message((2, message((1, b"b"))))
     send(state, "put", (1, b"a"))
     send(state, "alarm", (1, RAISE), (2, 5), (3, NOSPACE))
@@ -113,7 +115,7 @@ def test_while_the_quota_is_full_keys_are_only_deleted(state):
     assert send(state, "delete", (1, b"a")) == 1
 
 
-def test_a_transaction_from_before_a_change_of_users_is_rejected(state):
+def test_transaction_with_a_stale_auth_revision_is_rejected(state):
     def transaction(step: bytes, auth_revision: int) -> int:
         request = Request("txn", "root", 0, message((2, step)), auth_revision)
         return len(state.apply(request))
@@ -124,7 +126,7 @@ def test_a_transaction_from_before_a_change_of_users_is_rejected(state):
     assert transaction(step, auth_revision=5) == 1
     with pytest.raises(
         UnsupportedRequest, match="is missing a permission"
-    ):  # older releases overlook it
+    ):  # older releases skip the check
         transaction(message((4, message((2, step)))), auth_revision=4)
 
 
@@ -144,13 +146,13 @@ UNKNOWN = message((50, 1))
         pytest.param(message((8, b"")) + UNKNOWN, id="beside a grant"),
     ],
 )
-def test_an_unknown_field_is_not_passed_over(state, entry):
+def test_unknown_field_is_unsupported(state, entry):
     logged = LoggedRequest(entry, parse_request(WalEntry(1, 1, entry)))
     with pytest.raises(UnsupportedRequest, match="unknown"):
         PythonReplayer(state).apply([logged])
 
 
-def test_as_many_levels_of_transactions_as_etcd_allows(state):
+def test_transactions_nest_as_deeply_as_etcd_allows(state):
     step = message((2, message((1, b"a"))))
     for _ in range(126):
         step = message((4, message((2, step))))
@@ -160,24 +162,26 @@ def test_as_many_levels_of_transactions_as_etcd_allows(state):
 @pytest.mark.parametrize(
     ("relation", "target", "holds"), [(9, 0, True), (0, 9, True), (1, 9, False)]
 )
-def test_a_condition_with_an_unknown_number(state, relation, target, holds):
+def test_condition_with_an_unknown_enum_value_is_evaluated(
+    state, relation, target, holds
+):
     condition = message((1, relation), (2, target), (3, b"a"), (4, 5))
     step = message((2, message((1, b"a"))))
     assert send(state, "txn", (1, condition), (2, step)) == holds
 
 
-def test_a_request_that_cannot_be_read(state):
+def test_undecodable_request_is_reported_as_damage(state):
     with pytest.raises(DamagedData, match="a txn after revision 1 cannot be read"):
         send(state, "txn", (2, message((4, b"\xff"))))
 
 
-def test_a_key_of_a_snapshot_that_cannot_be_read(state, tmp_path):
+def test_undecodable_snapshot_key_is_reported_as_damage(state, tmp_path):
     damaged = snapshots.content("3.6.16").replace(b"\x0a\x06/after", b"\xff" * 8)
     source = snapshots.put(tmp_path / "source.db", damaged)
     with pytest.raises(DamagedData, match=r"source\.db: is damaged"):
         states.load(state, source, 36)
 
 
-def test_a_request_of_a_newer_etcd_is_not_passed_over(state):
+def test_unknown_request_type_is_unsupported(state):
     with pytest.raises(UnsupportedRequest, match="unknown type 77"):
         send(state, "77")

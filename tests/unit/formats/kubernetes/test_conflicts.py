@@ -1,4 +1,4 @@
-"""Which old objects must not replace the present ones."""
+"""Detection of old Kubernetes objects that must not overwrite the current ones."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def encrypted(path: str) -> KeyValue:
 
 
 def why_not(old: Sequence[KeyValue], present: Sequence[KeyValue]) -> str:
-    """For the first of the ``old`` objects. The ``present`` ones were made in order."""
+    """Return why the first ``old`` object must not be restored, or "" if it may be.
+
+    The ``present`` objects are treated as created in the given order.
+    """
     entries = one_by_one(*present)
     relations = registry.relations(old)
     one = relations.objects[old[0].key]
@@ -56,7 +59,9 @@ CLAIM = encrypted("persistentvolumeclaims/a/data")
         ([made_up("pods/a/b", "gone")], [made_up("pods/a/b")], "its old owner"),
     ],
 )
-def test_it_is_refused(old: list[KeyValue], present: list[KeyValue], why: str) -> None:
+def test_harmful_overwrite_is_refused(
+    old: list[KeyValue], present: list[KeyValue], why: str
+) -> None:
     assert why in why_not(old, present)
 
 
@@ -69,7 +74,9 @@ def test_it_is_refused(old: list[KeyValue], present: list[KeyValue], why: str) -
         ([made_up("pods/a/b", "db")], [DATABASE, made_up("pods/a/b")]),
     ],
 )
-def test_it_is_replaced(old: list[KeyValue], present: list[KeyValue]) -> None:
+def test_safe_overwrite_is_allowed(
+    old: list[KeyValue], present: list[KeyValue]
+) -> None:
     assert not why_not(old, present)
 
 
@@ -87,27 +94,27 @@ def test_a_volume_is_not_taken_from_its_claim() -> None:
     )
 
 
-def test_a_definition_keeps_the_versions_of_its_objects() -> None:
+def test_crd_with_a_newer_stored_version_is_not_overwritten() -> None:
     directory = b"/registry/apiextensions.k8s.io/customresourcedefinitions/"
     old = registry.keys_at(522)[directory + b"widgets.example.com"]
     upgraded = old._replace(value=old.value.replace(b'["v1"]', b'["v1","v2"]'))
     assert "version v2" in why_not([old], [upgraded])
 
 
-def test_the_tokens_of_pods_stay_valid() -> None:
+def test_service_account_used_by_pods_is_not_overwritten() -> None:
     new = registry.keys_at(522)[b"/registry/serviceaccounts/shop/default"]
     old = made_up("serviceaccounts/shop/default")
     assert "token" in why_not([old], [new, made_up("pods/shop/web")])
 
 
-def test_the_list_of_given_ports_is_not_overwritten() -> None:
+def test_node_port_allocations_are_not_overwritten() -> None:
     old = registry.relations(
         [registry.keys_at(522)[b"/registry/ranges/servicenodeports"]]
     )
     assert restore_order.left_out(old, old.objects.values(), old.objects)
 
 
-def test_a_password_belongs_to_the_topmost_custom_object_of_its_name() -> None:
+def test_secret_owner_is_inferred_from_the_topmost_custom_object() -> None:
     others = [
         made_up("services/specs/a/db-p"),
         made_up("x.io/probes/a/db", "db", uid="2"),
@@ -116,7 +123,7 @@ def test_a_password_belongs_to_the_topmost_custom_object_of_its_name() -> None:
     assert old.inferred_owners(old.objects[PASSWORD.key]) == old.in_keys([DATABASE])
 
 
-def test_a_command_names_the_time_that_was_meant() -> None:
+def test_hint_replaces_a_relative_time_with_an_absolute_one() -> None:
     time = datetime(2026, 12, 20, 14, 31, 2, tzinfo=UTC)
     command = RestoreHints("/app/", "my backup", AtTime(time, typed="10m")).again
     start, _, typed = plain(command).partition(" --at=")

@@ -1,4 +1,4 @@
-"""What snapshot.changes makes of the deletions of Kubernetes."""
+"""How snapshot.changes groups and reports deletions of Kubernetes objects."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def until(revision: int) -> list[KeyValue]:
     return [change for change in registry.changes() if change.changed <= revision]
 
 
-def test_a_deletion_is_one_line_and_the_way_back_leads_before_its_request() -> None:
+def test_deletion_is_one_line_with_a_command_to_undo_it() -> None:
     shown = rows(until(registry.AFTER_THREE_DELETIONS), after=522)
     assert sorted(lines(shown)) == [
         "deleted Deployment blog/web: 1 Pod, 1 ReplicaSet",
@@ -55,7 +55,7 @@ def test_a_deletion_is_one_line_and_the_way_back_leads_before_its_request() -> N
     ]
 
 
-def test_a_definition_takes_its_objects_and_theirs_along() -> None:
+def test_crd_deletion_includes_its_objects_and_dependents() -> None:
     shown = rows(until(842), after=828)
     assert lines(shown) == [
         "deleted CustomResourceDefinition widgets.example.com: 1 APIService, 2 Secrets,"
@@ -64,7 +64,7 @@ def test_a_definition_takes_its_objects_and_theirs_along() -> None:
     assert commands(shown)[0].endswith("=crd/widgets.example.com --revision=828")
 
 
-def test_what_was_restored_is_not_offered_again() -> None:
+def test_restored_deletion_is_not_suggested_again() -> None:
     shown = rows(registry.changes(), after=522)
     deleted = [line for line in lines(shown) if line.startswith("deleted")]
     assert len(deleted) == 5
@@ -72,7 +72,7 @@ def test_what_was_restored_is_not_offered_again() -> None:
     assert find_suspect_change(shown) is None
 
 
-def test_noise_is_shown_only_if_asked_for() -> None:
+def test_noise_is_shown_only_on_request() -> None:
     def has_leases(keys: KeyFilter) -> bool:
         return "/registry/leases/" in " ".join(lines(rows(until(590), 522, keys)))
 
@@ -86,14 +86,14 @@ def test_a_prefix_finds_the_whole_deletion() -> None:
     assert commands(shown)[0] == "inv restore-keys --namespace=shop --revision=522"
 
 
-def test_no_revision_is_named_if_the_request_was_compacted() -> None:
+def test_revision_is_omitted_if_the_request_was_compacted() -> None:
     later = [change for change in until(590) if change.changed > 530]
     compacted = sorted(registry.keys_at(530).values(), key=lambda entry: entry.changed)
     shown = rows([*compacted, *later], after=530)
     assert commands(shown) == ["inv restore-keys --namespace=shop"]
 
 
-def test_many_deletions_in_a_row_are_one() -> None:
+def test_many_consecutive_deletions_form_one_group() -> None:
     for directory, words in (
         ("configmaps/shop", "--namespace=shop"),
         ("clusterroles", "/registry/clusterroles/"),
@@ -104,21 +104,21 @@ def test_many_deletions_in_a_row_are_one() -> None:
         assert commands(shown)[0] == f"inv restore-keys {words} --revision=30"
 
 
-def test_etcdctl_deletes_keys_and_not_objects() -> None:
+def test_bulk_deletion_is_reported_as_keys_not_objects() -> None:
     paths = [f"configmaps/{name}/a" for name in ("blog", "shop")]
     at_once = [gone(path)._replace(changed=3) for path in paths]
     shown = rows([*one_by_one(*map(made_up, paths)), *at_once], after=2)
     assert lines(shown) == ["deleted 2 keys below /registry/configmaps/"]
 
 
-def test_a_volume_goes_with_its_claim() -> None:
+def test_volume_is_grouped_with_the_deletion_of_its_claim() -> None:
     before = until(590)
     volume = gone("persistentvolumes/shop")._replace(changed=591)
     (deletion,) = rows([*before, volume], after=522)
     assert str(deletion.objects[-1]) == "PersistentVolume shop"
 
 
-def test_each_deletion_of_a_row_has_a_command_and_data_comes_first() -> None:
+def test_consecutive_deletions_get_commands_with_data_first() -> None:
     paths = ["secrets/a/long-ago", "statefulsets/a/db", "clusterroles/r", "secrets/b/s"]
     early = one_by_one(*map(made_up, paths), gone(paths[0]))
     row = [gone(path)._replace(changed=at) for at, path in enumerate(paths[1:], 500)]
@@ -130,7 +130,7 @@ def test_each_deletion_of_a_row_has_a_command_and_data_comes_first() -> None:
     ]
 
 
-def test_no_change_of_an_object_is_taken_for_the_mistake() -> None:
+def test_object_update_is_never_the_suspect_change() -> None:
     def mistake(entry: KeyValue) -> ChangeGroup | None:
         return find_suspect_change(rows(one_by_one(entry, entry._replace(version=2))))
 
@@ -138,7 +138,7 @@ def test_no_change_of_an_object_is_taken_for_the_mistake() -> None:
     assert mistake(KeyValue(b"/registry/shop/address", b"10.0.0.1", 0))
 
 
-def test_what_an_opaque_object_owns_is_part_of_its_deletion() -> None:
+def test_deletion_of_an_opaque_owner_includes_its_dependents() -> None:
     owner = KeyValue(b"/registry/example.com/anies/a/db", b"\xd9\xd9\xf7\xa0", 0)
     owned = "configmaps/a/settings"
     changes = one_by_one(

@@ -1,4 +1,4 @@
-"""What is read of an object, and what `get` and `snapshot.sizes` make of it."""
+"""Decoding of Kubernetes objects, and their display in `get` and `snapshot.sizes`."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ POD = b"/registry/pods/shop/db-0"
         ("/school/pods/shop/web", None),
     ],
 )
-def test_the_place_in_a_key(key: str, place: object) -> None:
+def test_key_is_parsed_into_resource_namespace_and_name(
+    key: str, place: object
+) -> None:
     assert parse_object_key(key.encode()) == place
 
 
@@ -53,7 +55,7 @@ def test_the_place_in_a_key(key: str, place: object) -> None:
         ("namespaces/shop", 523, "Namespace shop, uid UID, being deleted (DAY UTC)"),
     ],
 )
-def test_real_objects(path: str, revision: int, text: str) -> None:
+def test_recorded_objects_are_described(path: str, revision: int, text: str) -> None:
     entry = registry.keys_at(revision)[f"/registry/{path}".encode()]
     said = describe(read_object(entry.key, entry.value))
     assert (
@@ -68,7 +70,7 @@ def test_real_objects(path: str, revision: int, text: str) -> None:
     ),
     st.binary(),
 )
-def test_no_value_is_an_error(start: bytes, rest: bytes) -> None:
+def test_arbitrary_value_never_raises(start: bytes, rest: bytes) -> None:
     assert describe(read_object(POD, start + rest))
 
 
@@ -86,7 +88,7 @@ def test_no_value_is_an_error(start: bytes, rest: bytes) -> None:
         pytest.param(registry.compressed(bytes(3 << 20)), id="large"),
     ],
 )
-def test_other_values_are_opaque_objects(value: bytes) -> None:
+def test_undecodable_values_are_opaque_objects(value: bytes) -> None:
     said = describe(read_object(POD, value))
     assert said == "pods shop/db-0, stored in an unknown encoding"
 
@@ -107,7 +109,7 @@ def test_aescbc_accepts_each_known_encoding(plain: bytes) -> None:
     assert decrypt(KeyValue(POD, value, 0), [key]).value == plain
 
 
-def test_plurals() -> None:
+def test_kinds_are_pluralized() -> None:
     kinds = ["Pod", "Ingress", "NetworkPolicy", "Gateway", "Endpoints"]
     plurals = ["Pods", "Ingresses", "NetworkPolicies", "Gateways", "Endpoints"]
     assert [count_of_kind(2, kind)[2:] for kind in kinds] == plurals
@@ -116,23 +118,23 @@ def test_plurals() -> None:
 @pytest.mark.parametrize(
     "typed", ["deploy/web", "Deployment/web", "deployments/web", "deployment.apps/web"]
 )
-def test_the_names_of_a_kind(typed: str) -> None:
+def test_selector_accepts_every_spelling_of_a_kind(typed: str) -> None:
     objects = registry.relations(registry.keys_at(522).values()).objects.values()
     assert str(parse_selector("shop", typed).choose(objects)) == "Deployment shop/web"
 
 
-def test_the_name_that_kubectl_prints_for_a_role() -> None:
+def test_selector_accepts_a_fully_qualified_kind() -> None:
     objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
     assert parse_selector("a", "role.rbac.authorization.k8s.io/b").choose(objects)
     assert not parse_selector("a", "role.iam.example.com/b").choose(objects)
 
 
-def test_a_short_group_of_a_custom_kind_is_not_built_in() -> None:
+def test_short_custom_group_does_not_match_a_built_in_kind() -> None:
     objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
     assert not parse_selector("a", "role.iam/b").choose(objects)
 
 
-def test_a_kind_of_two_groups_needs_its_group() -> None:
+def test_ambiguous_kind_requires_its_group() -> None:
     paths = ("a.io/gateways/shop/web", "b.io/gateways/shop/web")
     objects = registry.relations(map(registry.made_up, paths)).objects.values()
     with pytest.raises(UsageError, match="more than one") as raised:
@@ -144,12 +146,14 @@ def test_a_kind_of_two_groups_needs_its_group() -> None:
 @pytest.mark.parametrize(
     ("namespace", "object_"), [("", None), (None, ""), (None, "web"), ("a", "a/b/c")]
 )
-def test_wrong_targets(namespace: str | None, object_: str | None) -> None:
+def test_invalid_selector_is_refused(
+    namespace: str | None, object_: str | None
+) -> None:
     with pytest.raises(UsageError):
         parse_selector(namespace, object_)
 
 
-def test_a_pipe_gets_the_bytes_and_a_terminal_what_it_is(
+def test_pipe_gets_raw_bytes_and_terminal_gets_a_description(
     capsysbinary: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = run_of(Answering({}))

@@ -1,5 +1,4 @@
-"""restore-keys with objects of Kubernetes: which it writes, in which order, and when it
-fails."""
+"""restore-keys with Kubernetes objects: selection, write order and failures."""
 
 from __future__ import annotations
 
@@ -41,8 +40,10 @@ SECRET = b"/registry/secrets/blog/till-key"
 
 
 class Cluster:
-    """Has the keys of the real cluster at a revision. ``meanwhile`` is what Kubernetes
-    does whenever the task waits."""
+    """A fake cluster that holds the recorded cluster's keys at some revision.
+
+    ``meanwhile`` is called whenever the task sleeps, to simulate Kubernetes activity.
+    """
 
     def __init__(self, run: Run) -> None:
         self.run = run
@@ -115,7 +116,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     return cluster
 
 
-def test_a_namespace_comes_back_and_nothing_else(cluster: Cluster, capsys: Any) -> None:
+def test_only_the_selected_namespace_is_restored(cluster: Cluster, capsys: Any) -> None:
     cluster.restore("shop")
     before = registry.keys_at(522)
     of_shop = [key for key in before if b"/shop/" in key and b"/events/" not in key]
@@ -138,20 +139,20 @@ def test_each_generation_after_the_second_has_a_transaction(cluster: Cluster) ->
     assert directories == [[b"deployments", b"replicasets"], [b"pods"]]
 
 
-def test_an_encrypted_object_comes_with_the_owner_of_its_name(cluster: Cluster) -> None:
+def test_encrypted_object_is_restored_with_its_inferred_owner(cluster: Cluster) -> None:
     cluster.restore("blog", "widget/till")
     (keys,) = cluster.transactions
     assert keys[:2] == [WIDGET, SECRET]
 
 
-def test_a_definition_comes_before_its_objects(cluster: Cluster) -> None:
+def test_crd_is_written_before_its_objects(cluster: Cluster) -> None:
     cluster.keys = registry.keys_at(842)
     cluster.restore(None, "crd/widgets.example.com")
     assert [len(keys) for keys in cluster.transactions] == [1, 9]
     assert cluster.written[0].endswith(b"definitions/widgets.example.com")
 
 
-def test_a_dry_run_names_the_objects(cluster: Cluster, capsys: Any) -> None:
+def test_dry_run_lists_the_objects(cluster: Cluster, capsys: Any) -> None:
     cluster.run.dry_run = True
     cluster.restore("blog", "widget/till")
     assert capsys.readouterr().out.splitlines() == [
@@ -162,13 +163,13 @@ def test_a_dry_run_names_the_objects(cluster: Cluster, capsys: Any) -> None:
     assert not cluster.written
 
 
-def test_a_moment_within_the_deletion_is_an_error(cluster: Cluster) -> None:
+def test_revision_during_the_deletion_is_an_error(cluster: Cluster) -> None:
     with pytest.raises(OpsError, match="already being deleted"):
         cluster.restore("shop", revision="530")
     assert not cluster.written
 
 
-def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
+def test_prefix_restore_skips_a_terminating_namespace(cluster: Cluster) -> None:
     with pytest.raises(OpsError, match="Namespace shop was not restored") as raised:
         cluster.restore_prefix("/registry/", "530")
     assert "restore-keys --namespace=shop" in raised.value.hint
@@ -176,7 +177,7 @@ def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
     assert not [key for key in cluster.written if b"shop" in key]
 
 
-def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
+def test_object_in_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
     with pytest.raises(Refused, match="because namespace shop was deleted"):
         cluster.restore("shop", "deployment/web")
 
@@ -188,7 +189,7 @@ def test_a_prefix_in_a_deleted_namespace_is_refused(cluster):
     assert not cluster.written
 
 
-def test_a_key_that_is_asked_for_and_left_out_is_refused(cluster: Cluster) -> None:
+def test_explicitly_requested_key_is_refused_not_skipped(cluster: Cluster) -> None:
     key = b"/registry/persistentvolumes/shop"
     with patch.object(restore_keys, "read_history") as read:
         read.return_value = {key: volume(b"Delete")._replace(key=key)}
@@ -197,12 +198,12 @@ def test_a_key_that_is_asked_for_and_left_out_is_refused(cluster: Cluster) -> No
             cluster.restore_prefix(key.decode(), "522")
 
 
-def test_what_nobody_has_deleted(cluster: Cluster) -> None:
+def test_namespace_without_a_known_deletion_is_an_error(cluster: Cluster) -> None:
     with pytest.raises(OpsError, match="found no deletion of namespace shp"):
         cluster.restore("shp")
 
 
-def test_it_waits_for_a_deletion_that_is_under_way(cluster: Cluster) -> None:
+def test_restore_waits_for_a_deletion_in_progress(cluster: Cluster) -> None:
     ended = cluster.keys
     cluster.keys = registry.keys_at(530)
     with pytest.raises(Refused, match="still deleting Namespace shop"):
@@ -213,7 +214,7 @@ def test_it_waits_for_a_deletion_that_is_under_way(cluster: Cluster) -> None:
     assert len(cluster.written) == 19
 
 
-def test_it_fails_if_the_objects_do_not_stay(cluster: Cluster) -> None:
+def test_restore_fails_if_the_objects_are_deleted_again(cluster: Cluster) -> None:
     def collect_garbage(seconds: float) -> None:
         if seconds == write_objects.SETTLE_SECONDS:
             del cluster.keys[b"/registry/configmaps/blog/setting-0"]
@@ -231,7 +232,7 @@ def errors(cluster: Cluster, *target: str, **flags: Any) -> str:
     return "\n".join(error_lines(raised.value))
 
 
-def test_it_fails_if_an_encrypted_object_is_made_anew(cluster: Cluster) -> None:
+def test_restore_fails_if_an_encrypted_object_is_recreated(cluster: Cluster) -> None:
     new = KeyValue(SECRET, b"k8s:enc:new", 901)
     cluster.meanwhile = lambda seconds: cluster.keys.update({SECRET: new})
     command = "--namespace=blog --object=secrets/till-key --revision=828 --overwrite"
@@ -241,7 +242,7 @@ def test_it_fails_if_an_encrypted_object_is_made_anew(cluster: Cluster) -> None:
     assert cluster.transactions[-1] == [SECRET]
 
 
-def test_nothing_is_written_whose_owner_was_missed(
+def test_dependents_are_skipped_if_their_owner_is_not_restored(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     new = {WIDGET: made_up("example.com/widgets/blog/till")._replace(changed=901)}
@@ -281,7 +282,7 @@ def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
     assert len(cluster.written) == 3
 
 
-def test_a_service_whose_address_is_taken_is_left_out(cluster: Cluster) -> None:
+def test_service_with_a_conflicting_address_is_skipped(cluster: Cluster) -> None:
     old = registry.keys_at(522)[b"/registry/services/specs/shop/web"]
     other = old._replace(key=b"/registry/services/specs/blog/pay")
     cluster.keys[other.key] = other
@@ -292,7 +293,7 @@ def test_a_service_whose_address_is_taken_is_left_out(cluster: Cluster) -> None:
     assert old.key not in cluster.written
 
 
-def test_encrypted_services_are_unchecked(cluster: Cluster, capsys: Any) -> None:
+def test_encrypted_services_cause_a_warning(cluster: Cluster, capsys: Any) -> None:
     other = KeyValue(b"/registry/services/specs/blog/pay", b"k8s:enc:", 1)
     cluster.keys[other.key] = other
     cluster.restore("shop")
@@ -302,7 +303,7 @@ def test_encrypted_services_are_unchecked(cluster: Cluster, capsys: Any) -> None
     ) in capsys.readouterr().err
 
 
-def test_a_volume_that_is_gone_is_named(cluster: Cluster, capsys: Any) -> None:
+def test_deleted_volume_causes_a_warning(cluster: Cluster, capsys: Any) -> None:
     del cluster.keys[b"/registry/persistentvolumes/shop"]
     cluster.restore("shop")
     said = capsys.readouterr().err
@@ -339,7 +340,7 @@ def test_a_volume_is_not_written_before_its_claim(cluster: Cluster) -> None:
     assert plan.needs[last.key] == {claim.key}
 
 
-def test_a_node_whose_pod_network_is_taken_is_left_out(cluster: Cluster) -> None:
+def test_node_with_a_conflicting_pod_network_is_skipped(cluster: Cluster) -> None:
     old, new = (
         with_spec(f"minions/{name}", b"Node", (7, b"10.244.1.0/24")) for name in "ab"
     )
@@ -349,7 +350,7 @@ def test_a_node_whose_pod_network_is_taken_is_left_out(cluster: Cluster) -> None
     assert why == "Node b now uses its pod network 10.244.1.0/24"
 
 
-def test_what_kubernetes_would_delete_again_is_left_out() -> None:
+def test_objects_that_kubernetes_would_delete_are_skipped() -> None:
     owners = [made_up("deployments/a/anew"), made_up("deployments/a/stayed")]
     missing = [
         made_up("configmaps/a/orphan", "anew"),
@@ -382,7 +383,7 @@ def test_a_namespace_outside_of_the_prefix_must_be_active(namespaces, reasons):
     ] == reasons
 
 
-def test_only_what_has_a_controller_counts_as_replaced() -> None:
+def test_only_objects_with_a_controller_count_as_replaced() -> None:
     deployment = made_up("deployments/a/web")
     others = [made_up("replicasets/a/set", "web"), made_up("pods/a/pod", "set")]
     old = registry.relations([deployment, *others])
@@ -402,7 +403,7 @@ def test_objects_that_own_each_other_are_written() -> None:
 
 
 @pytest.mark.parametrize("value", [b"\xd9\xd9\xf7\xa0", b"\7new", b"kind: Widget"])
-def test_an_opaque_object_comes_back_with_its_namespace(
+def test_opaque_object_is_restored_with_its_namespace(
     cluster: Cluster, value: bytes, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     key = b"/registry/example.com/widgets/shop/till"
@@ -413,7 +414,7 @@ def test_an_opaque_object_comes_back_with_its_namespace(
     assert "1 widgets.example.com: shop/till" in capsys.readouterr().err
 
 
-def test_an_opaque_owner_is_written_with_what_it_owns() -> None:
+def test_opaque_owner_is_written_with_its_dependents() -> None:
     owner = KeyValue(b"/registry/example.com/anies/a/db", b"\xd9\xd9\xf7\xa0", 0)
     claim = made_up("persistentvolumeclaims/a/data", "db")
     old = registry.relations([claim, owner])
@@ -422,7 +423,7 @@ def test_an_opaque_owner_is_written_with_what_it_owns() -> None:
     assert list(restore_order.stages(old, family, {})) == [[family]]
 
 
-def test_keys_of_another_program_are_no_objects(cluster: Cluster) -> None:
+def test_non_kubernetes_keys_are_not_treated_as_objects(cluster: Cluster) -> None:
     entry = KeyValue(b"/registry/apps/web/1", b"10.0.0.1", 0)
     assert objects_among(cluster, [entry])
     cluster.keys = {}
