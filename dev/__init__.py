@@ -85,21 +85,22 @@ def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> Non
 
 @task(
     help={
+        "area": "Only this area, named after its file in tests/mutants/areas",
         "only": "Only functions whose names start with this, such as planner._point",
         "again": "Skip the mutants that earlier runs caught",
     }
 )
-def mutants(run: Run, only: str = "", again: bool = False) -> None:
+def mutants(run: Run, only: str = "", again: bool = False, area: str = "") -> None:
     """Run mutation tests to find gaps in the test suite.
 
         inv dev.mutants --again
 
-    mutmut mutates the planner, retention and the WAL archive formats. Each
-    surviving mutant needs a test, or a reason in tests/mutants/survivors.toml.
+    mutmut mutates the code that decides to delete, overwrite, revoke or trust. Each
+    surviving mutant needs a test, or a reason in tests/mutants/areas.
     """
     from .tools import mutants
 
-    mutants(run, only, again)
+    mutants(run, area, only, again)
 
 
 @task(

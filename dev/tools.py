@@ -6,6 +6,7 @@ import os
 import shutil
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -58,8 +59,9 @@ def bench(run: Run, what: str, rounds: int, size: int) -> None:
     call([sys.executable, str(ROOT / "bench" / f"{what}.py"), *arguments], stdout=None)
 
 
-def mutants(run: Run, only: str, again: bool) -> None:
+def mutants(run: Run, area: str, only: str, again: bool) -> None:
     """Run the quick tests against each mutant; see tests/mutants/plugin.py."""
+    areas = _mutation_areas(area, only)
     install(run)
     call(
         [
@@ -72,7 +74,31 @@ def mutants(run: Run, only: str, again: bool) -> None:
         ]
     )
     pytest = [sys.executable, "-m", "pytest", "-q", "-p", "tests.mutants.plugin"]
-    call([*pytest, f"--only={only}", *(["--again"] if again else [])], stdout=None)
+    options = [f"--only={only}", *(["--again"] if again else [])]
+    for name in areas:
+        run.ui.step(f"Test the mutants of the area {name}")
+        call([*pytest, f"--area={name}", *options], stdout=None)
+
+
+def _mutation_areas(area: str, only: str) -> list[str]:
+    """Return the areas that match ``area`` and have a module that matches ``only``."""
+    files = sorted((ROOT / "tests" / "mutants" / "areas").glob("*.toml"))
+    module = only.partition(".")[0]
+    selected = [
+        file.stem
+        for file in files
+        if area in ("", file.stem)
+        and any(
+            Path(source.partition("::")[0]).stem.startswith(module)
+            for source in tomllib.loads(file.read_text())["sources"]
+        )
+    ]
+    if not selected:
+        raise UsageError(
+            "no mutation-tested module matches --area and --only",
+            hint=f"areas: {', '.join(file.stem for file in files)}",
+        )
+    return selected
 
 
 def lock(run: Run, upgrade: bool) -> None:

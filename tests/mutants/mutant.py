@@ -5,13 +5,15 @@ from __future__ import annotations
 import importlib
 import re
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import FunctionType
 
 import libcst
 from mutmut.mutation.file_mutation import create_mutations
+
+from tests.mutants.messages import changes_only_a_message
 
 DECORATOR = re.compile(r"^ *@[\w.]+$", re.MULTILINE)
 
@@ -37,7 +39,8 @@ class Mutant:
         self.function.__kwdefaults__ = mutated.__kwdefaults__
 
 
-def mutants_of(path: Path) -> Iterator[Mutant]:
+def mutants_of(path: Path, names: Sequence[str]) -> Iterator[Mutant]:
+    """Yield the mutants of the functions and classes ``names``, or else of all."""
     # mutmut would leave out every function with a decorator, such as a property.
     text = DECORATOR.sub("", path.read_text())
     tree, mutations, *_ = create_mutations(str(path), text)
@@ -48,9 +51,15 @@ def mutants_of(path: Path) -> Iterator[Mutant]:
         if not isinstance(node, libcst.FunctionDef):
             continue
         function = next(one for other, one in functions if other.deep_equals(node))
+        owner = function.__qualname__.partition(".")[0]
+        if names and {owner, function.__qualname__}.isdisjoint(names):
+            continue
         mutated = node.deep_replace(mutation.original_node, mutation.mutated_node)
         source = tree.code_for_node(mutated)
-        change = _change(tree.code_for_node(node), source)
+        original = tree.code_for_node(node)
+        if changes_only_a_message(original, source):
+            continue
+        change = _change(original, source)
         name = f"{path.stem}.{function.__qualname__}: {change}"
         span = mutation.source_span
         yield Mutant(name, function, span.start_line if span else 0, source)
@@ -62,7 +71,7 @@ def _functions(owner, nodes) -> Iterator[tuple[libcst.FunctionDef, FunctionType]
             yield from _functions(vars(owner)[node.name.value], node.body.body)
         elif isinstance(node, libcst.FunctionDef):
             function = vars(owner)[node.name.value]
-            for inside in ("fget", "func", "__wrapped__"):
+            for inside in ("fget", "func", "__func__", "__wrapped__"):
                 function = getattr(function, inside, function)
             yield node, function
 

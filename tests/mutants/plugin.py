@@ -9,18 +9,15 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import tomllib
 from collections import defaultdict
 from pathlib import Path
 
 import pytest
-from mutmut.configuration import config as settings
 
+from tests.mutants.area import Area
 from tests.mutants.mutant import Mutant, mutants_of
 from tests.mutants.verdict import complaints
 
-REASONS = Path(__file__).with_name("survivors.toml")
-CACHE = "mutants/caught"
 LONGEST = 5  # seconds of the processor; then a mutant counts as an endless loop
 SURVIVED, BROKEN, CAUGHT = range(3)  # exit codes of a forked process
 
@@ -29,18 +26,20 @@ Reach = dict[tuple[str, int], dict[pytest.Item, None]]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--area", required=True)
     parser.addoption("--only", default="")
     parser.addoption("--again", action="store_true")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.args = settings().pytest_add_cli_args_test_selection
-    config.option.markexpr = "not hypothesis"
+    config.args = Area.load(config.option.area).tests
+    config.option.markexpr = "not hypothesis and not slow"
 
 
 def pytest_runtestloop(session: pytest.Session) -> bool:
     config = session.config
-    reach = _run_unchanged(session.items)
+    area = Area.load(config.option.area)
+    reach = _run_unchanged(session.items, area)
     if session.testsfailed:
         return True
     if not _pass_in_fork(session.items):
@@ -48,28 +47,27 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
     only = config.option.only
     mutants = [
         mutant
-        for path in settings().source_paths
+        for path, names in area.sources.items()
         if path.stem.startswith(only.partition(".")[0])
-        for mutant in mutants_of(path)
+        for mutant in mutants_of(path, names)
         if mutant.name.startswith(only)
     ]
-    caught = set(config.cache.get(CACHE, []))
+    cache_key = f"mutants/{config.option.area}"
+    caught = set(config.cache.get(cache_key, []))
     due = [one for one in mutants if not (config.option.again and one.name in caught)]
     print(f"\n{len(due)} mutants to try", flush=True)
     survivors = [one.name for one in due if _pass_in_fork(_tests_of(one, reach), one)]
     caught = caught.union(one.name for one in due).difference(survivors)
-    config.cache.set(CACHE, sorted(caught))
-    groups = tomllib.loads(REASONS.read_text())["survivors"]
-    explained = [name for one in groups if one["reason"] for name in one["mutants"]]
-    for complaint in complaints(len(mutants), survivors, explained, only):
+    config.cache.set(cache_key, sorted(caught))
+    for complaint in complaints(len(mutants), survivors, area.explained, only):
         print(complaint)
         session.testsfailed += 1
     print(f"the tests catch {len(mutants) - len(survivors)} of {len(mutants)} mutants")
     return True
 
 
-def _run_unchanged(tests: list[pytest.Item]) -> Reach:
-    files = {str(path.resolve()) for path in settings().source_paths}
+def _run_unchanged(tests: list[pytest.Item], area: Area) -> Reach:
+    files = {str(path.resolve()) for path in area.sources}
     reach: Reach = defaultdict(dict)
 
     def trace(frame, *_):

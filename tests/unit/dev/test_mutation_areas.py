@@ -1,0 +1,37 @@
+"""The configuration of dev.mutants, which CI does not run."""
+
+from __future__ import annotations
+
+import importlib
+from operator import attrgetter
+
+import pytest
+
+from etcdops.paths import ROOT
+from tests.mutants.area import AREAS, Area
+from tests.mutants.messages import changes_only_a_message
+
+
+@pytest.mark.parametrize("name", sorted(file.stem for file in AREAS.glob("*.toml")))
+def test_area_names_existing_functions_and_tests(name: str) -> None:
+    area = Area.load(name)
+    for path, names in area.sources.items():
+        module = importlib.import_module(".".join(path.with_suffix("").parts))
+        assert all(attrgetter(function)(module) for function in names)
+    assert [test for test in area.tests if not (ROOT / test).exists()] == []
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_wording"),
+    [
+        ("f('is damaged')", "f('XXis damagedXX')", True),
+        ("f(f'{path} is damaged')", "f(None)", True),
+        ("f(x, hint=HINT)", "f(x)", True),
+        ("run.ui.warn(text)", "run.ui.warn(None)", True),
+        ("f('is damaged', kind='no-data')", "f('is damaged', kind=None)", False),
+        ("f(f'{name}.db')", "f(None)", False),
+        ("if x: ui.warn(text)", "if not x: ui.warn(text)", False),
+    ],
+)
+def test_only_changes_of_wording_are_exempt(before, after, is_wording) -> None:
+    assert changes_only_a_message(before, after) == is_wording
