@@ -180,7 +180,10 @@ def backup_by_wrong_clock(walk: Walk) -> tuple[str, str]:
     walk.clients.go_on()
     walk.inv("backup").ok()
     status = walk.inv("status")
-    for false_alarm in (phrase("has lost writes"), phrase("had lost writes")):
+    for false_alarm in (
+        phrase("has lost writes"),
+        phrase("after the cluster lost writes"),
+    ):
         assert false_alarm not in status.stderr, status
     walk.inv("restore", "latest", "--dry-run").ok()
     return "a backup by a wrong clock", "done"

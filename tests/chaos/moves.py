@@ -251,7 +251,7 @@ def away_during_a_restore(walk: Walk) -> tuple[str, str]:
     walk.project.write()
     for name in away:
         walk.hosts.lab.on(name)
-    in_old_cluster = phrase("still in the cluster from before")
+    in_old_cluster = phrase("still belongs to the old cluster")
     walk.hosts.eventually(lambda: in_old_cluster in walk.inv("status").stderr, PATIENCE)
     for name in away:
         walk.inv("add-member", name, "--yes").ok()

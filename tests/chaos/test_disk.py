@@ -112,7 +112,9 @@ def test_corrupted_member_is_detected_and_replaced(ours: Project, five: Hosts) -
             done = ours.inv("check-data", "--json")
             done.failed(5, "docs/night.md#check-data")
             assert done.json()["minority"] == ["etcd02"]
-            ours.inv("restart").failed(5, phrase("other data than"), "etcd01, etcd03")
+            ours.inv("restart").failed(
+                5, phrase("different data from the majority"), "etcd01, etcd03"
+            )
             five.sh("etcd02", "systemctl stop etcd")
             assert ours.inv("backup", "--json").ok().json()["member"] != "etcd02"
             ours.inv("replace-member", "etcd02", "--yes").ok()

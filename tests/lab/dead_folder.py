@@ -128,7 +128,7 @@ class History:
             assert not target.exists()
         else:
             revision = named_revision(done)
-            bump = BUMP if phrase("revision is raised") in done.stdout else 0
+            bump = BUMP if phrase("revision was bumped") in done.stdout else 0
             assert keys_in(target) == (revision + bump, self.states[revision])
         return done
 

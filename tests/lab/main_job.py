@@ -51,7 +51,7 @@ def main_job(project: Project, lost: str = "etcd01", new: str = "etcd02") -> Non
     project.inv("backup").ok()
 
     with ArchiverProcess(project) as archiver:
-        archiver.says(phrase(f"the WAL comes from {lost}"))
+        archiver.says(phrase(f"reading the WAL from {lost}"))
         kept.fill(project, "only-in-the-wal", name=lost)
         project.etcdctl(lost, "del /large/0")
         before = everything(project, lost)

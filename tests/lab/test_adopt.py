@@ -37,7 +37,7 @@ held=$(pgrep -f /usr/local/sbin/cp | head -n 1)
 kill -KILL $(ps -o ppid= -p $held) $held
 rm -f /run/etcdops-hold /usr/local/sbin/cp
 """
-TAKE_OVER = phrase("take over the etcd")
+TAKE_OVER = phrase("take over the existing etcd")
 NOT_TO_START = (
     "systemctl is-active etcd; systemctl is-enabled etcd; pgrep -x etcd; true"
 )
@@ -147,7 +147,7 @@ def test_guide_cluster_is_taken_over_without_lost_writes(
     assert "# ours\nssh:\n" in (ours.directory / "config.yaml").read_text()
     assert {
         "what": "fancy",
-        "why": phrase("etcd does not know it"),
+        "why": phrase("etcd does not recognize it"),
         "members": [*NAMES],
     } in document["left"]
     assert document["ca_keys"] == {"ca": f"etcd01:/{guide.CERT}/ca-key.pem"}
@@ -218,7 +218,7 @@ def test_custom_layout_is_taken_over_without_the_ca_key(
         for subject, consequence in (
             ("log-outputs /data/etcd.log", phrase("replaced by the journal")),
             ("ExecStartPre=/bin/true", phrase("will be removed; to keep it")),
-            (guide.UNNAMED, phrase("clients cannot use it")),
+            (guide.UNNAMED, phrase("clients will no longer be able to use it")),
             (phrase("clients and peers"), phrase("certificates stay")),
         ):
             assert any(subject in line and consequence in line for line in said.lines)
@@ -317,12 +317,12 @@ def test_adopt_with_authentication_needs_the_root_password(
     skeleton(ours)
     before = hosts.listing()
     task = ("adopt", f"--hosts={guide.ALL[0]}")
-    ours.inv(*task).failed(1, phrase("no user is set"), "auth.user")
+    ours.inv(*task).failed(1, phrase("no user is configured"), "auth.user")
     with (ours.directory / "config.yaml").open("a") as file:
         file.write("auth: {user: root}\n")
     ours.inv(*task).failed(2, "ETCDOPS_ETCD_PASSWORD")
     ours.env = {"ETCDOPS_ETCD_PASSWORD": "wrong"}
-    ours.inv(*task).failed(1, phrase("etcd does not accept the password"))
+    ours.inv(*task).failed(1, phrase("etcd rejected the password"))
     assert hosts.listing() == before
     ours.env = {"ETCDOPS_ETCD_PASSWORD": "Ad0pt-ed"}
     hosts.eventually(lambda: ours.inv(*task).code == 0)

@@ -15,7 +15,7 @@ from tests.lab.conftest import NewProject
 from tests.phrases import phrase
 from tests.stores.conftest import age
 
-MISFIT = phrase("the secret key of none")
+MISFIT = phrase("has no secret key for any of")
 
 
 @pytest.mark.slow
@@ -56,10 +56,10 @@ def test_backups_resume_after_the_age_key_is_replaced(
     kept.fill(cluster, "after")
     assert {"backup", "drill"} <= upkeep(5)
     cluster.inv("status").failed(
-        5, phrase("identity cannot read"), "inv backup --new-store"
+        5, phrase("identity cannot decrypt"), "inv backup --new-store"
     )
     warnings = cluster.inv("snapshot.list").ok().stderr
-    unreadable = phrase("is encrypted for another key")
+    unreadable = phrase("is encrypted for a different key")
     for name in re.findall(rf"(\S+)\.db\.age {unreadable}", warnings):
         for path in tmp_path.glob(f"backups/{name}.*"):
             path.unlink()

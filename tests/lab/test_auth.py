@@ -16,7 +16,7 @@ from tests.phrases import phrase
 
 BY_CERTIFICATE = phrase(" with a certificate")
 NOTHING_TO_DO = phrase("nothing to do")
-NO_USER = phrase("no user is set")
+NO_USER = phrase("no user is configured")
 ROLLED_BACK = phrase("is off, as before")
 # Wraps etcdctl, and records the arguments of every process on the host.
 SPY = """#!/bin/sh
@@ -112,7 +112,7 @@ def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
     ]
     assert open_.inv("auth-enable", "--dry-run").ok().lines == before
     open_.refuses(
-        3, phrase("refuses clients"), task=["auth-enable"], kind="no-terminal"
+        3, phrase("will reject clients"), task=["auth-enable"], kind="no-terminal"
     )
     assert not is_on(open_)
     assert open_.inv("auth-disable", "--yes").ok().stdout.startswith(NOTHING_TO_DO)
@@ -128,7 +128,7 @@ def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
     assert open_.inv("auth-disable", "--dry-run").ok().lines == [
         "etcd01  etcdctl auth disable"
     ]
-    open_.inv("auth-disable").failed(3, phrase("with a certificate of its CA"))
+    open_.inv("auth-disable").failed(3, phrase("with a certificate from its CA"))
     assert "no-terminal" in open_.refusal_kinds()
     assert is_on(open_)
     open_.inv("auth-disable", "--yes").ok()
@@ -152,7 +152,9 @@ def test_auth_enable_rolls_back_if_verification_fails(
     open_: Project, hosts: Hosts
 ) -> None:
     hosts.put("etcd03", "/usr/local/sbin/etcdctl", BROKEN)
-    done = open_.inv("auth-enable", "--yes").failed(1, phrase("was not turned on"))
+    done = open_.inv("auth-enable", "--yes").failed(
+        1, phrase("could not turn authentication on")
+    )
     assert ROLLED_BACK in done.stderr.splitlines()[-1]
     hosts.sh("etcd03", "rm /usr/local/sbin/etcdctl")
     assert not is_on(open_)
@@ -171,8 +173,8 @@ def test_killed_auth_enable_causes_no_lockout(open_: Project, hosts: Hosts) -> N
     hosts.each("cp -a /etc/etcd/ssl/server.pem /etc/etcd/ssl/client.pem")
     kept = open_.directory / "pki/etcdops-rescue"
     assert kept.stat().st_mode & 0o777 == 0o600
-    open_.inv("get", "/any").failed(1, phrase("authentication is on"))
-    interrupted = phrase("an earlier run that was interrupted")
+    open_.inv("get", "/any").failed(1, phrase("authentication is enabled"))
+    interrupted = phrase("an earlier, interrupted run")
     done = open_.inv("auth-enable", "--yes").failed(1, interrupted)
     assert ROLLED_BACK in done.stderr.splitlines()[-1]
     assert not is_on(open_)
@@ -297,7 +299,7 @@ def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> N
     secure.inv("put", "/kept/later", "x").ok()
     secure.inv("auth-disable", "--yes").ok()
     done = secure.inv("restore", "latest", "--yes").ok()
-    assert phrase("is on in this snapshot") in done.stderr
+    assert phrase("is enabled in this snapshot") in done.stderr
     assert is_on(secure)
     assert "/kept/later" not in kept.keys(secure)
     assert secure.inv("status", "--json").ok().json()["healthy"]
@@ -349,7 +351,7 @@ def test_tls_cluster_accepts_a_password_login(secure: Project, hosts: Hosts) -> 
             ["backup"],
         ):
             done = secure.inv(*task).failed(1)
-            rejected = phrase("etcd does not accept the password")
+            rejected = phrase("etcd rejected the password")
             assert rejected in done.stderr.splitlines()[-1]
         secure.env = {WORD: "0ps"}
         assert secure.inv("get", "/kept/first/more0").ok().stdout == "first"
@@ -364,7 +366,7 @@ def test_tls_cluster_accepts_a_password_login(secure: Project, hosts: Hosts) -> 
     secure.env = {WORD: "0ps"}
     with secure.changed("auth", user="ops"):
         secure.inv("get", "/kept/first/more0").failed(
-            1, phrase("has no permission for this")
+            1, phrase("does not have permission to do this")
         )
     secure.env = {}
 

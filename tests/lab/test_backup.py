@@ -33,8 +33,8 @@ SEED = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
 NEXT_MEMBER = phrase("trying the next member")
 NO_QUORUM = phrase("no member can commit")
 WRONG_CHECKSUM = phrase("is damaged: the SHA-256")
-TRUNCATED = phrase("is truncated")
-NOT_AS_IN_MANIFEST = phrase("is not the file that")
+TRUNCATED = phrase("is truncated:")
+NOT_AS_IN_MANIFEST = phrase("does not match its manifest")
 LEFTOVERS = (
     "ls -d /dev/shm/.etcdops-* /var/tmp/.etcdops-* /var/lib/etcd/.etcdops-*"
     " 2>/dev/null; pgrep -af '[e]tcdctl.*snapshot|[e]tcd .*--name replay'; true"

@@ -150,7 +150,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         "reach",
         "error",
         "etcd01",
-        ["etcd02", "2380", phrase("no answer within"), phrase("in every firewall")],
+        ["etcd02", "2380", phrase("no response within"), phrase("in every firewall")],
     ),
     "packets rejected": (
         firewall("tcp dport 2380 reject with icmp type host-unreachable"),
@@ -164,7 +164,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         "reach",
         "warning",
         "etcd03",
-        ["etcd02", "2379", phrase("no answer within")],
+        ["etcd02", "2379", phrase("no response within")],
     ),
     "bash without /dev/tcp": (
         instead("etcd02", "bash", NO_TCP),
@@ -206,7 +206,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         "machine",
         "error",
         "etcd02",
-        ["/usr/local/bin/etcd", phrase("is read-only, and")],
+        ["/usr/local/bin/etcd", phrase("is read-only, but")],
     ),
     "etcd of the distribution": (  # an unresponsive binary named etcd
         on("etcd02", FOREIGN, "systemctl stop etcd; rm /usr/bin/etcd"),

@@ -80,7 +80,7 @@ def test_writes_are_attributed_to_their_clients(open_: Project, hosts: Hosts) ->
 def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) -> None:
     """One application uses a certificate, the other the JSON gateway and a password."""
     done = open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
-    assert phrase("can do everything, as every client") in done.lines[-1]
+    assert phrase("has full access, like every client") in done.lines[-1]
     open_.inv("client.add", "patroni").ok()
     directory = open_.directory / "pki/clients"
     assert Gateway(directory / "patroni").put("/other") == ""
@@ -88,7 +88,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
     open_.inv("auth-enable", "--yes").ok()
     summary = open_.inv("client.add", "patroni").ok().lines[-1]
     assert "/service/" in summary
-    assert phrase("can do everything") not in summary
+    assert phrase("has full access") not in summary
     assert (directory / "patroni/password").read_text().strip() in (
         directory / "patroni/patroni.yaml"
     ).read_text()
@@ -136,7 +136,7 @@ def test_a_revoked_application_is_refused_by_every_member(
     new.inv("client.revoke", "shop", "--yes").ok()
     older = (new.directory / "pki/revoked.crl").read_bytes()
     done = new.inv("client.revoke", "blog", "--yes").ok()
-    assert phrase(f"{', '.join(NAMES)} refuse its certificate") in done.stdout
+    assert phrase(f"its certificate is rejected by {', '.join(NAMES)}") in done.stdout
     # The store lists all of its certificates, so none can have been missed.
     assert phrase("new one is not revoked") not in done.stdout
     assert hosts.each(PROCESS) == before

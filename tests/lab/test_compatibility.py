@@ -126,7 +126,7 @@ def test_first_revocation_restarts_the_members(old_cluster: Project) -> None:
     settled(old_cluster)
     assert old_cluster.hosts.each(process) == before
     done = old_cluster.inv("client.revoke", "shop", "--yes").ok()
-    assert phrase(f"{', '.join(NAMES)} refuse its certificate") in done.stdout
+    assert phrase(f"its certificate is rejected by {', '.join(NAMES)}") in done.stdout
     assert not before.items() & old_cluster.hosts.each(process).items()
     settled(old_cluster)
 
@@ -144,7 +144,7 @@ def test_removed_member_loses_access_after_a_restart(old_cluster: Project) -> No
     before = hosts.each(process, others)
     done = old_cluster.inv("remove-member", "etcd03", "--yes").ok()
     assert hosts.each(process, others) == before
-    assert phrase(f"still give access to {', '.join(others)}") in done.stderr
+    assert phrase(f"still grant access to {', '.join(others)}") in done.stderr
     assert "inv deploy" in done.stderr
     # In a cluster of two, no member could restart.
     old_cluster.inv("add-member", "etcd03", "--address=198.18.40.103").ok()

@@ -59,7 +59,7 @@ LOST_WRITES = phrase("has lost writes that")
 
 def reads_from(name: str) -> str:
     """Return the line with which the archiver reports its source."""
-    return phrase(f"the WAL comes from {name}")
+    return phrase(f"reading the WAL from {name}")
 
 
 @pytest.mark.timeout(400)
@@ -78,7 +78,7 @@ def test_cluster_is_restored_from_the_bucket_alone(
     old = project(backup=backup)
     old.env |= LOGIN
     old.inv("deploy").ok()
-    old.inv("status").failed(5, phrase("no WAL of this cluster"))
+    old.inv("status").failed(5, phrase("no WAL for this cluster"))
     with ArchiverProcess(old, s3.bucket) as archiver:
         archiver.catches_up()
         kept.fill(old, "early")
@@ -104,7 +104,7 @@ def test_cluster_is_restored_from_the_bucket_alone(
     changes = new.inv("snapshot.changes", "--since=1h", "--json").ok().json()["changes"]
     assert ("deleted", 33) in [(one["change"], one["count"]) for one in changes]
     done = new.inv("restore", "latest", "--yes").ok()
-    assert phrase("has all writes until") in done.stderr
+    assert phrase("contains all writes up to") in done.stderr
     assert everything(new) == last
     assert new.etcdctl("etcd01", "user list").split() == ["anna", "berta"]
     assert "TTL(3000s)" in new.etcdctl("etcd01", f"lease timetolive {lease}")
@@ -158,7 +158,7 @@ def test_archive_survives_member_store_and_archiver_failures(
         assert len(cluster.inv("snapshot.list", "--json").json()["stored_log"]) == 1
         archiver.process.signal(signal.SIGINT)
         archiver.process.end().ok()
-    stale = phrase("the WAL archive ends")
+    stale = phrase("the newest archived WAL is")
     hosts.eventually(lambda: stale in cluster.inv("status").stderr, 90)
     assert stale in cluster.inv("doctor").failed(5).stdout
 
@@ -214,7 +214,7 @@ def test_archive_handles_uncommitted_writes_and_raft_snapshots(
     cluster.inv("compact", "--keep=0").ok()
     cluster.inv("backup").ok()
     pruned = cluster.inv("snapshot.prune", "--keep=1").ok()
-    assert phrase("leads on from it") in pruned.stdout
+    assert phrase("WAL replay starts from it") in pruned.stdout
     hosts.bare()
     cluster.inv("restore", f"--at={early:%Y-%m-%dT%H:%M:%SZ}", "--yes").ok()
     assert everything(cluster) == then
@@ -312,7 +312,7 @@ def test_archiver_detects_rollbacks_and_new_cluster_ids(
         at = f"--at={lost_at:%Y-%m-%dT%H:%M:%SZ}"
         assert "a0" not in cluster.inv("get", kept.PREFIX, "--prefix", at).stdout
         done = cluster.inv("restore", "latest", "--yes").ok()
-        assert phrase(f"{later} is newer, but the cluster") in done.stderr
+        assert phrase(f"{later} is newer, but was taken after") in done.stderr
         assert everything(cluster) == before
         assert "lost0" in cluster.inv("get", kept.PREFIX, "--prefix", at).ok().stdout
 

@@ -130,7 +130,9 @@ def test_files_of_a_store_or_another_cluster_stay(
         sed 's/"test"/"other"/' /etc/etcd/identity.json >{other}/identity.json""",
     )
     done = new.inv(*DESTROY, "--delete-data").ok()
-    assert "aside-other" + phrase(" stays, with data") in done.stderr
+    assert (
+        "aside-other" + phrase(" is kept, because it contains a store") in done.stderr
+    )
     left = hosts.sh(FIRST, f"ls -d {backups}/* /var/lib/etcd*/*").split()
     assert left == [f"{namesake}.db", f"{namesake}.json", "/var/lib/etcd/aside-other"]
 
@@ -158,7 +160,9 @@ def test_destroy_refuses_when_unsafe_and_keeps_foreign_files(
         new.refuses(1, "inv stop", "inv destroy", task=DESTROY)
 
     done = new.inv(*DESTROY).ok()
-    assert "/etc/etcd" + phrase(" stays, with the files") in done.stderr
+    assert (
+        "/etc/etcd" + phrase(" is kept, because it contains unmanaged") in done.stderr
+    )
     assert hosts.sh(FIRST, "ls /etc/etcd /opt").split() == [
         "/etc/etcd:",
         "notes",

@@ -78,14 +78,14 @@ def test_unit_guard_does_not_follow_the_wal_link(
     hosts.put("etcd01", paths.UNIT, earlier, 0o644)
     hosts.sh("etcd01", "rm /etc/etcd/written.sha256")  # earlier releases had none
     plan = ours.inv("deploy", "--dry-run").ok()
-    assert phrase("so it will be removed") not in plan.stderr
+    assert phrase("and will be removed") not in plan.stderr
     assert ours.inv("deploy", "--json").ok().json()["restarted"] == []
     assert hosts.sh("etcd01", f"cat {paths.UNIT}") == unit
     ours.inv("verify", "--", "-k", "data_is_gone").ok()
 
     hosts.sh("etcd01", f"systemctl stop etcd; mv {paths.WAL_DIR}/*.wal /disks")
     hosts.sh("etcd01", f"! systemctl start etcd && ! ls {paths.WAL_DIR}/*.wal")
-    ours.inv("status").failed(5, "etcd01: ", phrase("log are gone"))
+    ours.inv("status").failed(5, "etcd01: ", phrase("its WAL files are missing"))
     ours.inv("replace-member", "etcd01", "--yes").ok()
 
     needs = "AssertPathExists=/disks/other"

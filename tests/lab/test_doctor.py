@@ -284,7 +284,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         "reach",
         "warning",
         "etcd03",
-        ["etcd02", "2379", phrase("no answer within"), phrase("in every firewall")],
+        ["etcd02", "2379", phrase("no response within"), phrase("in every firewall")],
     ),
     "small MTU": (
         small_packets_only,

@@ -67,7 +67,7 @@ def peers(hosts: Hosts, name: str) -> set[str]:
 
 def closed(port: int, firewall: str = "firewalld") -> str:
     """Return the fragment that identifies a closed port and its firewall."""
-    return phrase(f"{firewall} keeps port {port} closed")
+    return phrase(f"{firewall} blocks port {port}")
 
 
 def refused(project: Project, task: Sequence[str], *words: str) -> Done:
@@ -81,11 +81,11 @@ def refused(project: Project, task: Sequence[str], *words: str) -> Done:
 
 
 def type_advice(hosts: Hosts, done: Done) -> None:
-    pattern = rf"(?m)^\w+: ([\w, ]+): .*; {phrase('on that host: ')}([^;\n]+)"
-    advice = re.findall(pattern, done.stderr)
+    """Run the commands that the hints recommend, each on the host that it names."""
+    advice = re.findall(r"(?m)^\w+: .*; on (etcd\d+): ([^;\n]+)", done.stderr)
     assert advice, done
-    for names, command in advice:
-        hosts.each(command, names.split(", "))
+    for name, command in advice:
+        hosts.sh(name, command)
 
 
 def firewall_of_init(project: Project) -> object:
@@ -251,7 +251,7 @@ def test_rules_handle_ipv6_dns_names_and_a_failed_join(
 
     with new.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
         done = new.inv("add-member", THIRD, third)
-        done.failed(4, phrase("Open ports"), phrase("cluster is as before"))
+        done.failed(4, phrase("Open ports"), phrase("the cluster is unchanged"))
     assert hosts.sh(THIRD, "firewall-cmd --list-rich-rules") == ""
     assert new.inv("deploy", "--json").ok().json()["changes"] == []
 

@@ -133,7 +133,7 @@ def test_interrupted_run_leaves_the_cluster_as_it_was(
     assert len(listed(ours, "etcd01")) == 4
     run.signal(signal.SIGINT)
     held.release()
-    run.end().failed(130, phrase("the cluster is as before"))
+    run.end().failed(130, phrase("the cluster is unchanged"))
     untouched(ours, before)
     assert five.sh("etcd04", REMAINS) == CLEAN
 
@@ -168,7 +168,7 @@ def test_member_added_by_hand_is_completed_or_removed(
     is_whole(ours, five, *NAMES, "etcd04")
     begin(f"etcd05 --peer-urls=https://{address('etcd05')}:2380")
     done = ours.inv(*add("etcd05")).ok()
-    assert phrase("an earlier run has begun to add") in done.stderr
+    assert phrase("an earlier run started adding") in done.stderr
     is_whole(ours, five, *NAMES, "etcd04", "etcd05")
 
 

@@ -51,7 +51,7 @@ def test_a_second_ca_survives_upkeep_and_is_taken_over(project: NewProject) -> N
     edited = new.hosts.each(f"cat {paths.CLIENT_CA}")
     new.inv("config", "pki.names", "[etcd.example.net]").ok()  # makes a renewal due
     loss = ("etcd01, etcd02, etcd03", paths.CLIENT_CA, "CN=Company")
-    new.inv("upkeep").failed(5, *loss, phrase("left to you: ") + "by-hand")
+    new.inv("upkeep").failed(5, *loss, phrase("jobs that need attention: ") + "by-hand")
     assert new.hosts.each(f"cat {paths.CLIENT_CA}") == edited
     assert shown(new) == issued(new)
     greet(new, "etcd03", "etcd.example.net")
@@ -107,7 +107,7 @@ def test_edited_files_survive_upkeep_and_are_backed_up(project: NewProject) -> N
     )
     look = "ls -lR --full-time /etc/etcd /etc/systemd/system /usr/local/lib"
     before = new.hosts.sh("etcd01", look)
-    mode = phrase("with mode ") + "640"
+    mode = phrase("and mode ") + "640"
     named = ("lb.example", mode, paths.BACKUP_TIMER, paths.TIMES, "999", "3G")
     new.inv("upkeep").failed(5, *named)
     assert new.hosts.sh("etcd01", look) == before

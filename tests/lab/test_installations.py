@@ -29,7 +29,7 @@ FIRST = NAMES[0]
 DATABASES = "find /var/lib/etcd /data -path '*/member/snap/db' 2>/dev/null; true"
 OUR_DATABASE = "/var/lib/etcd/default.etcd/member/snap/db"
 PID = "systemctl show -P MainPID etcd"
-V2_WARNING = phrase("API v2")
+V2_WARNING = phrase("keys of the v2 API")
 
 
 @pytest.fixture
@@ -151,7 +151,10 @@ def test_advice_makes_a_default_single_member_adoptable(
     if has_no_name:
         rename = f"echo ETCD_NAME=etcd01 >>{kind.variables}"
         bare.sh(FIRST, f"{rename}; systemctl restart etcd")
-    opens_port = phrase("other hosts will reach it") in ours.inv(*adopt).ok().stdout
+    opens_port = (
+        phrase("other hosts will also be able to reach it")
+        in ours.inv(*adopt).ok().stdout
+    )
     assert opens_port == (kind is HARD_WAY)
     ours.inv("deploy").ok()
     assert old_client_reads(bare, kind)

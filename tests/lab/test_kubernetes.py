@@ -80,7 +80,7 @@ def ways_back(ours: Project, *flags: str) -> list[list[str]]:
     printed = ours.inv("snapshot.changes", *flags).ok().stdout
     print(printed)
     advice = printed.partition(phrase("to go back to before"))[2]
-    ready = advice.partition(phrase("etcd cannot tell"))[0]
+    ready = advice.partition(phrase("etcd cannot distinguish"))[0]
     _, first, *_, whole = ready.splitlines()
     return [shlex.split(line)[1:] for line in (first, whole)]
 

@@ -369,7 +369,7 @@ def test_cut_and_heal_fail_on_a_host_that_is_off(site: Site) -> None:
     site.lab.off(ONE)
     for act in (site.lab.cut, site.lab.heal):
         with pytest.raises(
-            OpsError, match=f"{ONE}: .*" + phrase("has no network to cut")
+            OpsError, match=f"{ONE}: .*" + phrase("cannot be disconnected")
         ):
             act(ONE)
 

@@ -18,7 +18,7 @@ from tests.phrases import phrase
 def test_leadership_moves_to_the_requested_member(cluster: Project, name: str) -> None:
     before = leads(cluster)
     done = cluster.inv("move-leader", f"--to={name}").ok()
-    unchanged = phrase("leads already")
+    unchanged = phrase("is already the leader")
     assert (unchanged in done.stdout) == (before == name)
     assert leads(cluster) == name
     assert unchanged in cluster.inv("move-leader", f"--to={name}").ok().stdout

@@ -79,7 +79,7 @@ def test_member_is_removed_without_losing_writes(
         done = ours.inv("remove-member", name, "--yes").ok()
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
-    assert phrase("stops when either of them is down") in done.stderr
+    assert phrase("will stop if either is down") in done.stderr
     assert writer.lost(without=[address(name)]) == {}
     assert hosts.sh(name, REMAINS) == CLEAN
     others = sorted(set(NAMES) - {name})
@@ -290,7 +290,7 @@ def test_revoked_client_and_removed_member_lose_access(
     keep_certificates(hosts, "etcd03")
     assert len(let_in(new, "etcd03")) >= 3 * 4
     done = new.inv("remove-member", "etcd03", "--yes").ok()
-    assert phrase("still give access to") not in done.stderr
+    assert phrase("still grant access to") not in done.stderr
     assert let_in(new, "etcd03") == []
     assert (
         hosts.each("systemctl show -P MainPID etcd", ["etcd01", "etcd02"]) == processes

@@ -169,7 +169,7 @@ def crash(end: str) -> Fault:
         (
             "{first}: ",
             f"the program of etcd {end}",  # from etcd-status.sh
-            phrase("it is back to "),
+            phrase("; rolled back to "),
             "{second}, {led}",
         ),
     )

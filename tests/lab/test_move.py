@@ -110,7 +110,7 @@ def test_recover_is_required_when_all_addresses_change(
     ):
         ours.inv(*task).failed(3, phrase("the hosts have new addresses"), "inv recover")
     done = ours.inv("recover", "--yes").ok()
-    assert phrase("only writes that no survivor has") in done.stderr
+    assert phrase("only writes that reached no survivor") in done.stderr
     assert ours.inv("get", "/kept").ok().lines == ["yes"]
     is_whole(ours, hosts, *NAMES)
 

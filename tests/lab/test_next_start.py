@@ -19,7 +19,7 @@ OTHERS = ("etcd02", "etcd03")
 PIDS = "systemctl show -P MainPID etcd"
 FORCE = f"echo ETCD_FORCE_NEW_CLUSTER=true >>{paths.CONF}"
 DELETE_LOG = f"rm {paths.WAL_DIR}/*.wal"
-DISK_HANGS = phrase("etcd waits for its disk")
+DISK_HANGS = phrase("etcd is waiting for its disk")
 RESTARTS = (
     ("restart",),
     ("restart", "etcd03", "--dry-run"),
@@ -170,7 +170,7 @@ def test_full_disk_frozen_disk_and_full_quota_are_reported(
     name = "etcd02"
     nearly_all = "$(($(stat -f -c '%a * %S' /disks/data) - (8 << 20)))"
     hosts.sh(name, f"fallocate -l {nearly_all} /disks/data/filler")
-    print(ours.inv("status").failed(5, f"{name}: ", phrase("or no inodes")).stderr)
+    print(ours.inv("status").failed(5, f"{name}: ", phrase("or no free inodes")).stderr)
     ours.refuses(3, task=["restart"], kind="would-not-start")
     hosts.sh(name, "rm /disks/data/filler")
 

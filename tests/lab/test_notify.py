@@ -17,7 +17,7 @@ from tests.phrases import phrase
 UNIT = "etcdops-backup.service"
 RUN = f"systemctl start {UNIT} 2>&1; systemctl show --value --property=Result {UNIT}"
 KEY = "0f1e2d3c-key"
-NO_HTTP_CLIENT = phrase("without curl or GNU wget")
+NO_HTTP_CLIENT = phrase("curl and GNU wget are both missing")
 SAID = """it's "full": $(touch /root/ran) `id` Größe %s \\n; {"a": 1} &fail=1"""
 
 

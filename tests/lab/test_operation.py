@@ -14,7 +14,7 @@ from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, Held, Hosts, Process, Project
 from tests.phrases import phrase
 
-EARLIER_COMMAND = phrase("a command of an earlier run is still running on ")
+EARLIER_COMMAND = phrase("a command from an earlier run is still running on ")
 JOURNAL = "journalctl --quiet --output=cat --identifier=etcdops --since=-10min"
 
 
@@ -102,8 +102,7 @@ def test_lock_blocks_only_changes_and_expires_after_a_kill(
     states = [past["state"] for past in cluster.inv("history", "--json").ok().json()]
     assert states.count("cut short") == 1
     assert (
-        phrase("not known whether this finished")
-        in cluster.inv("history", newest["run"]).ok().stdout
+        phrase("outcome unknown") in cluster.inv("history", newest["run"]).ok().stdout
     )
     # The next run waits for the command left on etcd02, and needs no --break-lock.
     again = cluster.start("install")

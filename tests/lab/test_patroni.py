@@ -470,6 +470,6 @@ def test_advice_restores_a_primary_after_a_node_stops(
     hosts.eventually(lambda: postgres.is_read_only() and postgres.can_fail_over(), 90)
     hosts.sh(postgres.primary, stop)
     left = after_outage(postgres, "recover")
-    assert phrase("if a node is lost for good") in left
+    assert phrase("if a node is permanently lost") in left
     assert "inv doctor" in left
     has_primary_again(postgres, postgres.advice())

@@ -29,7 +29,7 @@ def test_podman_etcd_supports_backups_but_not_restart(
     skeleton(ours)
     hosts.eventually(lambda: ours.inv("adopt", address(HOST), "--dry-run").code == 0)
     adopted = ours.inv("adopt", address(HOST)).ok()
-    assert "Podman" + phrase(" goes on to run it") in adopted.stdout
+    assert "Podman" + phrase(" continues to run it") in adopted.stdout
     ours.inv("status").ok()
     ours.inv("snapshot.schedule").ok()
     hosts.sh(HOST, "systemctl start etcdops-backup etcdops-times")

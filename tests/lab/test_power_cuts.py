@@ -22,7 +22,7 @@ from tests.phrases import phrase
 CUTS = int(os.environ.get("ETCDOPS_DAMAGE_SAMPLE", "10"))
 FIRST_SEED = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
 
-NOTHING_LOST = phrase("nothing is lost that the WAL has")
+NOTHING_LOST = phrase("nothing is lost from the WAL")
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180 + 90 * CUTS)]
 

@@ -54,7 +54,7 @@ def test_killed_reboot_resumes_with_remaining_hosts_and_loses_no_write(
         done = cluster.inv(*command).ok()
     assert len(first) == 1
     assert sorted(done.json()["rebooted"]) == sorted({*NAMES} - first)
-    assert phrase("has rebooted the others") in done.stderr
+    assert phrase("an earlier run rebooted the other hosts") in done.stderr
     assert rebooted() == {*NAMES}
     assert set(hosts.each("cat /root/patched").values()) == {"before"}
     assert writer.lost() == {}

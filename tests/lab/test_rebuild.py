@@ -34,7 +34,7 @@ OWN = phrase("the database's ")
 FIRST = phrase("the first entry of the WAL")
 UNPROVEN = phrase("was restored from")
 NOTHING_LOST = phrase("nothing is lost")
-CONFIRMED = phrase("that the database still has")
+CONFIRMED = phrase("in the database, up to revision")
 TORN = phrase("only partly written")
 # Run as nobody, without capabilities, but as the owner of root's files.
 NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
@@ -86,7 +86,7 @@ def test_damaged_data_directory_is_rebuilt_into_a_snapshot(
         assert keys_of(etcd) == (history.last, history.states[history.last])
         refused = inv(tmp_path, "snapshot.rebuild", "restored", "other.db")
     assert refused.returncode == 3
-    assert phrase("a running etcd holds") in refused.stderr
+    assert phrase("a running etcd is using") in refused.stderr
 
 
 # Damage, starting point, number of lost revisions, and expected message.
@@ -95,14 +95,14 @@ CASES = [
         [dead.spoil_freelist, dead.lose_snap_files],
         FIRST,
         0,
-        phrase("leads to the same keys"),
+        phrase("produces the same keys"),
     ),
     ([dead.zero_inside_a_value], FIRST, 0, CONFIRMED),
     ([dead.change_a_value], FIRST, 0, phrase("differs from the result in ") + "1 "),
-    ([dead.lose_last_record], FIRST, 0, phrase("lead to different states")),
-    ([dead.cut_database], FIRST, 0, phrase("latest commit") + phrase(" is not used")),
+    ([dead.lose_last_record], FIRST, 0, phrase("produce different states")),
+    ([dead.cut_database], FIRST, 0, phrase("not use ") + OWN + phrase("latest commit")),
     ([dead.lose_database, dead.tear_wal], FIRST, 1, TORN),
-    ([dead.damage_wal], OWN, 0, phrase("the WAL has the entries")),
+    ([dead.damage_wal], OWN, 0, phrase("the WAL contains entries")),
     (
         [dead.zero_a_page, dead.damage_wal],
         FIRST,
@@ -164,7 +164,7 @@ def test_a_snapshot_of_another_cluster_is_refused(
     twin.peer = history.etcd.peer
     twin.flags[1:] = history.etcd.flags[1:]
     causes = {
-        stranger.data: phrase("has other members"),
+        stranger.data: phrase("its member IDs do not match"),
         twin.data: phrase("last write is not in"),
     }
     for other in (stranger, twin):
@@ -222,7 +222,10 @@ def test_deletion_is_undone_after_the_first_wal_file_is_purged(tmp_path: Path) -
     rebuild = "snapshot.rebuild", "--data=data/member"
     run(*rebuild, "--to=recent.db", f"--revision={recent[0]}")
     assert keys_in(tmp_path / "recent.db") == raised(recent)
-    causes = {before[0]: phrase("from before that"), 999: phrase("reaches only")}
+    causes = {
+        before[0]: phrase("taken before that revision"),
+        999: phrase("reaches only"),
+    }
     for revision, why in causes.items():
         assert (
             why in run(*rebuild, "--to=no.db", f"--revision={revision}", code=3).stderr

@@ -105,9 +105,9 @@ def test_the_previous_commit_repairs_and_checks_the_latest(
     recording = recordings(version)
     data = recording.copy(-1, tmp_path / "data")
     said = rebuild(recording, data)
-    assert phrase("confirmed: ") + LATEST in said
+    assert phrase("confirmed: replaying from ") + LATEST in said
     assert (
-        phrase("nothing is lost") in said and phrase("revision is raised") not in said
+        phrase("nothing is lost") in said and phrase("revision was bumped") not in said
     )
     copy_small_leaf_to(data, root_of(data, b"key"))
     said = rebuild(recording, data)
@@ -198,9 +198,12 @@ def put_keys_in_place_of_leases(data: Path) -> None:
     ("damage", "cause"),
     [
         (dead.lose_meta_pages, phrase("meta pages are damaged")),
-        (lose_root_of_keys, phrase("is not used")),
-        (partial(lose_root_of_keys, position=20), phrase("is not used")),
-        (put_keys_in_place_of_leases, phrase("a page of its ") + phrase("leases")),
+        (lose_root_of_keys, phrase("not use ") + LATEST),
+        (partial(lose_root_of_keys, position=20), phrase("not use ") + LATEST),
+        (
+            put_keys_in_place_of_leases,
+            phrase("a page that holds its ") + phrase("leases"),
+        ),
     ],
 )
 def test_allow_damage_finds_keys_that_no_commit_references(
@@ -233,7 +236,7 @@ def test_without_a_database_the_wal_and_an_old_base_are_combined(
 ) -> None:
     dead.lose_database(data)
     said = rebuild(recording, data, "--allow-damage")
-    assert phrase("the database could not be read") in said
+    assert phrase("could not read the database,") in said
     assert phrase("authentication may be disabled") in said
     truth = recording.state(-1)
     # Without a key's record, a write that failed its condition looks successful.
@@ -266,7 +269,7 @@ def test_a_hole_in_the_wal_matters_only_after_the_start(
     zero_oldest_leaf(data)
     base = f"--base={recording.steps[0] / DATABASE}"
     dead.overwrite(dead.wal_in(data), 4 * PAGE, bytes(PAGE))
-    assert phrase("it is damaged in ") + "0000" in rebuild(recording, data, base)
+    assert phrase("damage found in ") + "0000" in rebuild(recording, data, base)
     assert result(data) == truth
 
     early = f"--base={recording.etcd.data.with_name('first.db')}"
@@ -284,8 +287,8 @@ def test_a_base_is_not_recommended_over_later_writes(
     base = f"--base={recording.steps[0] / DATABASE}"
     said = rebuild(recording, data, base, code=3)
     assert (
-        phrase("the database has later writes") in said
-        and phrase("restore it as it is") not in said
+        phrase("the database contains later writes") in said
+        and phrase("restore it as is") not in said
     )
     rebuild(recording, data, base, "--allow-damage")
     assert result(data).values == recording.state(-1).values

@@ -35,7 +35,7 @@ from tests.phrases import phrase
 SURVIVOR = "etcd02"
 LOST = ("etcd01", "etcd03")
 BUMP = 1_000_000_000
-UNCHANGED = phrase("the data is unchanged, and etcd runs")
+UNCHANGED = phrase("the data is unchanged, and etcd was restarted")
 LEFTOVERS = (
     "ls -d /var/lib/etcd/restore-* /var/lib/etcd/restoring /var/lib/etcd/.etcdops-*"
     " 2>/dev/null; pgrep -af '[e]tcd --name salvage|[e]tcd --data-dir"
@@ -179,7 +179,7 @@ def test_cluster_is_recovered_from_one_survivor_of_three(
     inode = hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd")
 
     done = ours.as_planned("recover", "--yes")
-    ours.inv("status").failed(4, phrase("keep its etcd off"))
+    ours.inv("status").failed(4, phrase("do not start its etcd"))
     for name in LOST:
         assert f"{name}: 198.18.40." in done.stderr
         assert re.search(phrase("not in the new cluster") + f".*{name}", done.stderr)
@@ -222,14 +222,14 @@ def test_cluster_is_recovered_from_one_survivor_of_three(
     wait_for_quorum(ours, LOST[0])
     assert kept.cluster_id(ours, LOST[0]) == old
     ours.inv("status").failed(
-        5, phrase("still in the cluster from before"), "inv add-member etcd01"
+        5, phrase("still belongs to the old cluster"), "inv add-member etcd01"
     )
     ours.inv("deploy").failed(3, "inv add-member etcd01")
     assert "etcd01" in ours.refusal_kinds()["older-cluster"]
 
     # They rejoin through the recommended commands.
     ours.inv("add-member", LOST[0]).failed(
-        3, phrase("serves in the cluster from before")
+        3, phrase("still serving in the cluster from before")
     )
     assert "no-terminal" in ours.refusal_kinds()
     assert follow(ours) == [f"add-member {name}" for name in LOST]
@@ -303,7 +303,7 @@ def test_writes_only_in_the_database_are_recovered(ours: Project, hosts: Hosts) 
     os.truncate(log, entries[-10])
     os.truncate(log, size)
     done = recover(ours).ok()
-    assert phrase("lacks its last entries") in done.stderr
+    assert phrase("the last entries are missing from its WAL") in done.stderr
     is_recovered(ours, keys, old)
     assert {rescue.cluster_id for rescue in rescues(ours)} == {f"{old:x}"}
 
@@ -403,7 +403,7 @@ def test_recover_changes_nothing_until_checked_and_confirmed(
     away.rename(pki)
     with ours.changed("cluster", settings={"quota-backend-bytes": 16384}):
         refuses(ours, "exceeds-quota", "quota-backend-bytes")
-    prompt = phrase("to go on:")
+    prompt = phrase("' to continue:")
     ours.terminal("recover", answers={prompt: "yes"}).failed(3)
     assert (
         hosts.sh(
@@ -415,7 +415,7 @@ def test_recover_changes_nothing_until_checked_and_confirmed(
     assert rescues(ours) == []
     keys = set(ours.etcdctl(SURVIVOR, OWN).split())
     done = ours.terminal("recover", answers={prompt: "test"}).ok()
-    assert phrase("Give up ") + "etcd01, etcd03" in done.stdout
+    assert phrase("Abandon ") + "etcd01, etcd03" in done.stdout
     assert keys <= set(kept.keys(ours, SURVIVOR))
 
 
@@ -711,7 +711,7 @@ def test_returning_quorum_cancels_the_recovery(ours: Project, hosts: Hosts) -> N
     hosts.lab.on("etcd01")
     (step,) = ours.inv("recover", "--dry-run").ok().lines
     assert step.startswith(SURVIVOR) and "systemctl start etcd" in step
-    assert phrase("is cancelled, and etcd starts") in recover(ours).ok().stdout
+    assert phrase("is canceled, and etcd is starting") in recover(ours).ok().stdout
     # ls omits temporary copies, whose names start with a dot.
     assert hosts.sh(SURVIVOR, "ls /var/lib/etcd").split() == ["default.etcd"]
     wait_for_quorum(ours, SURVIVOR)

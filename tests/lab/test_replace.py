@@ -116,7 +116,7 @@ def test_manually_restored_member_is_detected_and_replaced(
         )
         writer.goes_on()
         ours.inv("health").failed(5, "error: etcd02: ")
-        ours.inv("check-data").failed(5, "etcd02" + phrase(" gave no hash"))
+        ours.inv("check-data").failed(5, "etcd02" + phrase(" reported no data hash"))
         wait_for_next_crash(five, "etcd02")
         ours.inv("restart").failed(3)
         assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
@@ -189,7 +189,7 @@ def test_replacement_needs_quorum_and_network_and_can_resume(
     held.reached(120)
     with cut_off(five, "etcd04"):
         held.release()
-        replacing.end().failed(4, phrase("is not added yet"))
+        replacing.end().failed(4, phrase("has not been added"))
     assert listed(ours, "etcd01") == set(OTHERS)
     assert (ours.directory / "config.yaml").read_text() == text
     done = ours.inv(*task).ok()

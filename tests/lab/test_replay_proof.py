@@ -23,7 +23,7 @@ from tests.process import Done, Process
 
 pytestmark = pytest.mark.slow
 CONFIRMED = phrase("confirmed by ") + phrase("the cluster's own HashKV")
-TAKES_OVER = phrase("etcd itself takes over")
+TAKES_OVER = phrase("falling back to a real etcd")
 LEFTOVERS = """
 ls -d /var/tmp/.etcdops-replay* /var/lib/etcd/.etcdops-replay* /opt/.etcdops-replay*
 grep -las 'name.repla[y]' /proc/[0-9]*/cmdline || :
@@ -101,7 +101,7 @@ def test_replay_uses_the_exact_etcd_release_locally_or_on_a_host(
     hosts.bare()
     changes = archived.inv("snapshot.changes", "--since=1h").ok()
     assert TAKES_OVER in changes.stderr
-    assert phrase("it is not shown who") in changes.stderr
+    assert phrase("cannot show who made the changes") in changes.stderr
     assert "/balance" in changes.stdout and "/x" not in changes.stdout
     said = archived.inv("restore", "latest", "--yes").ok().stderr
     print(said)
@@ -152,7 +152,7 @@ def test_archive_verifies_roles_and_the_wal_read_from_hosts(
 
     falsify(archived, b"writer", b"reader")
     refused = archived.inv("restore", "latest", "--dry-run")
-    refused.failed(3, phrase("their auth revision is ") + "2")
+    refused.failed(3, phrase("the auth revision is ") + "2")
     assert "data-differs" in archived.refusal_kinds()
 
 
@@ -170,7 +170,7 @@ def test_resumed_restore_recognizes_its_replayed_data(
     restores.killed(archived, target, "setting aside")
     archived.etcdctl(NAMES[0], "put /since 1")
     done = archived.inv("restore", target, "--yes").ok()
-    assert phrase("is complete now") in done.stdout
+    assert phrase("is now complete") in done.stdout
     assert kept.keys(archived) == {"/balance": "90", "/since": "1"}
     if point == "time":
         restores.killed(archived, after_role, "setting aside")

@@ -38,9 +38,9 @@ from tests.phrases import phrase
 
 ASIDE = "ls -d /var/lib/etcd/aside-* 2>/dev/null; true"
 OTHERS = NAMES[1:]
-PROMPT = phrase("to go on:")
-DISCARDED = phrase("the new files are deleted")
-COMPLETED = phrase("is complete now")
+PROMPT = phrase("' to continue:")
+DISCARDED = phrase("deleted the staged files")
+COMPLETED = phrase("is now complete")
 
 
 @pytest.fixture
@@ -453,7 +453,7 @@ def test_restore_works_without_a_running_member(
     else:
         hosts.each("systemctl stop etcd")
     done = restore(ours, "latest").ok()
-    assert phrase("no member answers now") in done.stderr
+    assert phrase("no member is responding") in done.stderr
     assert (phrase("may be newer than this backup") in done.stderr) == (
         what != "fresh hosts"
     )
@@ -482,7 +482,7 @@ def test_failed_restore_leaves_fresh_hosts_bare(ours: Project, hosts: Hosts) -> 
         restore(ours, "latest").failed(
             4,
             "error: etcd02: " + phrase("etcd did not "),
-            phrase("no member runs, as before"),
+            phrase("as before, no member is running"),
         )
     finally:
         hosts.sh("etcd02", f"rm -r {NO_START}; systemctl daemon-reload")
@@ -597,7 +597,7 @@ def test_raw_database_is_restored_only_with_the_raw_flag(
     restore(ours, str(raw)).failed(1, f"error: {raw}: ", "--raw")
     nothing_staged(hosts)
     done = restore(ours, str(raw), "--raw").ok()
-    assert phrase("SHA-256 is right") not in done.stderr
+    assert phrase("SHA-256 is valid") not in done.stderr
     assert phrase("a raw database without") in done.stderr
     is_restored(ours, then, then)
 
@@ -653,7 +653,7 @@ def test_alarm_in_the_snapshot_is_reported(
     new.write()
     done = restore(new, "latest").ok()
     assert "NOSPACE" in done.stderr
-    assert phrase("came with the snapshot") in done.stderr
+    assert phrase("the snapshot has an active alarm") in done.stderr
     new.etcdctl("etcd01", "alarm disarm")
     new.healthy()
 
@@ -689,7 +689,8 @@ def test_killed_restore_is_undone_or_completed(
             in ours.inv("restore-undo", "--dry-run").ok().stdout
         )
         assert (
-            phrase("cannot be undone") in ours.inv("restore-undo", "--yes").ok().stdout
+            phrase("can no longer be undone")
+            in ours.inv("restore-undo", "--yes").ok().stdout
         )
         is_restored(ours, then, now)
     else:
@@ -725,7 +726,9 @@ def test_completing_a_restore_keeps_later_writes(ours: Project, hosts: Hosts) ->
     limit = ours.config["ssh"].get("command_timeout", 120)
     ours.config["ssh"]["command_timeout"] = 20
     ours.write()
-    done = restore(ours, name).failed(5, "etcd03: ", phrase("do not run this again"))
+    done = restore(ours, name).failed(
+        5, "etcd03: ", phrase("do not repeat this command")
+    )
     ours.config["ssh"]["command_timeout"] = limit
     ours.write()
     assert COMPLETED in done.stdout

@@ -27,7 +27,7 @@ NOTHING_TO_DO = phrase("nothing to do")
 # The prompts before each stage.
 START_PROMPT = phrase("needs the new ca.pem before")
 LEAVES_PROMPT = phrase("must trust both CAs")
-RETIRE_PROMPT = phrase("must use a certificate of the new CA")
+RETIRE_PROMPT = phrase("must use a certificate from the new CA")
 LONG = 400  # seconds for two restarts of every member on a busy machine
 
 
@@ -111,7 +111,7 @@ def stage(project: Project) -> str:
     """Return the rotation's stage, after checking that status and doctor report it."""
     rotation = project.inv("status", "--json").json()["ca_rotation"]
     text = project.inv("status").stdout
-    assert phrase("rotation of the CAs, stage ") + str(rotation["number"]) in text
+    assert phrase("CA rotation, stage ") + str(rotation["number"]) in text
     assert GO_ON in text
     told = [
         finding
@@ -139,7 +139,7 @@ def test_rotation_replaces_both_cas_without_losing_writes(
     stages = [line.split()[1] for line in lines if line.startswith(phrase("stage "))]
     assert stages == ["1", "2", "3"]
     cluster.refuses(
-        3, phrase("waits for no client"), task=("rotate-ca",), kind="no-terminal"
+        3, phrase("--yes does not wait"), task=("rotate-ca",), kind="no-terminal"
     )
     led = leader(cluster)
     with Writer(cluster, fresh=True) as writer:
@@ -187,7 +187,7 @@ def test_single_imported_ca_is_replaced_by_two(
         (pki / f"{stem}.pem").write_bytes(ca.certificate_pem)
         (pki / f"{stem}-key.pem").write_bytes(ca.key_pem or b"")
     new.inv("deploy").ok()
-    assert phrase("one CA signs") in new.inv("doctor").stdout
+    assert phrase("clients and members share one CA") in new.inv("doctor").stdout
     for stem in ("ca", "peer-ca"):
         (pki / f"{stem}-key.pem").rename(new.directory / stem)
     answers = {START_PROMPT: "yes", LEAVES_PROMPT: "no"}

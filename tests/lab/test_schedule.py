@@ -153,7 +153,7 @@ def test_schedule_takes_valid_backups_on_each_member_in_turn(
     assert {moment in done.stdout for moment in elapses.values()} == {True}, elapses
     assert [name for _, name in backups(hosts)] == [first]
     hosts.each(f"rm -f {DIR}/*")
-    assert phrase("no scheduled one") in new.inv("status").ok().stdout
+    assert phrase("no scheduled backup") in new.inv("status").ok().stdout
 
     new.inv("put", "/key", "value").ok()
     made = []

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 REQUEST = b"GET /version HTTP/1.0\r\n\r\n"
 SHOP = Application(name="shop", prefix="/shop/")
-LEFT = phrase("left to you: ")
+LEFT = phrase("jobs that need attention: ")
 
 
 def ask(tls: ssl.SSLContext | None) -> str:
@@ -68,7 +68,7 @@ def test_expired_client_certificate_is_reported_until_replaced(
 ) -> None:
     ours = project(members=members()[:2], pki={"leaf_lifetime": "2h"})
     old_authorities(ours.directory / "pki")
-    assert phrase("survive none") in ours.inv("deploy").ok().stderr
+    assert phrase("members tolerate none") in ours.inv("deploy").ok().stderr
     for task in ("client.add shop /shop/", "monitoring", "upkeep"):
         ours.inv(*task.split()).ok()
     # The port checks of upkeep and doctor do not count as rejected connections.
@@ -105,7 +105,10 @@ def test_expired_client_certificate_is_reported_until_replaced(
     print(*findings(doctor, "rejected"), sep="\n")
     for level, cures in (
         ("warning", ["https://", phrase("has old files")]),
-        ("note", [phrase("it has none"), phrase("does not accept the member's")]),
+        (
+            "note",
+            [phrase("it has no certificate"), phrase("does not accept the member's")],
+        ),
     ):
         said = [words for _, words in findings(doctor, "rejected", level)]
         assert all(re.search(rf"{re.escape(own)}\b", words) for words in said)

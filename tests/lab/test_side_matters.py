@@ -124,7 +124,7 @@ def left_to_do(done: Done) -> str:
     return done.ok().stderr.partition("==> " + phrase("Left to do"))[2]
 
 
-ON_THIS_MACHINE = phrase("is only on this machine")
+ON_THIS_MACHINE = phrase("exists only on this machine")
 
 
 @pytest.mark.slow
@@ -135,7 +135,7 @@ ON_THIS_MACHINE = phrase("is only on this machine")
         ("store_full", "", ON_THIS_MACHINE),
         ("store_read_only", "", ON_THIS_MACHINE),
         ("store_denies_access", "Access Denied", ON_THIS_MACHINE),
-        ("firewall", "", phrase("the firewalls are not")),
+        ("firewall", "", phrase("the firewall rules do not match")),
         ("notifications", "", "inv snapshot.schedule"),
         ("download", "", "release.url"),
     ],
@@ -210,7 +210,7 @@ def test_restore_works_when_the_only_local_disk_is_full(
     try:
         shutil.copytree(copy, cluster.directory, symlinks=True, dirs_exist_ok=True)
         done = cluster.inv("restore", "latest", "--yes")
-        assert phrase("no rescue backup has") in left_to_do(done)
+        assert phrase("has no rescue backup") in left_to_do(done)
         assert kept.keys(cluster) == {"/balance": "100"}
         assert "etcd01" in cluster.inv("snapshot.list", "--set-aside").ok().stdout
     finally:
@@ -251,7 +251,7 @@ def test_denied_objects_fail_the_restore_instead_of_being_skipped(
 
     backups = {*trouble.s3.bucket.glob("*.db")}
     cluster.etcdctl("etcd01", "put /balance 60")
-    assert phrase("the WAL comes from") in cluster.inv("upkeep").ok().stderr
+    assert phrase("reading the WAL from") in cluster.inv("upkeep").ok().stderr
     assert {*trouble.s3.bucket.glob("*.db")} == backups
     stored = cluster.inv("restore", "latest", "--dry-run").ok().stderr
     assert phrase(f"with the WAL up to revision {kept.revision(cluster)}") in stored

@@ -163,7 +163,10 @@ def test_units_run_and_the_archiver_restarts_after_an_update(
 ) -> None:
     deploy_on_itself(node)
     configure(node, backup={"continuous": {"keep": "7d", "every": "2s"}})
-    assert phrase("a service archives") in inv(node, "upkeep.schedule").ok().stdout
+    assert (
+        phrase("the WAL archiver is running as a service")
+        in inv(node, "upkeep.schedule").ok().stdout
+    )
     node.types(
         "systemctl start $(systemctl show -P Unit 'etcdops-upkeep-*.timer')"
     ).ok()

@@ -89,7 +89,7 @@ def test_transfer_times_out_only_when_it_stalls(
         # The cleanup of the staged files waits for the stalled step.
         hosts.eventually(lambda: hosts.sh(NAME, "pgrep -x flock", check=False))
         held.release()
-        run.end().failed(4, phrase("no byte has moved"), "ssh.command_timeout")
+        run.end().failed(4, phrase("no data was transferred"), "ssh.command_timeout")
         nothing_staged(hosts)
         assert kept.keys(new) == later
 

@@ -291,7 +291,7 @@ def test_an_api_server_serves_data_rebuilt_without_a_base(tmp_path: Path) -> Non
     def serve(*flags: str) -> list[Document]:
         words = "snapshot.rebuild", "data", "new.db", f"--etcd={programs}", *flags
         done = dead_folder.inv(tmp_path, *words)
-        assert phrase("seems to lack") not in done.stderr
+        assert phrase("appear to be missing from this result") not in done.stderr
         restored = dead_folder.restored(done, programs, tmp_path)
         with restored.running(), server.running(restored):
             items = json.loads(server.kubectl(everything))["items"]

@@ -214,7 +214,7 @@ def test_compact_and_defrag_reclaim_space(cluster: Project, hosts: Hosts) -> Non
     cluster.inv("compact", "--keep=0").ok()
     small = cluster.inv("defrag").ok()
     assert "--force" in small.stdout
-    assert small.stderr.count(phrase("too little to defragment")) == 3
+    assert small.stderr.count(phrase("too little unused space to defragment")) == 3
     for name in NAMES:
         hosts.put(name, "/usr/local/sbin/etcdctl", NOTED)
     sizes = {name: kept.status(cluster, name)["dbSize"] for name in NAMES}
@@ -255,7 +255,7 @@ def test_defrag_of_fewer_than_three_members_warns_of_blocked_writes(
     done = new.inv("defrag", "--force").ok()
     assert len(done.lines) == count
     _, first, *_ = done.stderr.splitlines()  # The first line names the cluster.
-    assert phrase("nobody can write") in first
+    assert phrase("clients cannot write while") in first
     new.healthy()
 
 
@@ -268,7 +268,7 @@ def test_defrag_waits_for_a_member_after_etcdctl_times_out(
     first = next(name for name in NAMES if name != leads(cluster))
     hosts.sh(first, ": >/run/test-stuck")
     done = cluster.inv("defrag", "--force").ok()
-    assert phrase(f"{first}: etcdctl stopped waiting") in done.stderr
+    assert phrase(f"{first}: etcdctl timed out") in done.stderr
     awake = float(hosts.sh(first, "cat /run/test-awake"))
     times = begun(hosts)
     assert set(times) == set(NAMES)

@@ -146,7 +146,7 @@ def test_python_replay_continues_while_users_change(live: Recorded, capsys) -> N
                 break
     assert rejected()
     live.check()
-    assert phrase("etcd itself takes over") not in capsys.readouterr().err
+    assert phrase("falling back to a real etcd") not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("version", ["3.4.23"])

@@ -85,7 +85,7 @@ def test_outdated_directory_does_no_silent_harm(
     for _ in range(2):  # The first run records the serial numbers.
         done = old.inv("deploy").ok()
         assert phrase("nothing to do") in done.stdout
-        assert phrase("of a later generation") in done.stderr
+        assert phrase("they are newer than those in") in done.stderr
     assert new.hosts.sh(HOST, CERTIFICATES) == rotated
     assert old.inv("client.list", "--json").ok().json()["other_users"] == ["shop"]
     old.inv("client.revoke", "shop", "--yes").failed(2, phrase("etcd has a user"))
@@ -95,12 +95,12 @@ def test_outdated_directory_does_no_silent_harm(
     run_all(new, "auth-enable --yes", "backup")
     password = (new.directory / "pki/clients/patroni/password").read_text().strip()
     log_in = f"--user=patroni:{password} put /service/a 1"
-    assert phrase("old password of") + " patroni" in old.inv("status").stderr
-    assert phrase("is an old copy") in old.inv("client.renew", "patroni").ok().stderr
+    assert phrase("outdated password for") + " patroni" in old.inv("status").stderr
+    assert phrase("is out of date:") in old.inv("client.renew", "patroni").ok().stderr
     new.hosts.bare()
     done = old.inv("restore", "latest", "--yes").ok()
     assert (
-        phrase("is an old copy") in done.stderr
+        phrase("is out of date:") in done.stderr
         and "client.add laptop" not in done.stderr
     )
     assert old.etcdctl(HOST, log_in) == "OK"

@@ -99,7 +99,9 @@ def test_unavailable_release_is_substituted(live: Recorded, capsys) -> None:
     live.put("/a")
     missing = "3.6.999"
     result = live.replayed(recording=replace(live.recording, release=missing))
-    assert phrase(f"{VERSION} is used in place of {missing}") in capsys.readouterr().err
+    assert (
+        phrase(f"using etcd {VERSION} instead of {missing}") in capsys.readouterr().err
+    )
     assert [change.key for change in read_changes(result)] == [b"/a"]
 
 

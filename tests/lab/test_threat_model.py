@@ -136,7 +136,7 @@ def test_backup_works_with_credentials_that_cannot_delete(
     control.inv("backup").ok()
     kept.fill(control, "later")
     with control.changed("backup", keep={"last": 1}):
-        control.inv("backup").failed(1, phrase("a deletion was refused"))
+        control.inv("backup").failed(1, phrase("the store refused to delete"))
     control.inv("backup").ok()
     assert len(snapshots(bucket)) == 3
 

@@ -113,7 +113,7 @@ def test_restore_after_a_total_loss_skips_a_damaged_backup(
     done = new.inv(*restore, "--yes").ok()
     print(done.stderr, new.inv("status").stdout)
     newest_name = newest["name"]
-    assert phrase(f"going on without {newest_name}") in done.stderr
+    assert phrase(f"continuing without {newest_name}") in done.stderr
     assert new.inv("config", "backup.continuous.keep").ok().stdout.strip() == "7d"
     assert everything(new) == last
     first, second = records(store)
@@ -139,7 +139,9 @@ def test_empty_cluster_replaces_the_timeline_only_on_request(
     hosts.bare()
 
     store.rename(tmp_path / "away")
-    assert phrase("no record of the new timeline") in cluster.inv("deploy").ok().stderr
+    assert (
+        phrase("could not record the new timeline") in cluster.inv("deploy").ok().stderr
+    )
     (tmp_path / "away").rename(store)
     before = {*store.glob("*.json"), *store.glob("log/*")}
     cluster.inv("snapshot.schedule").ok()
@@ -181,11 +183,11 @@ def test_recover_uses_the_store_and_old_hosts_do_not_take_over(
         hosts.lab.on(name)
     hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /stray 1 || :") == "OK")
     with ArchiverProcess(cluster) as archiver:
-        archiver.says(phrase("the WAL comes from") + " etcd03")
+        archiver.says(phrase("reading the WAL from") + " etcd03")
         said = cluster.inv("status").failed(5, "inv add-member etcd01").stderr
         cluster.inv(*hinted(said, "restore etcd01"), "--dry-run").ok()
         hosts.sh("etcd03", "systemctl stop etcd")
-        archiver.says(phrase("was replaced, and has come back"))
+        archiver.says(phrase("was replaced but is running again"))
         cluster.inv("backup").failed(3, "--new-timeline")
         hosts.sh("etcd03", "systemctl start etcd")
         kept.fill(cluster, "new", name="etcd03")
@@ -210,7 +212,7 @@ def test_recover_without_the_store_can_return_to_the_old_cluster(
         hosts.lab.off(name)
     store.rename(tmp_path / "away")
     said = cluster.inv("recover", "--yes").ok().stderr
-    assert phrase("what the store has lost") in said
+    assert phrase("the store's missing files") in said
     (tmp_path / "away").rename(store)
     cluster.inv("backup").ok()
     assert [record["cause"] for record in records(store)] == ["deploy", "recover"]

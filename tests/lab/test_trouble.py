@@ -180,13 +180,13 @@ def test_first_deploy_changes_nothing_while_a_host_is_off(
         (
             {"user": "nosudo"},
             {"ETCDOPS_SUDO_PASSWORD": "wrong"},
-            phrase("does not accept the password of") + " nosudo",
+            phrase("sudo rejected the password of") + " nosudo",
         ),
-        ({"user": "opspw"}, {}, phrase("wants a password for") + " opspw"),
+        ({"user": "opspw"}, {}, phrase("sudo requires a password for") + " opspw"),
         pytest.param(
             {"user": "opspw"},
             {"ETCDOPS_SUDO_PASSWORD": "wrong"},
-            phrase("does not accept the password of") + " opspw",
+            phrase("sudo rejected the password of") + " opspw",
             marks=pytest.mark.slow,
         ),
         pytest.param(
@@ -307,7 +307,7 @@ def not_there(archive: Path, to: Path) -> None:
 
 
 BAD: list[tuple[Callable[[Path, Path], object], str, int, str]] = [
-    (truncated, "", 1, phrase("is not a whole")),
+    (truncated, "", 1, phrase("is not a valid tar.gz archive")),
     (
         lambda archive, to: lacking(archive, "etcdctl", to),
         "",

@@ -206,7 +206,7 @@ def test_new_volume_is_kept_until_the_operator_deletes_it(
     kept = shop.undo(shop.flag).ok().stderr
     assert "--overwrite" not in kept
     way_out = line_with(volume, kept)
-    assert phrase("the old volume is gone") in way_out
+    assert phrase("the old volume no longer exists") in way_out
     for words in (
         [shop.flag],
         [shop.flag, "--object=widget/db"],
@@ -359,7 +359,7 @@ def test_all_objects_of_a_deleted_manifest_are_restored(shop: Shop) -> None:
     cluster.with_file("delete", *shop.manifest(), role)
     cluster.hosts.eventually(lambda: is_tidy(cluster))
     printed = changes_since(shop, before).partition(phrase("to go back to before"))[2]
-    printed = printed.partition(phrase("etcd cannot tell"))[
+    printed = printed.partition(phrase("etcd cannot distinguish"))[
         0
     ]  # Omit the generic command.
     whole = printed.split()[-1]
@@ -456,7 +456,10 @@ def test_random_undos_harm_nothing(shop: Shop, seed: int) -> None:
         before = everything(cluster)
         done = shop.undo(*words, moment, *["--overwrite"] * overwrite)
         assert done.code in (0, 1, 3) and "Traceback" not in done.stderr
-        offers = phrase("--overwrite replaces"), phrase("--overwrite writes")
+        offers = (
+            phrase("use --overwrite to replace"),
+            phrase("use --overwrite to restore"),
+        )
         if any(offer in done.stderr for offer in offers):
             assert shop.undo(*words, moment, "--overwrite", "--dry-run").code != 3
         if done.code != 3:

@@ -74,7 +74,9 @@ def test_timer_runs_upkeep_and_unschedule_leaves_no_files(
 
     turn_on = 's/^{/{"backup": {"continuous": {"keep": "7d"}}, /'
     sh(f"sed -i '{turn_on}' '{HOME}/operator.yaml'")
-    assert phrase("a service archives the WAL") in sh(f"{operator} upkeep.schedule")
+    assert phrase("the WAL archiver is running as a service") in sh(
+        f"{operator} upkeep.schedule"
+    )
     hosts.eventually(
         lambda: phrase("recovery window") in sh(f"{operator} snapshot.list")
     )
@@ -107,10 +109,10 @@ def test_failing_archiver_service_is_reported_and_restarted(
     hosts.put(OPERATOR, "/root/bin/vault", "#!/bin/sh\nexit 1")
     hosts.put(OPERATOR, "/root/.aws/config", "[default]\ncredential_process = vault")
     configure(s3={"bucket": "backups", "endpoint": "http://127.0.0.1:9000"})
-    assert phrase("the whole path of its program") in inv("upkeep.schedule")
+    assert phrase("use an absolute path") in inv("upkeep.schedule")
 
     configure(continuous={"keep": "7d", "every": "2s"})
-    assert phrase("a service archives the WAL") in inv("upkeep.schedule")
+    assert phrase("the WAL archiver is running as a service") in inv("upkeep.schedule")
     unit = sh("systemctl show -P Id 'etcdops-log-*'")
     process = f"systemctl show -P MainPID {unit}"
     first = sh(process)
@@ -121,7 +123,7 @@ def test_failing_archiver_service_is_reported_and_restarted(
     hosts.eventually(lambda: '"has_lasted": true' in sh("cat .etcdops/archiver-*"), 120)
     assert re.search(phrase("backup --follow failed") + ".*Read-only", inv("status"))
     said = inv("upkeep.schedule")
-    warning = phrase("runs, but does not archive the WAL")
+    warning = phrase("is running, but cannot archive the WAL")
     assert re.search(f"{warning}.*Read-only.*exit 1", said, re.DOTALL)
     second = sh(process)
     assert second != first

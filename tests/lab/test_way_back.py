@@ -224,8 +224,8 @@ def test_restore_without_a_wal_warns_that_only_keys_are_rewound(
 
     words = "restore", f"--revision={revision}"
     plan = new.inv(*words, "--dry-run").ok().stderr
-    assert phrase("only the keys go back") in plan
-    assert phrase("with a lease that has ended") in plan
+    assert phrase("only the keys are reverted") in plan
+    assert phrase("whose lease has since expired") in plan
     done = new.inv(*words, "--yes").ok()
     assert "inv upkeep.schedule" in done.stderr
     timers = hosts.each("systemctl is-active etcdops-backup.timer")

@@ -56,7 +56,7 @@ def test_a_rehearsal_in_a_copy_of_the_store_does_not_become_latest(
         archiver.catches_up()
         shutil.copytree(store, copy, ignore=shutil.ignore_patterns("*.part", ".*"))
         said = rehearsal.inv("restore", "latest", "--yes").ok().stderr
-        assert phrase("this is no rehearsal") in said
+        assert phrase("this is not a rehearsal") in said
         kept.fill(production, "later")
         later = f"--at={archiver.catches_up():%FT%TZ}"
         archiver.catches_up()
@@ -149,14 +149,14 @@ def test_restore_survives_an_archive_gap_a_missing_store_and_a_kill(
         lost = [file for file in stored_files(store) if file.first <= file.end.entry]
         (store / lost[-1].path).unlink()
         kept.fill(cluster, "after")
-        archiver.says(phrase("the store lacked the WAL"))
+        archiver.says(phrase("the store was missing the WAL"))
         archiver.catches_up()
     last = everything(cluster)
     hosts.sh(HOST, BARE)
 
     new = new_folder(hosts, tmp_path / "new", store, HOST)
     away = store.rename(tmp_path / "away")
-    advice = phrase("if the backups are there")
+    advice = phrase("if the backups should be there")
     new.inv("status").failed(5, str(store), advice)
     new.inv("restore", "latest", "--yes").failed(1, str(store), advice)
     assert not store.exists()
@@ -172,7 +172,7 @@ def test_restore_survives_an_archive_gap_a_missing_store_and_a_kill(
     hosts.sh(HOST, KILL_SCRIPTS)
     let_go(hosts, "sync")
     assert (
-        phrase("is complete now") in new.inv("restore", "latest", "--yes").ok().stdout
+        phrase("is now complete") in new.inv("restore", "latest", "--yes").ok().stdout
     )
     assert everything(new) == last
     first, second = (

@@ -39,4 +39,4 @@ def test_deploy_backup_restore_and_upgrade(machine: Machine) -> None:
     assert machine.sh(WRONG_LABELS) == []
 
     machine.sh(CONFINE)
-    machine.inv("status").failed(5, phrase("SELinux has denied") + " etcd ")
+    machine.inv("status").failed(5, phrase("SELinux denied") + " etcd ")
