@@ -6,7 +6,6 @@ The store must contain only verified backups, whatever fails during a run.
 from __future__ import annotations
 
 import json
-import os
 import random
 import re
 import shlex
@@ -29,7 +28,6 @@ from tests.lab.writer import Writer
 from tests.phrases import phrase
 from tests.unit.snapshots import content
 
-SEED = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
 NEXT_MEMBER = phrase("trying the next member")
 NO_QUORUM = phrase("no member can commit")
 WRONG_CHECKSUM = phrase("is damaged: the SHA-256")
@@ -723,11 +721,10 @@ def test_verify_reports_each_kind_of_damage(
 
 @pytest.mark.slow
 def test_verify_detects_damage_at_random_offsets(
-    cluster: Project, store: Path, tmp_path: Path
+    cluster: Project, store: Path, tmp_path: Path, seed: int
 ) -> None:
     """Flip a bit at 20 offsets of a real backup, and truncate it at 20 others."""
-    print(f"ETCDOPS_DAMAGE_SEED={SEED}")
-    places = random.Random(SEED)
+    places = random.Random(seed)
     kept.fill(cluster, "one")
     cluster.inv("backup").ok()
     (manifest,) = backups(store)

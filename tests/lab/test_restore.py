@@ -5,11 +5,9 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
-import os
 import random
 import re
 import signal
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -775,11 +773,9 @@ RUNNING = "pgrep -f '^timeout -k 5 '; true"
 
 @pytest.mark.slow
 def test_restore_killed_at_a_random_time_can_be_undone(
-    ours: Project, hosts: Hosts
+    ours: Project, hosts: Hosts, seed: int
 ) -> None:
     """Only the task is killed, so its host scripts overlap with the next run."""
-    seed = int(os.environ.get("ETCDOPS_CRASH_SEED") or time.time_ns())
-    print(f"ETCDOPS_CRASH_SEED={seed}")
     times = random.Random(seed)
     name, then, now = backup(ours)
     for _ in range(2):
