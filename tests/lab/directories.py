@@ -30,7 +30,7 @@ def run_all(project: Project, *tasks: str) -> None:
 
 
 def elsewhere(project: Project, directory: Path, *, copied: bool = False) -> Project:
-    """Return a project for the same cluster in ``directory``, either empty or a copy."""
+    """Return a project for the same cluster in ``directory``, empty or a copy."""
     other = copy.copy(project)
     other.directory = directory
     if copied:

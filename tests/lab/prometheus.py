@@ -47,7 +47,7 @@ def start_exporter(hosts: Hosts, names: Sequence[str] = NAMES) -> None:
 
 
 class Prometheus:
-    """A Prometheus server that uses the files from `inv monitoring` in ``directory``."""
+    """A Prometheus server using the files from `inv monitoring` in ``directory``."""
 
     def __init__(self, directory: Path, data: Path, interval: str = "15s") -> None:
         self.programs = unpacked("prometheus") / "usr/bin"

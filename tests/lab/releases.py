@@ -29,7 +29,7 @@ def archives(hosts: Hosts, *versions: str) -> dict[str, str]:
 
 
 def unpack(version: str, directory: Path) -> Path:
-    """Unpack a release into the empty ``directory``, and return its binary directory."""
+    """Unpack a release into the empty ``directory``; return its binary directory."""
     with outside():
         archive = go_modules.obtain_etcd(version, print)
     with tarfile.open(archive) as tar:

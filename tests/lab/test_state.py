@@ -207,7 +207,7 @@ def test_replayed_database_is_no_larger_than_the_original(live: Recorded) -> Non
 
 
 def python_agrees_or_doubts(live: Recorded, client: RandomClient, count: int) -> int:
-    """Send up to ``count`` requests, and return how many replay without a ``UnsupportedRequest``."""
+    """Send up to ``count`` requests, and return how many Python could replay."""
     client.end_alarms()
     live.put("/start")
     base = live.snapshot("start")
