@@ -56,7 +56,9 @@ def latest_has_keys(count: int, project: Project) -> bool:
 
 def recipe_for_a_lost_folder(replacements: dict[str, str]) -> list[list[str]]:
     page = (ROOT / "docs/restore.md").read_text()
-    block = page.partition("**If the folder is lost, too**")[2].split("\n\n")[1]
+    block = page.partition("**If the project directory is also lost**")[2].split(
+        "\n\n"
+    )[1]
     for example, real in replacements.items():
         assert example in block
         block = block.replace(example, real)

@@ -77,7 +77,11 @@ def prepare_control_machine(hosts: Hosts) -> None:
 
 def prepare_backup_host(hosts: Hosts) -> None:
     """Set up the SFTP account that docs/stores.md recommends."""
-    section = (ROOT / "docs/stores.md").read_text().partition("## SFTP\n")[2]
+    section = (
+        (ROOT / "docs/stores.md")
+        .read_text()
+        .partition("## Store backups on an SFTP server\n")[2]
+    )
     sshd_config, account, *_ = re.findall(r"(?m)(?:^ {7}.*\n)+", section)
     hosts.sh(BACKUP_HOST, f"echo '{sshd_config}' >>/etc/ssh/sshd_config")
     hosts.sh(BACKUP_HOST, f"set -e\n{account}\nsystemctl reload ssh")
