@@ -359,9 +359,8 @@ def test_all_objects_of_a_deleted_manifest_are_restored(shop: Shop) -> None:
     cluster.with_file("delete", *shop.manifest(), role)
     cluster.hosts.eventually(lambda: is_tidy(cluster))
     printed = changes_since(shop, before).partition(phrase("to go back to before"))[2]
-    printed = printed.partition(phrase("etcd cannot distinguish"))[
-        0
-    ]  # Omit the generic command.
+    # Omit the generic command.
+    printed = printed.partition(phrase("etcd cannot distinguish"))[0]
     whole = printed.split()[-1]
     key = f"/registry/configmaps/{shop.name}/settings"
     assert shop.undo(key, whole, "--dry-run").ok().lines == [phrase(f"{key}  missing")]
