@@ -81,11 +81,12 @@ def refused(project: Project, task: Sequence[str], *words: str) -> Done:
 
 
 def type_advice(hosts: Hosts, done: Done) -> None:
-    """Run the commands that the hints recommend, each on the host that it names."""
-    advice = re.findall(r"(?m)^\w+: .*; on (etcd\d+): ([^;\n]+)", done.stderr)
+    """Run the commands that the hints recommend, on the hosts that each line names."""
+    pattern = rf"(?m)^\w+: ([\w, ]+): .*; on {phrase('that host')}: ([^;\n]+)"
+    advice = re.findall(pattern, done.stderr)
     assert advice, done
-    for name, command in advice:
-        hosts.sh(name, command)
+    for names, command in advice:
+        hosts.each(command, names.split(", "))
 
 
 def firewall_of_init(project: Project) -> object:

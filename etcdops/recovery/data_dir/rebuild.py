@@ -239,7 +239,7 @@ def _results(
             can_continue = isinstance(error, EtcdFailed) and start != starts[-1]
             if not (is_damaged or can_continue):
                 raise
-            source.locator.run.ui.warn(f"could not use {start}: {error.message}")
+            source.locator.run.ui.warn(f"cannot use {start}: {error.message}")
 
 
 def _replay(wanted: int, source: DataDirSource, start: StartPoint) -> RebuildResult:

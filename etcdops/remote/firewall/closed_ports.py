@@ -156,12 +156,20 @@ def is_missing_rules(config: Config, name: str, host: HostPorts) -> bool:
 
 
 def open_port_hint(
-    config: Config, host: HostPorts, target: Target, sources: Collection[str]
+    config: Config,
+    host: HostPorts,
+    target: Target,
+    sources: Collection[str],
+    where: str = "that host",
 ) -> str:
-    """Return a hint on how to open this port of ``host`` to the members ``sources``."""
+    """Return a hint on how to open this port of ``host`` to the members ``sources``.
+
+    The hint calls the host ``where``. The default lets identical problems on several
+    hosts share one line.
+    """
     name, port = target
     if _firewall_without_rule(config, host, port, sources):
-        return _firewall_hint(config, host, target)
+        return _firewall_hint(config, host, target, where)
     hint = (
         f"open port {port} of {name} to the other members in every firewall between"
         " them"
@@ -174,12 +182,14 @@ def open_port_hint(
     )
 
 
-def _firewall_hint(config: Config, host: HostPorts, target: Target) -> str:
+def _firewall_hint(
+    config: Config, host: HostPorts, target: Target, where: str = "that host"
+) -> str:
     assert host.firewall
     name, port = target
     if is_missing_rules(config, name, host):
         return "to add the rules: `inv deploy`"
-    hint = f"on {name}: `{host.firewall.command_to_open(port)}`"
+    hint = f"on {where}: `{host.firewall.command_to_open(port)}`"
     if config.firewall:
         return hint
     if len(config.members) == 1:

@@ -139,7 +139,9 @@ def _blocked(cluster: Inspection, host: HostInspection) -> Iterator[Finding]:
         if cluster.is_new and closed_ports.is_missing_rules(config, other, ports):
             continue
         is_peer = port == config.member(other).peer_endpoint.port
-        hint = closed_ports.open_port_hint(config, ports, (other, port), [host.name])
+        hint = closed_ports.open_port_hint(
+            config, ports, (other, port), [host.name], where=other
+        )
         yield Finding(
             "error" if is_peer else "warning",
             f"cannot reach {other} on port {port}: {connection.why}",
