@@ -110,7 +110,7 @@ def peer(url: str, name: str = "etcd01") -> View:
 # --- what is refused ---
 
 PROCESSES: dict[str, tuple[tuple[EtcdProcess, ...], str, str]] = {
-    "nothing runs": ((), "/usr/bin/etcdctl", "no etcd runs here"),
+    "nothing runs": ((), "/usr/bin/etcdctl", "etcd is not running on this host"),
     "two run": (
         (process({}), process({}, pid=8, service="")),
         "e",
@@ -141,7 +141,7 @@ PROCESSES: dict[str, tuple[tuple[EtcdProcess, ...], str, str]] = {
         "/opt/a';reboot;'/etcdctl",
         "\"/opt/a';reboot;'/etcdctl\": adopt",
     ),
-    "no etcdctl": ((process({"data-dir": "/d"}),), "", "there is no etcdctl"),
+    "no etcdctl": ((process({"data-dir": "/d"}),), "", "etcdctl was not found"),
     "a file that is gone": (
         (process({"config-file": "/c"}, config=""),),
         "e",
@@ -227,11 +227,11 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
     ),
     "auto-tls": (
         running(auto_tls="true", cert_file=None),
-        "auto-tls: no CA has signed its certificates",
+        "auto-tls: its certificates are not signed by a CA",
     ),
     "peer-auto-tls": (
         running(peer_auto_tls="true", peer_cert_file=None),
-        "peer-auto-tls: no CA has signed its certificates",
+        "peer-auto-tls: its certificates are not signed by a CA",
     ),
     "a lost key": (
         running(
@@ -255,7 +255,7 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
     ),
     "no data": (
         running(data_dirs=directories(**{DATA: EMPTY})),
-        f"{DATA} has no member's data",
+        f"{DATA} contains no member data",
     ),
     "its log elsewhere": (
         running(
@@ -271,7 +271,7 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
                 **{f"{DATA}/member/log": DirectoryInfo(False, "8:9", "8")}
             ),
         ),
-        f"its write-ahead log is in {DATA}/member/log, inside of {DATA}/member",
+        f"its write-ahead log is in {DATA}/member/log, inside {DATA}/member",
     ),
     "its log named": (running(wal_dir=f"{DATA}/member/wal"), ""),
     "its log mounted": (
@@ -427,7 +427,7 @@ CLUSTERS: dict[str, tuple[list[RunningMember], list[str]]] = {
     ),
     "two lists": (
         three(running("etcd01", view=listed(name="x"))),
-        ["the members do not agree who is a member"],
+        ["the members disagree about the member list"],
     ),
     "two releases": (
         three(
@@ -480,14 +480,14 @@ SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
     "variables that etcd does not know": (
         three(running("etcd02", of={"environ": {"ETCD_FANCY": "1"}})),
         {},
-        ["fancy: etcd does not know it"],
+        ["fancy: etcd does not recognize it"],
     ),
     "a log file": (
         three(log_outputs="/var/log/etcd.log"),
         {},
         [
             "log-outputs /var/log/etcd.log: will be replaced by the journal, because"
-            " etcd may then write only to its data directory"
+            " etcd will be allowed to write only to its data directory"
         ],
     ),
     "the journal": (
@@ -499,8 +499,8 @@ SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
         three(unsafe_no_fsync="true"),
         {},
         [
-            "unsafe-no-fsync true: is not safe: a power cut would lose acknowledged"
-            " writes"
+            "unsafe-no-fsync true: is not safe: a power failure could lose"
+            " acknowledged writes"
         ],
     ),
     "discovery": (
@@ -511,7 +511,10 @@ SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
     "one that differs": (
         three(running("etcd02", log_level="debug"), log_level="warn"),
         {"log-level": "warn"},
-        ["log-level debug: most members have warn, and config.yaml has one for all"],
+        [
+            "log-level debug: most members have warn, and config.yaml has"
+            " one value for all members"
+        ],
     ),
     "one that most have": (
         three(running("etcd02"), log_level="warn"),
@@ -521,7 +524,10 @@ SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
     "one that one has": (
         three(running("etcd02", log_level="warn")),
         {},
-        ["log-level warn: most members have none, and config.yaml has one for all"],
+        [
+            "log-level warn: most members have none, and config.yaml has"
+            " one value for all members"
+        ],
     ),
     "a list of revoked ones": (
         three(client_crl_file="/crl"),
@@ -797,9 +803,7 @@ def test_the_disk_that_has_the_log_keeps_it(
     directory: DirectoryInfo, kept: str
 ) -> None:
     assert (
-        running(
-            wal_dir="/wal", data_dirs=directories(**{"/wal": directory})
-        ).wal_path
+        running(wal_dir="/wal", data_dirs=directories(**{"/wal": directory})).wal_path
         == kept
     )
 
@@ -1051,7 +1055,7 @@ def test_an_address_that_no_certificate_will_have_is_left_out(
         for warning in unique(
             differences.find(parse_config(NEW, FILE), members, only_warnings=True)
         )
-        if "certificate lacks" in warning.why
+        if "it is not in the certificate" in warning.why
     ]
     assert [line.partition(":")[0] for line in said] == [f"address {ip}" for ip in left]
 
@@ -1208,7 +1212,7 @@ def test_adopt_finds_the_other_members_and_writes_everything(
     assert (
         capsys.readouterr()
         .out.splitlines()[-1]
-        .startswith("nothing to do: adopted already: etcd-cluster")
+        .startswith("nothing to do: already adopted: etcd-cluster")
     )
 
 
@@ -1255,11 +1259,11 @@ def test_adopt_refuses_a_config_of_another_cluster(
 ) -> None:
     path = tmp_path / "config.yaml"
     path.write_text(NEW)
-    with pytest.raises(Refused, match="describes another cluster"):
+    with pytest.raises(Refused, match="describes a different cluster"):
         adopt_with(monkeypatch, path, three(), "192.0.2.99")
     path.write_text(NEW.replace("  - {name: etcd03, address: 192.0.2.13}\n", ""))
     with pytest.raises(
-        Refused, match=r"than the one that runs \(192.0.2.11, 192.0.2.12, 192.0.2.13\)"
+        Refused, match=r"from the running one \(192.0.2.11, 192.0.2.12, 192.0.2.13\)"
     ):
         adopt_with(monkeypatch, path, three(), "")
 
@@ -1277,7 +1281,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
         "etcd.service.j2",
         log_is_link=False,
         cluster=cluster,
-        wal_path="",
+        log_folder="",
         extra=partial(desired._unit_lines, unit),
     )
     ours = three(
@@ -1285,7 +1289,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
         files={
             **FILES,
             paths.IDENTITY: b'{"cluster": "prod"}',
-            paths.MOUNT: render("var-lib-etcd.mount.j2", directory="/disks/data"),
+            paths.MOUNT: render("var-lib-etcd.mount.j2", folder="/disks/data"),
         },
         links={f"{DATA}/member/wal": "/disks/log/etcd-20261220T143102Z/wal"},
         auto_compaction_mode="periodic",
@@ -1294,7 +1298,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
     )
     path = tmp_path / "config.yaml"
     assert adopt_with(monkeypatch, path, ours) == {}
-    assert "put the pki folder back" in capsys.readouterr().out
+    assert "restore the pki directory" in capsys.readouterr().out
     written = path.read_text()
     assert parse_config(written, path).cluster == cluster.model_copy(
         update={

@@ -65,12 +65,16 @@ def test_who_runs_it(found: EtcdHost, manager: str) -> None:
     [
         (host(files=MANIFEST), "", ""),
         (host(mounts="/ /var/lib"), "", ""),
-        (host(mounts="/ /proc /var/lib/etc"), "is lost with that", "--volume="),
-        (EtcdHost("h", (), "", files=K3S), "k3s runs an etcd", "k3s etcd-snapshot"),
-        (host(files=RKE2), "rke2 runs an etcd", "rke2 etcd-snapshot save"),
+        (host(mounts="/ /proc /var/lib/etc"), "would be lost with it", "--volume="),
+        (
+            EtcdHost("h", (), "", files=K3S),
+            "k3s runs its own etcd",
+            "k3s etcd-snapshot",
+        ),
+        (host(files=RKE2), "rke2 runs its own etcd", "rke2 etcd-snapshot save"),
         (
             host("", program="/var/lib/k0s/bin/etcd", service="k0scontroller.service"),
-            "k0s runs an etcd",
+            "k0s runs its own etcd",
             "k0s backup",
         ),
         # left there by a cluster that is gone

@@ -170,12 +170,12 @@ def test_another_tls_mode_or_minor_is_refused() -> None:
         reason.message
         for reason in preflight.for_deploy(config(tls=False), three(adopted))
     ]
-    assert "runs with TLS, but config.yaml asks for plain http" in said
+    assert "runs with TLS, but config.yaml specifies plain http" in said
     said = [
         reason.message
         for reason in preflight.for_deploy(config("3.7.3"), three(adopted))
     ]
-    assert "runs etcd 3.6.16, but config.yaml asks for 3.7.3" in said
+    assert "runs etcd 3.6.16, but config.yaml specifies 3.7.3" in said
 
 
 def test_an_old_patch_release_may_stay_or_be_replaced_by_the_first_deploy() -> None:
@@ -210,7 +210,7 @@ def test_only_the_release_is_installed_before_the_restart() -> None:
     changes = diff(desired.resources(want), want.facts)
     done = {str(change.resource) for change in changes}
     assert {
-        "take over the etcd that runs there",
+        "take over the existing etcd",
         paths.UNIT,
         paths.IDENTITY,
         "systemctl enable etcd",

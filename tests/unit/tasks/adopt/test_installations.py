@@ -102,7 +102,7 @@ def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
         ({"unit_text": "EnvironmentFile=-/etc/etcd.env"}, "--skip-tags=etcd"),
         ({"unit_text": "# This file is being maintained by Puppet."}, "in Puppet"),
         ({"config": "# Ansible managed"}, "in Ansible"),
-        ({}, "if Ansible, Puppet or the like"),
+        ({}, "if Ansible, Puppet or a similar tool"),
     ],
 )
 def test_what_to_switch_off(known: dict[str, Any], words: str) -> None:

@@ -39,8 +39,8 @@ LINK = PathFact("link", 0o777, "root:root", target="/data/etcd")
         ({}, 3, ""),
         ({}, 1, ""),
         ({}, 2, "writes stop while one of them moves"),
-        ({"runtime": replace(POD, data_dir="/data")}, 3, "its data is in /data, and"),
-        ({"paths": {paths.STATE_DIR: LINK}}, 3, "its data is in /data/etcd, and"),
+        ({"runtime": replace(POD, data_dir="/data")}, 3, "its data is in /data, but"),
+        ({"paths": {paths.STATE_DIR: LINK}}, 3, "its data is in /data/etcd, but"),
         ({"runtime": replace(POD, version="3.6.4")}, 3, f"its release to {VERSION}"),
     ],
 )
@@ -57,7 +57,7 @@ def test_no_member_leaves_its_pod_while_another_one_is_down(
     """deploy would start that one as a service, and could not put it back."""
 
     def wait(run: Run, **_: object) -> None:
-        raise Unhealthy("etcd03: its etcd, which kubeadm runs, does not answer")
+        raise Unhealthy("etcd03: etcd (run by kubeadm) is not responding")
 
     pods = three(lambda name: serving(name, runtime=POD, executable=IN_POD))
     fleet = FakeFleet()

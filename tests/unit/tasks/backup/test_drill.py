@@ -91,7 +91,7 @@ def test_drill_compares_with_manifest_and_cluster(
         (
             answer(revision=35),
             None,
-            "this machine: is at revision 35, not at 36",
+            "this machine: at revision 35, expected 36",
         ),
         (
             answer(hash_=8),
@@ -120,7 +120,7 @@ def test_drill_fails_if_the_cluster_holds_other_data(
         drilled(tmp_path, monkeypatch, answer(), of(), views, MemberData(40, 20, 8, 33))
     assert caught.value.exit_code == 5
     assert (
-        "etcd01 holds other data at revision 36 than the snapshot: hash 8, not 7"
+        "the data on etcd01 differs from the snapshot at revision 36: hash 8, not 7"
         in caught.value.message
     )
 

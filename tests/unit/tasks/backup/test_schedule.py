@@ -204,7 +204,8 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
         assert output == [f"etcd02  remove {paths.BACKUP_TIMER}"]
     else:
         assert output == [
-            "done: the hosts make no more backups, and keep the ones that they have"
+            "done: scheduled backups are turned off; the hosts keep their existing"
+            " backups"
         ]
 
 
@@ -217,14 +218,14 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
             "/srv/app",
             "www:www",
             "/srv/app/index",
-            "/srv/app belongs to www:www and has /srv/app/index, and ",
+            "/srv/app belongs to www:www and contains /srv/app/index, but ",
         ),
-        ("/srv", "root:root", "", "/srv belongs to root:root, and "),
+        ("/srv", "root:root", "", "/srv belongs to root:root, but "),
         (
             "/usr/local/lib",
             "root:staff",
             "",
-            "/usr/local/lib belongs to root:staff, and ",
+            "/usr/local/lib belongs to root:staff, but ",
         ),
     ],
 )
@@ -239,9 +240,8 @@ def test_no_folder_of_others_is_taken(
         )
     }
     said = [str(reason) for reason in schedule._foreign_dir_refusals(run, facts)]
-    assert said == [f"etcd01: {message}scheduled backups need their own folder"] * bool(
-        message
-    )
+    expected = f"etcd01: {message}scheduled backups need their own directory"
+    assert said == ([expected] if message else [])
 
 
 SPANS = {

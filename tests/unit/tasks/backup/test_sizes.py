@@ -60,5 +60,5 @@ def test_the_only_key_may_look_like_a_folder(tmp_path: Path, capsys: Any) -> Non
 
 
 def test_prefix_without_keys_is_an_error(tmp_path: Path, capsys: Any) -> None:
-    with pytest.raises(OpsError, match=r"a\.db has no key that begins with /none/"):
+    with pytest.raises(OpsError, match=r"a\.db has no key that starts with /none/"):
         show(tmp_path, capsys, "/none/")

@@ -120,7 +120,7 @@ def test_list_shows_the_store_size_including_the_wal(
 
 def test_list_of_an_empty_store(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     list_(run)
-    assert "the folder does not exist" in printed(capsys)[0]
+    assert "the directory does not exist" in printed(capsys)[0]
     run.config.resolve("store").mkdir()
     list_(run)
     assert printed(capsys) == [f"{run.config.resolve('store')}: no backup"]
@@ -178,11 +178,11 @@ def test_two_clusters_with_one_name_are_told_apart(
         store(run, hours, cluster_id="a", members=at("192.0.2.1")) for hours in (5, 3)
     )
     newer = store(run, 1, cluster_id="b", members=at("198.51.100.1"))
-    words = "of another cluster of this name, with the id b, at 198.51.100.1"
+    words = "from a different cluster with the same name (ID b, at 198.51.100.1)"
     verify(run, "latest")
     out, err = capsys.readouterr()
     assert out.startswith(f"{mine.name}: verified: ")
-    assert f"warning: {newer.name} is newer, but {words}; ignored" in err
+    assert f"warning: {newer.name} is newer, but is {words}; ignored" in err
     list_(run)
     rows = {
         line.split()[0]: line.rstrip() for line in printed(capsys) if "-r36" in line
@@ -210,7 +210,7 @@ def test_latest_is_refused_if_two_clusters_match(
     )
     with pytest.raises(
         OpsError,
-        match="unknown which timeline is meant",
+        match="cannot determine which timeline you mean",
     ):
         verify(run, "latest")
     prune(run)
@@ -226,7 +226,7 @@ def test_nothing_is_deleted_while_the_timeline_is_in_doubt(run: Run) -> None:
     for hours, id_ in ((7, "a"), (5, "a"), (3, "b"), (1, "a")):
         store(run, hours, cluster_id=id_, members=at("192.0.2.1"))
     before = names(run)
-    with pytest.raises(Refused, match="unknown which timeline is meant"):
+    with pytest.raises(Refused, match="cannot determine which timeline you mean"):
         verify(run, "latest")
     prune(run, "a")
     assert names(run) == before
@@ -240,7 +240,7 @@ def test_nothing_is_deleted_if_the_backup_that_stays_is_damaged(
     before = names(run)
     prune(run)
     assert names(run) == before
-    assert f"{newest.file}: is damaged" in capsys.readouterr().err
+    assert f"{newest.file}: damaged: SHA-256 is" in capsys.readouterr().err
 
 
 def test_prune_deletes_no_backups_of_another_cluster_with_the_name(
@@ -256,7 +256,7 @@ def test_prune_deletes_no_backups_of_another_cluster_with_the_name(
     assert printed(capsys)[0].startswith(f"{newer.name}: verified: ")
     before = names(run)
     prune(run, "b")
-    words = "kept: of another cluster of this name, with the id a, at 198.51.100.1"
+    words = "kept: from a different cluster with the same name (ID a, at 198.51.100.1)"
     assert printed(capsys) == [
         f"{newer.name}  {words}",
         f"{older.name}  {words}",
@@ -324,18 +324,19 @@ def test_latest_is_the_same_if_the_clock_of_this_machine_is_behind(
     verify(run, "latest")
     out, err = capsys.readouterr()
     assert out.startswith(f"{new.name}: verified: ")
-    assert f"warning: {new.name} is dated in the future; check that" in err
+    assert f"warning: {new.name} is dated in the future; check the clocks" in err
 
 
 HOSTS = (
-    "the hosts may have newer ones: `inv ssh all ls /var/backups/etcd`; then name one"
+    "the hosts may have newer ones: `inv ssh all ls /var/backups/etcd`; then specify"
+    " one by name"
 )
 
 
 def test_restore_warns_that_hosts_may_have_newer_backups(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(OpsError, match="the folder does not exist"):
+    with pytest.raises(OpsError, match="the directory does not exist"):
         latest_in_store(backups(run), Latest())
     run.config.resolve("store").mkdir()
     with pytest.raises(OpsError, match="has no backup of 'prod'") as caught:
@@ -350,7 +351,7 @@ def test_restore_warns_that_hosts_may_have_newer_backups(
     verify(run, "latest")
     store(run, 5)
     latest_in_store(backups(run), Latest())
-    assert HOSTS not in capsys.readouterr().err
+    assert plain(HOSTS) not in capsys.readouterr().err
 
 
 def test_latest_names_the_clusters_that_the_store_has(run: Run) -> None:
@@ -383,12 +384,14 @@ def test_restore_warns_if_latest_is_of_other_addresses(
     new = store(run, 1, members=at("198.51.100.1"))
     source = latest_in_store(backups(run), Latest())
     assert source.name == new.name
-    words = "was made when the members had other addresses than in config.yaml: 198"
+    words = (
+        "was taken when the members' addresses differed from those in config.yaml: 198"
+    )
     assert f"{new.name} {words}" in capsys.readouterr().err
     near = store(run, 0.5, members=at("192.0.2.1"))
     source = latest_in_store(backups(run), Latest())
     assert source.name == near.name
-    assert "other addresses" not in capsys.readouterr().err
+    assert "addresses differed" not in capsys.readouterr().err
 
 
 # it is elsewhere once new backups are encrypted
@@ -468,7 +471,7 @@ def test_json_of_other_tools_beside_a_snapshot_is_passed_over(
     out, err = capsys.readouterr()
     assert out == "other.db: verified: revision 36, 20 keys, 56 KiB\n"
     assert (
-        f"warning: {document}: is not a manifest: cluster: Field required; ignored"
+        f"warning: {document}: not a valid manifest: cluster: Field required; ignored"
         in err
     )
 
@@ -477,7 +480,7 @@ def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
     stored = store(run)
     directory = run.config.resolve("store")
     put(directory / f"{stored.name}.json", b"{}")
-    with pytest.raises(OpsError, match="is not a manifest"):
+    with pytest.raises(OpsError, match="not a valid manifest"):
         verify(run, str(directory / stored.file))
 
 
@@ -499,10 +502,10 @@ def test_verify_finds_a_changed_file(run: Run) -> None:
     for data, said in {
         WHOLE[:-40]
         + b"x"
-        + WHOLE[-39:]: "the SHA-256 at its end is not that of its content",
+        + WHOLE[-39:]: "the SHA-256 at its end does not match its content",
         snapshots.signed(
             WHOLE[:-32].replace(b"compaction", b"compactiOn")
-        ): "is not the file that",
+        ): "does not match its manifest",
     }.items():
         put(path, data)
         for which in ("latest", stored.name, str(path)):
@@ -521,13 +524,13 @@ def test_verify_compares_the_number_of_keys(run: Run) -> None:
 def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
     stored = store(run)
     put(run.config.resolve("store") / stored.file, snapshots.content("other"))
-    with pytest.raises(OpsError, match="is not the file that"):
+    with pytest.raises(OpsError, match="does not match its manifest"):
         verify(run, str(run.config.resolve("store") / stored.file))
     # its size is not that of the manifest
     with pytest.raises(OpsError, match="has no backup of 'prod'"):
         verify(run, "latest")
     with pytest.raises(
-        OpsError, match=f"{stored.file}: has 24608 bytes instead of 57376"
+        OpsError, match=f"{stored.file}: size is 24608 bytes, expected 57376"
     ):
         verify(run, stored.name)
 
@@ -536,7 +539,7 @@ def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
 def test_no_such_snapshot(run: Run, which: str) -> None:
     run._fleet = Answering({"etcd01": []})  # its host has none either
     with pytest.raises(
-        UsageError, match=f"there is no file {which} here and no such backup in "
+        UsageError, match=f"{which} is neither a local file nor a backup in "
     ) as caught:
         verify(run, which)
     # and no other backup, whose name is always similar
@@ -607,7 +610,7 @@ def test_deleted_backups_are_reported_if_the_next_cannot_be_deleted(
     monkeypatch.setattr(LocalStore, "remove", remove)
     with pytest.raises(
         OpsError,
-        match="the backup is complete, but old ones were not deleted: no permission",
+        match="the backup is complete, but old backups could not be deleted: no permission",
     ):
         back_up(run)
     assert json.loads(capsys.readouterr().out)["pruned"] == [oldest.name]
@@ -667,5 +670,5 @@ def test_deploy_asks_at_a_terminal_if_the_store_has_data(
 def test_no_name_is_no_backup(run: Run, which: str) -> None:
     """Such as from a script whose variable is not set."""
     store(run, 1)
-    with pytest.raises(UsageError, match="names no backup"):
+    with pytest.raises(UsageError, match="is not a backup name"):
         backups(run).find(parse_snapshot_ref(which))

@@ -39,7 +39,7 @@ def test_requests_are_refused_before_anything_is_made(
         ui=SimpleNamespace(result=said.append),
     )
     if has_key:
-        with pytest.raises(UsageError, match="the key of the CA is here"):
+        with pytest.raises(UsageError, match="the CA's key is available"):
             generate.gen_server_cert(run, only_requests=True)
     else:
         generate.gen_server_cert(run, only_requests=True)

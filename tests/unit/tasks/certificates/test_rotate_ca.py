@@ -89,7 +89,7 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         BOTH,
         [host(OLD)] * 3,
         (
-            "rotation of the CAs, stage 1 of 3: every member trusts both CAs, and the"
+            "CA rotation, stage 1 of 3: every member trusts both CAs, and the"
             " old ones still sign (etcd01: ca.pem peer-ca.pem not copied yet, etcd02:"
             " ca.pem peer-ca.pem not copied yet, etcd03: ca.pem peer-ca.pem not copied"
             " yet)"
@@ -100,7 +100,7 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         BOTH,
         [host(BOTH), host(BOTH, OLD), host(OLD)],
         (
-            "rotation of the CAs, stage 1 of 3: every member trusts both CAs, and the"
+            "CA rotation, stage 1 of 3: every member trusts both CAs, and the"
             " old ones still sign (etcd02: not restarted yet, etcd03: ca.pem"
             " peer-ca.pem not copied yet)"
         ),
@@ -110,8 +110,8 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         BOTH,
         [host(BOTH), host(BOTH), host(BOTH, OLD, **STOPPED)],
         (
-            "rotation of the CAs, stage 1 of 3: every member trusts both CAs, and the"
-            " old ones still sign (all do)"
+            "CA rotation, stage 1 of 3: every member trusts both CAs, and the"
+            " old ones still sign (done on all members)"
         ),
     ),
     "one has its new certificates": (
@@ -119,7 +119,7 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         ISSUED,
         [host(ISSUED), host(BOTH), host(BOTH)],
         (
-            "rotation of the CAs, stage 2 of 3: every member gets certificates of the"
+            "CA rotation, stage 2 of 3: every member gets certificates from the"
             " new CAs (etcd02: server.pem client.pem peer.pem not copied yet, etcd03:"
             " server.pem client.pem peer.pem not copied yet)"
         ),
@@ -129,8 +129,8 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         ISSUED,
         [host(ISSUED)] * 3,
         (
-            "rotation of the CAs, stage 2 of 3: every member gets certificates of the"
-            " new CAs (all do)"
+            "CA rotation, stage 2 of 3: every member gets certificates from the"
+            " new CAs (done on all members)"
         ),
     ),
     "one has forgotten the old CAs": (
@@ -138,7 +138,7 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         NEW,
         [host(NEW), host(NEW, ISSUED), host(ISSUED)],
         (
-            "rotation of the CAs, stage 3 of 3: every member trusts only the new CAs"
+            "CA rotation, stage 3 of 3: every member trusts only the new CAs"
             " (etcd02: not restarted yet, etcd03: ca.pem peer-ca.pem not copied yet)"
         ),
     ),
@@ -147,8 +147,8 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
         NEW,
         [host(NEW)] * 3,
         (
-            "rotation of the CAs, stage 3 of 3: every member trusts only the new CAs"
-            " (all do)"
+            "CA rotation, stage 3 of 3: every member trusts only the new CAs"
+            " (done on all members)"
         ),
     ),
 }
@@ -253,8 +253,8 @@ def test_read_only_folder_is_refused_before_anything_is_changed() -> None:
     with pytest.raises(Refused, match="nothing was changed") as refused:
         rotation("", OLD, hosts).check(dict(zip(NAMES, hosts, strict=True)))
     assert [str(reason) for reason in refused.value.reasons] == [
-        "etcd02: /etc/etcd/ssl is read-only, and /etc/etcd/ssl/server.pem must be"
-        " written"
+        "etcd02: /etc/etcd/ssl is read-only, but /etc/etcd/ssl/server.pem must be"
+        " writable"
     ]
 
 

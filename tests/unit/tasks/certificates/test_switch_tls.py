@@ -62,12 +62,12 @@ def plan(
             LOST,
             at(BOTH),
             (
-                "not healthy after the restart of etcd01: etcd02: no route; etcd03 not"
+                "not healthy after restarting etcd01: etcd02: no route; etcd03 not"
                 " changed"
             ),
         ),
         (LOST, at(PLAIN), "given up"),
-        (LOST, at(BOTH, view=View(error="etcd does not answer")), "given up"),
+        (LOST, at(BOTH, view=View(error="etcd is not responding")), "given up"),
         (LOST, HostError("cannot be reached"), "given up"),
         (HostError("did not start"), at(BOTH), "given up"),
         (
@@ -174,8 +174,7 @@ def test_plan_says_what_an_interrupted_change_has_left(
     ]
     failed = replace(here, facts=HostResults(facts), failed={"etcd01": PLAIN})
     assert plan_lines(failed.steps()) == [
-        "etcd01  is down since an interrupted change, and first returns to its old"
-        " settings",
+        "etcd01  restore its previous settings (an interrupted change left it down)",
         "etcd02  etcd.conf",
     ]
 
@@ -207,25 +206,25 @@ def test_ports_may_need_as_long_as_a_start(monkeypatch: pytest.MonkeyPatch) -> N
             "enable",
             True,
             (PLAIN, PLAIN, PLAIN),
-            r"The members stop serving plain http \(all clients use it so far\)",
+            r"The members will stop serving plain http \(which all clients currently use\)",
         ),
         (
             "enable",
             True,
             (BOTH, BOTH, BOTH),
-            "The members stop serving plain http, one after",
+            "The members will stop serving plain http, one at a time",
         ),
         (
             "enable",
             True,
             (PEERS, PEERS, PEERS),
-            "The members stop serving plain http, one after",
+            "The members will stop serving plain http, one at a time",
         ),
         (
             "enable",
             True,
             (TLS, PEERS, TLS),
-            "The members stop serving plain http, one after",
+            "The members will stop serving plain http, one at a time",
         ),
         ("enable", True, (TLS, TLS, TLS), ""),
         ("disable", False, (TLS, TLS, TLS), "change it without a certificate$"),
@@ -233,13 +232,13 @@ def test_ports_may_need_as_long_as_a_start(monkeypatch: pytest.MonkeyPatch) -> N
             "disable",
             True,
             (TLS, TLS, TLS),
-            "certificate; the members stop serving https, one after",
+            "certificate; the members will stop serving https, one at a time",
         ),
         (
             "disable",
             True,
             (BOTH, BOTH, BOTH),
-            "certificate; the members stop serving https, one after",
+            "certificate; the members will stop serving https, one at a time",
         ),
         ("disable", True, (PLAIN, PLAIN, PLAIN), ""),
     ],
@@ -287,8 +286,7 @@ def test_member_without_identity_file_is_refused() -> None:
 
 
 BY_CHANCE = (
-    "serves both http and https, and with etcd 3.5.1 http does not work after some"
-    " starts"
+    "serves both http and https, but with etcd 3.5.1 http sometimes fails after a start"
 )
 
 
@@ -394,7 +392,7 @@ def test_member_left_down_by_an_interrupted_change_is_found_even_if_the_quota_is
     facts = HostResults(
         {name: at(BOTH, name, view=view(name, **answer)) for name in NAMES}
     )
-    facts[FIRST] = at(PEERS, FIRST, view=View(error="etcd does not answer"))
+    facts[FIRST] = at(PEERS, FIRST, view=View(error="etcd is not responding"))
     run = Run(Path("config.yaml"))
     run.config = config(tls=False)
     assert switch_tls._find_failed_member(run, facts) == {FIRST: BOTH}

@@ -117,7 +117,7 @@ def test_without_a_ca_nothing_is_written(
     [
         (
             ("/shop", ""),
-            ["'/shop' also covers keys such as /shop2; --prefix=/shop/ does not"],
+            ["'/shop' also matches keys such as /shop2; --prefix=/shop/ does not"],
         ),
         (("/shop:", ""), []),
         (("/gateway", "apisix"), []),

@@ -75,7 +75,7 @@ def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
     (directory.parent / "Shop").symlink_to("shop")
     assert application.read(keystore, "shop") == shop
     with pytest.raises(
-        UsageError, match="Shop has the same folder as the application shop"
+        UsageError, match="Shop would share a directory with the application shop"
     ):
         application.read(keystore, "Shop")
 
@@ -85,14 +85,14 @@ def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
     [
         (("shop",), "--prefix is missing"),
         (("shop", "/a/", "postgres"), "unknown program"),
-        (("root", "/a/"), "name of a member or of a user"),
-        (("etcd01", "/a/"), "name of a member or of a user"),
-        (("prometheus", ""), "prometheus is not added as an application"),
-        (("../x", "/a/"), "cannot be the name"),
-        (("", "/a/"), "cannot be the name"),
-        (("shop", "/a\n/"), r"'/a\\n/' cannot be the prefix"),
-        (("patroni", "service/"), "does not fit patroni"),
-        (("calico", "/other/"), "does not fit calico"),
+        (("root", "/a/"), "reserved for a member or for a user"),
+        (("etcd01", "/a/"), "reserved for a member or for a user"),
+        (("prometheus", ""), "prometheus cannot be added as an application"),
+        (("../x", "/a/"), "is not a valid name"),
+        (("", "/a/"), "is not a valid name"),
+        (("shop", "/a\n/"), r"'/a\\n/' is not a valid prefix"),
+        (("patroni", "service/"), "cannot be used with patroni"),
+        (("calico", "/other/"), "cannot be used with calico"),
     ],
     ids=str,
 )

@@ -24,12 +24,12 @@ ROLES = {"shop": required_permissions(SHOP)}
 @pytest.mark.parametrize(
     ("known", "says"),
     [
-        (Access(True), "has no user for it; `inv client.add shop`"),
+        (Access(True), "user is missing; `inv client.add shop`"),
         (
             Access(True, {"shop": []}, ROLES),
-            "gives it fewer rights; `inv client.add shop`",
+            "permissions are missing; `inv client.add shop`",
         ),
-        (Access(True, {"shop": ["shop", "root"]}, ROLES), "gives it more: root"),
+        (Access(True, {"shop": ["shop", "root"]}, ROLES), "extra permissions: root"),
         (Access(True, {"shop": ["shop"]}, ROLES), "agrees"),
     ],
     ids=["no user", "fewer rights", "more rights", "as recorded"],

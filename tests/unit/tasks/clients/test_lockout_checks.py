@@ -71,7 +71,7 @@ def run_here(program: str, *arguments: str, **_: object) -> CommandResult:
         (
             ClusterUsage(applications=[SHOP]),
             ROOT,
-            ["shop would be refused: etcd has no user for it"],
+            ["shop would be locked out: etcd has no user for it"],
         ),
         (
             ClusterUsage([], MILVUS),

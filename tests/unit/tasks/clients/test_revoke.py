@@ -123,7 +123,7 @@ def test_prometheus_is_shut_out_as_an_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Once inv monitoring has noted its certificate."""
-    with pytest.raises(UsageError, match="no application is called 'prometheus'"):
+    with pytest.raises(UsageError, match="no application named 'prometheus'"):
         planned(tmp_path, monkeypatch, {}, name="prometheus")
     revocation.record_serials(tmp_path / "clients/prometheus", [5])
     assert planned(tmp_path, monkeypatch, {}, name="prometheus") == [*NAMES]
@@ -142,7 +142,7 @@ def test_without_a_certificate_the_hosts_are_compared_too(
 ) -> None:
     with pytest.raises(Refused) as caught:
         planned(tmp_path, monkeypatch, UNSENT, certified=False)
-    assert "the hosts are not as in config.yaml" in str(caught.value.reasons[0])
+    assert "the hosts differ from config.yaml" in str(caught.value.reasons[0])
 
 
 def test_members_that_do_not_run_are_named(
@@ -153,7 +153,7 @@ def test_members_that_do_not_run_are_named(
         planned(tmp_path, monkeypatch, {}, stopped=["etcd02"])
     (reason,) = caught.value.reasons
     assert (str(reason), reason.hint) == (
-        "etcd02: etcd does not run, or is just starting",
+        "etcd02: etcd is not running, or is still starting",
         "`inv start`",
     )
     assert (

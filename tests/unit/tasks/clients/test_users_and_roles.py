@@ -172,25 +172,25 @@ def test_commands(
 @pytest.mark.parametrize(
     ("current", "reasons", "difference"),
     [
-        (Access(), [], "has no user for it"),
+        (Access(), [], "user is missing"),
         (GOOD, [], ""),
         (
             Access(users={"shop": []}, roles={"shop": [OWN]}),
             [],
-            "gives it fewer rights",
+            "permissions are missing",
         ),
         (
             Access(users={"shop": ["root", "shop"]}, roles={"shop": [OWN]}),
             ["the role root"],
-            "gives it more: root",
+            "extra permissions: root",
         ),
         (
             Access(
                 users={"shop": ["shop"]},
                 roles={"shop": [OWN, Permission(0, b"/", b"0")]},
             ),
-            ["with other rights"],
-            "gives it more: other keys",
+            ["with different permissions"],
+            "extra permissions: other keys",
         ),
     ],
     ids=["none", "same", "fewer", "another role", "other keys"],
@@ -208,10 +208,10 @@ def test_somebody_elses_rights(
 
 def test_who_may_write_and_should_only_read_has_more_rights() -> None:
     reader = Application(name="shop", prefix="/shop/", read_only=True)
-    more = "gives it more: the right to write"
+    more = "extra permissions: write access"
     assert users_and_roles.difference(reader, GOOD) == more
     reads = Access(users=GOOD.users, roles={"shop": required_permissions(reader)})
-    assert users_and_roles.difference(SHOP, reads) == "gives it fewer rights"
+    assert users_and_roles.difference(SHOP, reads) == "permissions are missing"
 
 
 def test_the_answer_of_etcdctl() -> None:

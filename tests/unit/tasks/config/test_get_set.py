@@ -209,9 +209,9 @@ def test_a_dry_run_says_the_same_and_changes_nothing(user: User, typed: str) -> 
 @pytest.mark.parametrize(
     ("more", "typed", "warning"),
     [
-        ("", "cluster.name shop", "to go back: inv config cluster.name prod"),
+        ("", "cluster.name shop", "to revert: inv config cluster.name prod"),
         ("", "cluster.client_port 12379", "inv config cluster.client_port 2379"),
-        (S3, "backup.dir /mnt", "folder instead: inv config --unset backup.s3"),
+        (S3, "backup.dir /mnt", "directory instead: inv config --unset backup.s3"),
         (AGE, "--unset backup", "new backups are not encrypted"),
         ("", f"backup.age.recipients [{EXAMPLE_RECIPIENT}]", "is only an example"),
     ],
@@ -327,7 +327,7 @@ def test_mistakes_are_repaired_one_at_a_time(user: User) -> None:
     user.path.write_text(f"{BASE}ssh: {{port: 0}}\nnotify: {{webhook: SECRET}}\n")
     assert user.types().code == user.types("backup.dir").code == 2
     assert user.types("ssh.port", "0").code == 2
-    assert "another mistake: notify.webhook" in user.types("ssh.port", "22").err
+    assert "still has an error: notify.webhook" in user.types("ssh.port", "22").err
     said = user.types("--unset", "notify.webhook")
     assert (said.err, "SECRET" in said.out) == ("", False)
     assert user.types().code == 0
@@ -357,7 +357,7 @@ def test_one_command_changes_the_store(
     said = user.types(*typed.split(maxsplit=1), into=BASE + before)
     backup = load_config(user.path).backup
     assert "s3" * bool(backup.s3) + "sftp" * bool(backup.sftp) == store
-    assert f"the old backups stay behind in {old}," in said.err
+    assert f"existing backups remain in {old}," in said.err
 
 
 def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
@@ -369,7 +369,7 @@ def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
 def test_another_mistake_hides_no_warning(user: User) -> None:
     text = BASE + SFTP + "upkeep: {evry: 6h}\n"
     said = user.types("backup.s3.bucket", "bbb", into=text)
-    assert "the old backups stay behind in sftp://" in said.err
+    assert "existing backups remain in sftp://" in said.err
 
 
 def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
@@ -379,7 +379,8 @@ def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
     absolute = BASE + SFTP.replace("prod", "/srv/prod")
     assert user.types("backup.sftp.user", "ada", into=absolute).err == ""
     # A relative path starts in the user's home directory.
-    assert "stay behind" in user.types("backup.sftp.user", "ada", into=BASE + SFTP).err
+    said = user.types("backup.sftp.user", "ada", into=BASE + SFTP)
+    assert "existing backups remain" in said.err
 
 
 @pytest.mark.parametrize(

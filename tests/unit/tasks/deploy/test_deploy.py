@@ -187,9 +187,8 @@ def test_members_restart_with_the_programs_of_another_archive(
     run = run_with({})
     run.config = config(tls=False, release={"sha256": sha256})
     plan = deploy.plan_deploy(run, three(plain))
-    assert [*plan.restart.values()] == ["its release comes from another archive"] * (
-        3 if sha256 else 0
-    )
+    reason = "its release was installed from a different archive"
+    assert [*plan.restart.values()] == [reason] * (3 if sha256 else 0)
 
 
 def test_a_single_step_restarts_nobody_and_says_who_needs_it(

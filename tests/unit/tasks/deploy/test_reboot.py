@@ -97,7 +97,7 @@ def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
     with run.interrupts, run.interrupts.defer(), pytest.raises(Interrupted):
         reboot._reboot_host(run, "etcd01")
     ended.set()
-    assert "etcd01 has not booted yet; it gets up to 30 min" in capsys.readouterr().err
+    assert "etcd01 has not booted yet; waiting up to 30 min" in capsys.readouterr().err
 
 
 def test_the_cluster_is_checked_again_after_the_operators_command(
@@ -111,7 +111,7 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     fakes = {
         "running_canary": lambda run: nullcontext(),
         "wait_until_safe": lambda run, name: done.append("check"),
-        "_run_before": lambda run, name, command: done.append(command),
+        "_run_before_command": lambda run, name, command: done.append(command),
         "_reboot_host": lambda run, name: done.append("reboot"),
     }
     for name, fake in fakes.items():
@@ -133,7 +133,7 @@ def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
         "etcd02  apt-get upgrade",
         "etcd02  systemctl reboot  (linux-image)",
         "etcd01  apt-get upgrade",
-        "etcd01  systemctl reboot  (if it asks for that then)",
+        "etcd01  systemctl reboot  (if it needs one by then)",
     ]
 
 
@@ -153,7 +153,7 @@ def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
             for name in names
         }
     )
-    with pytest.raises(Refused, match="the cluster would stop") as caught:
+    with pytest.raises(Refused, match="would lose the quorum") as caught:
         if task == "reboot":
             reboot.reboot(run, "etcd02", if_needed=False, before="")
         else:

@@ -68,7 +68,7 @@ def test_members_that_make_a_quorum_are_started(
     start: Start, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert start(serving("etcd01"), stopped("etcd02")) == [("until ready", ["etcd02"])]
-    assert capsys.readouterr().out == "etcd runs on etcd02\n"
+    assert capsys.readouterr().out == "etcd is running on etcd02\n"
 
 
 def test_a_member_without_a_quorum_is_started_and_not_waited_for(start: Start) -> None:
@@ -233,7 +233,9 @@ def test_one_member_is_stopped(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_no_member_is_stopped_if_clients_could_not_write_then() -> None:
-    with pytest.raises(Refused, match=r"without etcd02, etcd03, .* has no quorum"):
+    with pytest.raises(
+        Refused, match=r"without etcd02, etcd03, .* would have no quorum"
+    ):
         stop(["etcd02", "etcd03"])
     with pytest.raises(Refused, match="nothing was stopped: etcd03: "):
         stop(["etcd02"], serving("etcd03", view=hanging()))

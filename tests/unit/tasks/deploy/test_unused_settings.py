@@ -94,13 +94,16 @@ def test_alerts_with_another_runbook(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("firewall", "why"),
     [
-        (None, "neither firewalld nor ufw is on"),
+        (None, "neither firewalld nor ufw is enabled"),
         (firewalld(zone()), ""),
         (
             firewalld(zone(ports="2379/tcp")),
-            "firewalld seems to open port 2379 to everybody",
+            "firewalld appears to open port 2379 to all addresses",
         ),
-        (Ufw("IPV6=no"), "ufw takes no rule for fd00::/64, because its IPv6 is off"),
+        (
+            Ufw("IPV6=no"),
+            "ufw cannot add a rule for fd00::/64, because its IPv6 support is off",
+        ),
     ],
 )
 def test_firewall_clients(firewall: Firewall | None, why: str) -> None:

@@ -45,7 +45,7 @@ def test_the_folder_comes_back_as_it_was(machines: Machines, capsys) -> None:
     assert run.path.read_text() == machines.text
     assert machines.pki("new") == machines.pki("first")
     assert (run.keystore.directory / "ca-key.pem").stat().st_mode & 0o777 == 0o600
-    assert "ssh.key names" in capsys.readouterr().err
+    assert "ssh.key refers to" in capsys.readouterr().err
     assert push(run) and len(machines.records) == 1
     assert b"PRIVATE KEY" not in machines.records[0].read_bytes()
 
@@ -82,7 +82,7 @@ def test_addresses_replace_those_of_the_members(machines, hosts, members) -> Non
 def test_other_hosts_are_stored_only_after_a_restore(machines, capsys) -> None:
     rehearsal = machines.fetch("new", "192.0.2.7")
     assert not push(rehearsal)
-    assert "it has test at 192.0.2.1" in capsys.readouterr().err
+    assert "the store's cluster test is at 192.0.2.1" in capsys.readouterr().err
     assert len(machines.records) == 1
     assert machines.stored("first").warning is None
 
@@ -137,7 +137,10 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
         add(name)
     push(machines.run("first"))
     machines.write("old/config.yaml", machines.text.replace("true", "false"))
-    assert "lacks laptop, root, shop" in machines.stored("old").outdated_reason.message
+    assert (
+        "is missing laptop, root, shop"
+        in machines.stored("old").outdated_reason.message
+    )
     serials = revocation.serials_in(first.directory / "clients/laptop")
     revocation.add(first.directory, serials, keystore.NOW, for_members=False)
     shutil.rmtree(first.directory / "clients/laptop")
@@ -176,7 +179,7 @@ def test_password_set_last_is_the_newest_without_copies(machines: Machines) -> N
     machines.copy("second")
     renew("first", "two")
     renew("second", "three")
-    assert "old password of patroni" in machines.stored("first").warning.message
+    assert "outdated password for patroni" in machines.stored("first").warning.message
     assert machines.stored("second").warning is None
 
 
@@ -197,7 +200,7 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
     assert "init --from=" in machines.stored("old").outdated_reason.hint
     assert machines.stored("old").stored_facts.revoked == ("1", "2")
     with pytest.raises(
-        NeedsAttention, match="that copy lacks the revocation of 1 cert"
+        NeedsAttention, match="that copy is missing the revocation of 1 cert"
     ):
         machines.fetch("new")
     assert "clients/own/client.pem" not in machines.pki("new")
@@ -231,7 +234,10 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     for name in ("before", "midway"):
         push(machines.run(name))
         message = machines.stored(name).outdated_reason.message
-        assert "lacks the CAs" in message and "old password of shop" in message
+        assert (
+            "is missing the cluster's latest CAs" in message
+            and "outdated password for shop" in message
+        )
     assert machines.stored("first").outdated_reason is None
 
 
@@ -275,7 +281,7 @@ def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> 
     evil = f"{machines.text}notify: {{command: do-harm}}\npki: {{dir: ../out}}\n"
     ca = machines.pki("first")["ca.pem"]
     machines.forge({"config.yaml": evil.encode(), "pki/trusted/evil.pem": ca})
-    with pytest.raises(Refused, match="a person must check"):
+    with pytest.raises(Refused, match="must be reviewed interactively"):
         machines.fetch("new")
     shown = capsys.readouterr().err
     assert 'notify.command: "do-harm"' in shown and "pki/trusted/evil.pem" in shown
@@ -283,7 +289,7 @@ def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> 
 
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("builtins.input", lambda: "no")
-    with pytest.raises(NeedsAttention, match="were not used"):
+    with pytest.raises(NeedsAttention, match="were skipped"):
         machines.fetch("new")
     assert not machines.run("new").config.notify
     monkeypatch.setattr("builtins.input", lambda: "yes")

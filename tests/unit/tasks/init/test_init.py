@@ -40,7 +40,7 @@ def test_a_wrong_address_is_named_and_nothing_written(tmp_path: Path) -> None:
 def test_a_file_that_is_there_stays(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_text("mine")
-    with pytest.raises(Refused, match="exists already"):
+    with pytest.raises(Refused, match="already exists"):
         write_new(path, "")
     assert path.read_text() == "mine"
 

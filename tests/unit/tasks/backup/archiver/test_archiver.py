@@ -259,7 +259,7 @@ def test_a_piece_waits_for_the_store(cluster: Cluster) -> None:
     cluster.member(1, [*committed(1, 2), put(3)], 3)
     away = (cluster.directory / "store").rename(cluster.directory / "away")
     (cluster.directory / "store").mkdir()  # its disk was mounted there
-    with pytest.raises(OpsError, match="has no backup"):
+    with pytest.raises(OpsError, match="contains no backups"):
         archiver.copy()
     away.rename(cluster.directory / "store")
     cluster.member(1, [*committed(1, 2), put(3), put(4)], 4)
@@ -297,7 +297,7 @@ def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
     cluster.member(1, old, 2, file=(0, 0, WAL, 0xC0))
     with pytest.raises(HostsFailed) as failed:
         cluster.archiver().copy()
-    assert "of another cluster" in failed.value.reasons[0].message
+    assert "WAL belongs to a different cluster" in failed.value.reasons[0].message
     # The data is swapped while etcdctl waits for etcd.
     swap = f"[ ! -d {WAL}.new ] || {{ mv {WAL} {WAL}.old; mv {WAL}.new {WAL}; }}"
     host.program("etcdctl", f"{swap}\n{ETCDCTL}")

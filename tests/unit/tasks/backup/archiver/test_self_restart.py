@@ -126,7 +126,7 @@ def test_a_service_ends_to_get_its_new_variables(
         "C": "x y",
     }
     secrets.write_text("B=new\n")
-    with pytest.raises(OpsError, match="variables of this service have changed"):
+    with pytest.raises(OpsError, match="environment variables have changed"):
         start.restart_if_outdated(run)
 
 
