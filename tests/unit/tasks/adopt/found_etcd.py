@@ -1,5 +1,7 @@
-"""What `adopt` finds on the hosts of a cluster that was built by hand, and the
-config.yaml that it writes for them."""
+"""Test data for `adopt`: a manually built cluster and its expected config.yaml.
+
+"The guide" stands for a typical installation guide. The default member follows it.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +47,8 @@ LimitNOFILE=65536
 WantedBy=multi-user.target
 """
 _CA = CA.create("etcd ca", "ecdsa-p256", timedelta(days=3650), NOW)
-# The guide's: one for all, with the addresses of all, and without a name or loopback.
+# As in the guide, all members share one certificate. It has every member's address,
+# but no member name or loopback address.
 _LEAF = _CA.issue(
     LeafRequest("server", "etcd", tuple(map(address, NAMES))),
     "ecdsa-p256",
@@ -70,8 +73,11 @@ members:
 
 
 def guide(name: str, scheme: str = "https", **more: str | None) -> dict[str, str]:
-    """The settings that the guide gives a member; ``more`` with underscores, None takes
-    one away."""
+    """Return a member's settings according to the guide.
+
+    ``more`` overrides settings, with underscores in place of hyphens. A value of None
+    removes the setting.
+    """
     url = f"{scheme}://{address(name)}"
     usual = {
         "name": name,
@@ -92,7 +98,7 @@ def guide(name: str, scheme: str = "https", **more: str | None) -> dict[str, str
 
 
 def process(settings: dict[str, str], **known: Any) -> EtcdProcess:
-    """An etcd with ``settings`` as flags."""
+    """Return an etcd process that was started with ``settings`` as flags."""
     usual = EtcdProcess(
         pid=700,
         executable="/usr/bin/etcd",
@@ -124,8 +130,11 @@ def directories(**known: DirectoryInfo) -> dict[str, DirectoryInfo]:
 def running(
     name: str = "etcd01", *, scheme: str = "https", of: Any = (), **more: Any
 ) -> RunningMember:
-    """A member as the guide builds it, but for fields of its process (``of``),
-    settings, and own fields (``more``)."""
+    """Return a member that was built according to the guide.
+
+    ``of`` overrides fields of its process. ``more`` overrides fields of the member, and
+    any remaining keywords override settings.
+    """
     known = {
         key: more.pop(key)
         for key in ("view", "files", "data_dirs", "links", "keys", "host", "etcdctl")

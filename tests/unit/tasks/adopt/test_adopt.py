@@ -86,7 +86,7 @@ KEY = {"/root/ca-key.pem": _CA.key_pem or b""}
 
 
 def three(*others: RunningMember, **more: Any) -> list[RunningMember]:
-    """All members alike, but for ``others``."""
+    """Return three identically configured members, except for ``others``."""
     named = {other.name: other for other in others}
     return [named.get(name) or running(name, **more) for name in NAMES]
 
@@ -96,7 +96,7 @@ def members(names: Sequence[str] = NAMES) -> list[Member]:
 
 
 def peer(url: str, name: str = "etcd01") -> View:
-    """What a member says if its peer URL is ``url``."""
+    """Return the view of a member whose peer URL is ``url``."""
     said = view(name, status=status(name, version=VERSION))
     return replace(
         said,
@@ -107,7 +107,7 @@ def peer(url: str, name: str = "etcd01") -> View:
     )
 
 
-# --- what is refused ---
+# --- Refusals ---
 
 PROCESSES: dict[str, tuple[tuple[EtcdProcess, ...], str, str]] = {
     "nothing runs": ((), "/usr/bin/etcdctl", "etcd is not running on this host"),
@@ -154,7 +154,7 @@ PROCESSES: dict[str, tuple[tuple[EtcdProcess, ...], str, str]] = {
 @pytest.mark.parametrize(
     ("processes", "etcdctl", "line"), PROCESSES.values(), ids=PROCESSES.keys()
 )
-def test_refusals_of_a_host(
+def test_unsupported_hosts_are_refused(
     processes: tuple[EtcdProcess, ...], etcdctl: str, line: str
 ) -> None:
     said = [
@@ -355,7 +355,9 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
 
 
 @pytest.mark.parametrize(("member", "line"), MEMBERS.values(), ids=MEMBERS.keys())
-def test_refusals_of_a_member(member: RunningMember, line: str) -> None:
+def test_unsupported_members_are_refused_with_a_hint(
+    member: RunningMember, line: str
+) -> None:
     said = [reason.message for reason in preflight.member_refusals(member)]
     assert len(said) == bool(line), said
     assert not line or said[0].startswith(line), said
@@ -391,7 +393,7 @@ def test_a_symlink_is_reported_and_not_followed(tmp_path: Path, link: str) -> No
 
 
 def listed(**known: Any) -> View:
-    """What etcd01 says if the entry of etcd03 in the member list has these fields."""
+    """Return etcd01's view, with these fields in the member list entry of etcd03."""
     return view(
         status=status(version=VERSION),
         members=tuple(
@@ -455,7 +457,9 @@ CLUSTERS: dict[str, tuple[list[RunningMember], list[str]]] = {
 
 
 @pytest.mark.parametrize(("all_", "lines"), CLUSTERS.values(), ids=CLUSTERS.keys())
-def test_refusals_of_the_cluster(all_: list[RunningMember], lines: list[str]) -> None:
+def test_inconsistent_clusters_are_refused(
+    all_: list[RunningMember], lines: list[str]
+) -> None:
     said = [reason.message for reason in preflight.cluster_refusals(all_)]
     assert len(said) == len(lines), said
     assert all(any(message.startswith(line) for message in said) for line in lines), (
@@ -463,7 +467,7 @@ def test_refusals_of_the_cluster(all_: list[RunningMember], lines: list[str]) ->
     )
 
 
-# --- what the first deploy changes ---
+# --- Changes made by the first deploy ---
 
 SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
     "the guide's": (three(), {}, []),
@@ -591,7 +595,7 @@ def unique(
 def different(
     config: Config, members: list[RunningMember]
 ) -> list[differences.Difference]:
-    """The differences of all members, each once, without the warnings."""
+    """Return the distinct differences of all members, excluding warnings."""
     warnings = differences.find(config, members, only_warnings=True)
     found = unique(differences.find(config, members))
     return [difference for difference in found if difference not in unique(warnings)]
@@ -610,7 +614,7 @@ def found_differences(members: list[RunningMember]) -> list[differences.Differen
 
 
 def usual(line: str) -> bool:
-    """Whether it is a difference that every cluster has."""
+    """Return whether ``line`` is a difference that every cluster has."""
     return "set by deploy" in line or "old revisions" in line
 
 
@@ -628,7 +632,7 @@ def test_every_difference_is_reported(
     ] == left
 
 
-def test_with_a_name_as_address_etcd_listens_everywhere() -> None:
+def test_member_with_a_host_name_has_no_listen_differences() -> None:
     text = (
         "cluster: {name: c, version: 3.5.30}\nmembers: [{name: etcd01, address:"
         " one.example}]"
@@ -670,7 +674,7 @@ def test_limits_that_all_units_have_are_kept() -> None:
     }
 
 
-def test_unit_lines() -> None:
+def test_unit_lines_have_sections_and_join_continuations() -> None:
     lines = list(unit_lines(UNIT))
     assert (
         "Service",
@@ -680,7 +684,7 @@ def test_unit_lines() -> None:
     assert ("Install", "WantedBy", "multi-user.target") in lines
 
 
-def test_most_common() -> None:
+def test_most_common_value_counts_unset_as_a_value() -> None:
     assert (
         most_common_value(three(running("etcd02", log_level="debug")), "log-level")
         == ""
@@ -691,14 +695,14 @@ def test_most_common() -> None:
     )
 
 
-# --- the files ---
+# --- Generated files ---
 
 
 def described(all_: list[RunningMember], old: str = "", **known: Any) -> str:
     return config_yaml.describe(ExistingConfig(FILE, old), all_, members(), **known)[0]
 
 
-def test_a_new_file() -> None:
+def test_new_config_describes_the_cluster() -> None:
     assert described(three()) == NEW
     assert described(three(), ssh_user="ops") == f"{NEW}ssh:\n  user: ops\n"
     assert "name: prod\n" in described(three(), name="prod")
@@ -769,7 +773,7 @@ def test_members_are_named_as_in_the_cluster() -> None:
     assert described(three(), old) == NEW
 
 
-def test_the_disk_that_has_the_data_keeps_it() -> None:
+def test_data_directory_stays_on_its_disk() -> None:
     assert (
         running(
             data_dir="/data/etcd",
@@ -799,16 +803,14 @@ def test_the_disk_that_has_the_data_keeps_it() -> None:
     ],
     ids=["another disk", "another folder", "mounted in the data directory"],
 )
-def test_the_disk_that_has_the_log_keeps_it(
-    directory: DirectoryInfo, kept: str
-) -> None:
+def test_wal_directory_stays_on_its_disk(directory: DirectoryInfo, kept: str) -> None:
     assert (
         running(wal_dir="/wal", data_dirs=directories(**{"/wal": directory})).wal_path
         == kept
     )
 
 
-def test_the_loopback_of_ipv6_stays_for_the_api_server() -> None:
+def test_ipv6_loopback_is_kept_for_the_api_server() -> None:
     old = running(listen_client_urls="https://[::1]:2379,https://127.0.0.1:2379")
     assert old.listen_addresses == ["::1"]
     new = Member(name="etcd01", address="2001:db8::1", listen=old.listen_addresses)
@@ -816,7 +818,7 @@ def test_the_loopback_of_ipv6_stays_for_the_api_server() -> None:
     assert "::1" not in {*old.own_addresses, *new.own_addresses}
 
 
-def test_a_member_that_listens_at_all_addresses_goes_on_with_it() -> None:
+def test_member_keeps_listening_on_all_addresses() -> None:
     open_, *others = members()
     configured = [open_.model_copy(update={"listen": ["0.0.0.0"]}), *others]
     _, config = config_yaml.describe(ExistingConfig(FILE, NEW), three(), configured)
@@ -863,7 +865,7 @@ def test_a_cluster_that_config_yaml_cannot_describe_is_refused() -> None:
         "~",
     ],
 )
-def test_scalar(value: str) -> None:
+def test_scalar_survives_a_yaml_round_trip(value: str) -> None:
     old = NEW.replace("ssh", "") + f"ssh: {{key: {config_yaml.scalar(value)}}}\n"
     assert parse_config(old, FILE).ssh.key == value
 
@@ -876,7 +878,7 @@ def test_a_file_in_flow_style_cannot_be_changed() -> None:
     assert described(three(), whole) == whole
 
 
-def test_adopted_conf() -> None:
+def test_adopted_conf_records_identity_and_access() -> None:
     config = parse_config(NEW, FILE)
     record = parse_conf(adopted_conf(config, running("etcd02")).decode())
     assert record == {
@@ -904,7 +906,7 @@ def test_adopted_conf() -> None:
     assert "SECURE" not in plain
 
 
-# --- certificates and keys ---
+# --- Certificates and keys ---
 
 
 def test_with_the_key_of_the_ca_no_certificate_is_copied() -> None:
@@ -913,7 +915,7 @@ def test_with_the_key_of_the_ca_no_certificate_is_copied() -> None:
         {},
         NOW,
     )
-    # they must be worthless once a member has left
+    # The serials are recorded so that they can be revoked when a member leaves.
     noted = {f"members/{name}/serials" for name in NAMES}
     assert set(made.files) == {"ca.pem", "ca-key.pem", *noted}
     assert [(ca.stem, ca.key_location) for ca in made.cas] == [
@@ -973,7 +975,7 @@ def test_without_the_key_certificates_are_copied_and_deploy_keeps_them(
     assert pki.peer == pki.server == _LEAF
 
 
-def test_two_cas_are_kept_apart() -> None:
+def test_client_and_peer_cas_are_imported_separately() -> None:
     peer_leaf = _PEER_CA.issue(
         LeafRequest("peer", "p", tuple(map(address, NAMES))),
         "ecdsa-p256",
@@ -1023,9 +1025,7 @@ def test_a_certificate_that_deploy_could_not_keep_is_refused() -> None:
     )
 
 
-def test_deploy_wants_the_addresses_for_clients_and_for_members_in_both_certificates() -> (
-    None
-):
+def test_both_certificates_must_cover_the_client_address() -> None:
     apart = running(advertise_client_urls="https://10.0.0.11:2379")
     said = [
         refusal.message for refusal in certificates.find(three(apart), {}, NOW).refusals
@@ -1041,7 +1041,7 @@ def test_deploy_wants_the_addresses_for_clients_and_for_members_in_both_certific
     [({}, ["10.1.0.11"]), (KEY, [])],
     ids=["without the key", "with it"],
 )
-def test_an_address_that_no_certificate_will_have_is_left_out(
+def test_address_that_cannot_be_certified_is_omitted(
     keys: dict[str, bytes], left: list[str]
 ) -> None:
     urls = f"https://{address('etcd01')}:2379,https://10.1.0.11:2379"
@@ -1061,7 +1061,7 @@ def test_an_address_that_no_certificate_will_have_is_left_out(
 
 
 @pytest.mark.parametrize("name", ["ca.pem", "peer-ca.pem"])
-def test_a_pki_folder_of_another_cluster_is_refused(name: str) -> None:
+def test_pki_directory_of_another_cluster_is_refused(name: str) -> None:
     made = certificates.find(
         three(running("etcd01", keys=KEY)), {name: _PEER_CA.certificate_pem}, NOW
     )
@@ -1070,14 +1070,14 @@ def test_a_pki_folder_of_another_cluster_is_refused(name: str) -> None:
     ]
 
 
-# --- the reports of the scripts ---
+# --- Host script reports ---
 
 
 def b64(value: str) -> str:
     return base64.b64encode(value.encode()).decode()
 
 
-def test_parse_reports() -> None:
+def test_script_reports_are_parsed() -> None:
     rows = [
         "process\t7\t/usr/bin/etcd\troot\t/\tetcd.service",
         f"argv\t7\t{b64(chr(0).join(['/usr/bin/etcd', '--name', 'a', '']))}",
@@ -1130,7 +1130,7 @@ def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
         assert (tmp_path / "config.yaml.before-adopt").read_text() == "mine"
 
 
-# --- the whole task ---
+# --- The complete task ---
 
 
 def adopt_with(
@@ -1140,7 +1140,7 @@ def adopt_with(
     hosts: str = "192.0.2.11",
     **known: Any,
 ) -> dict[str, bytes]:
-    """Run adopt for members that run like this; the records that the hosts got."""
+    """Run adopt against the members ``all_`` and return each host's adopted.conf."""
     records: dict[str, bytes] = {}
 
     def ask(run: Run, wanted: Sequence[Member]) -> list[RunningMember]:
@@ -1188,7 +1188,7 @@ def test_adopt_finds_the_other_members_and_writes_everything(
     path = tmp_path / "config.yaml"
     all_ = three(running("etcd01", keys=KEY))
     records = adopt_with(monkeypatch, path, all_, "ops@192.0.2.11")
-    # as in the certificate
+    # The name comes from the certificate.
     named = re.sub(r"(address: [0-9.]+)", r"\1, names: [etcd]", NEW)
     assert path.read_text() == f"{named}ssh:\n  user: ops\n"
     assert {
@@ -1241,7 +1241,7 @@ def test_a_dry_run_of_adopt_writes_nothing(
     assert f"etcd02  write {paths.ADOPTED}\n" in shown
 
 
-def test_the_same_hosts_may_be_named_again_with_their_user(
+def test_configured_hosts_can_be_passed_again_with_a_user(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "config.yaml"
@@ -1313,7 +1313,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
     assert path.read_text() == written
 
 
-def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
+def test_second_script_inspects_the_etcd_that_the_first_found() -> None:
     sent: list[tuple[str, tuple[str, ...]]] = []
     report = "process\t700\t/usr/bin/etcd\troot\t/\tetcd.service\nunit\t700\tMainPID\t700\netcdctl\t/usr/bin/etcdctl\n"
     report += f"argv\t700\t{b64(chr(0).join((*running().argv, '')))}\n"
@@ -1345,8 +1345,8 @@ def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
     )
 
 
-def test_what_the_operator_has_added_since_stays_when_adopt_runs_again() -> None:
-    """adopt itself advises a newer version, and settings in cluster.unit."""
+def test_second_adopt_keeps_the_operators_edits() -> None:
+    """adopt itself recommends a newer version and settings in cluster.unit."""
     unit = (
         '  unit:\n    Service:\n      ExecStartPre: "/bin/x"\n      Environment:'
         ' "HTTPS_PROXY=http://p"\n'
@@ -1395,7 +1395,7 @@ def test_limits_and_settings_that_config_yaml_changes_are_reported() -> None:
     text = described(some, own)
     assert "max-request-bytes: 9\n" in text
     assert 'MemoryMax: "2G"' in text
-    assert 'Nice: "-5"' in text  # the file had nothing about it
+    assert 'Nice: "-5"' in text  # not set in the old file
     told = [str(difference) for difference in different(parse_config(text, FILE), some)]
     assert [line for line in told if not usual(line)] == [
         "max-request-bytes 5: config.yaml has 9",
@@ -1404,7 +1404,7 @@ def test_limits_and_settings_that_config_yaml_changes_are_reported() -> None:
     ]
 
 
-def test_a_key_that_is_named_as_the_config_is_not_quoted() -> None:
+def test_private_key_passed_as_the_config_is_not_quoted() -> None:
     key = "-----BEGIN PRIVATE KEY-----\nMIIB\nsecret==\n-----END PRIVATE KEY-----\n"
     with pytest.raises(UsageError, match="must have the keys 'cluster' and 'members'"):
         ExistingConfig(FILE, key).parse()

@@ -1,4 +1,4 @@
-"""adopt: an etcd in a container, which another tool runs."""
+"""adopt with an etcd in a container that another tool manages."""
 
 from __future__ import annotations
 
@@ -29,8 +29,7 @@ def host(
     program: str = "/usr/local/bin/etcd",
     service: str = "",
 ) -> EtcdHost:
-    """What find-etcd.sh reports of one process; in a container with a
-    ``cgroup``."""
+    """Parse a find-etcd.sh report of one process, containerized if it has a cgroup."""
     flags = [f"--{key}={value}" for key, value in guide("etcd01").items()]
     argv = base64.b64encode("\0".join(["etcd", *flags, ""]).encode()).decode()
     lines = [
@@ -54,7 +53,7 @@ def host(
         (host("", MANIFEST, service="etcd.service"), ""),
     ],
 )
-def test_who_runs_it(found: EtcdHost, manager: str) -> None:
+def test_container_manager_is_detected(found: EtcdHost, manager: str) -> None:
     (process,) = found.processes
     assert process.manager == manager
     assert process.root == ("/proc/66/root" if manager else "")
@@ -77,17 +76,19 @@ def test_who_runs_it(found: EtcdHost, manager: str) -> None:
             "k0s runs its own etcd",
             "k0s backup",
         ),
-        # left there by a cluster that is gone
+        # The manifest is left over from a cluster that was removed.
         (host("", RKE2, service="etcd.service"), "is not the main process", "exec"),
     ],
 )
-def test_refusals(found: EtcdHost, message: str, hint: str) -> None:
+def test_unsupported_container_setups_are_refused(
+    found: EtcdHost, message: str, hint: str
+) -> None:
     reasons = preflight.host_refusals(found)
     assert len(reasons) == bool(message), reasons
     assert all(message in str(reason) and hint in reason.hint for reason in reasons)
 
 
-def test_its_record_has_the_paths_that_it_sees() -> None:
+def test_adopted_conf_has_the_paths_inside_the_container() -> None:
     found = host(files=MANIFEST)
     (process,) = found.processes
     member = replace(running("etcd01", etcdctl=found.etcdctl), **vars(process))
@@ -98,7 +99,7 @@ def test_its_record_has_the_paths_that_it_sees() -> None:
     assert "/proc/" not in " ".join(record.values())
 
 
-def test_why_a_static_pod_does_not_serve() -> None:
+def test_stopped_static_pod_is_diagnosed() -> None:
     down = ServiceFacts(manager="kubeadm")
     assert "crictl ps" in find_cause(down, "etcd01").hint
     stopped = replace(down, pods_stopped=True)

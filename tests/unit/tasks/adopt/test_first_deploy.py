@@ -1,5 +1,4 @@
-"""An adopted member before its first deploy: its facts, what is refused, and what that
-deploy does."""
+"""The first deploy of an adopted member: its facts, refusals, and changes."""
 
 from __future__ import annotations
 
@@ -58,7 +57,7 @@ BIN_DIR=/usr/bin
 
 
 def reported(name: str, **more: str) -> HostFacts:
-    """The facts of a host with adopted.conf and a running etcd."""
+    """Return the parsed facts of a host with adopted.conf and a running etcd."""
     text = RECORD.format(name=name, id=number(name)) + "".join(
         f"{key}={value}\n" for key, value in more.items()
     )
@@ -83,7 +82,7 @@ def reported(name: str, **more: str) -> HostFacts:
 
 
 def adopted(name: str = "etcd01", **known: Any) -> HostFacts:
-    """A member that still runs as somebody else has set it up."""
+    """Return the facts of a member that still runs with its original setup."""
     facts = reported(name)
     usual = fresh(
         name,
@@ -113,7 +112,7 @@ def test_identity_comes_from_adopted_conf() -> None:
         "3.6.16",
         False,
     )
-    # the unit that will be is not enabled
+    # Only the adopted unit is enabled, not the one that deploy will install.
     assert facts.unit == UnitFact("active", "", "", pid=700, adopted_enabled="enabled")
 
 
@@ -165,7 +164,7 @@ def test_a_member_of_another_cluster_or_name_is_refused(
     assert line in {reason.message for reason in preflight.for_deploy(config(), facts)}
 
 
-def test_another_tls_mode_or_minor_is_refused() -> None:
+def test_different_tls_mode_or_minor_version_is_refused() -> None:
     said = [
         reason.message
         for reason in preflight.for_deploy(config(tls=False), three(adopted))
@@ -255,11 +254,13 @@ def test_a_deployed_member_is_not_taken_over() -> None:
         ),
     ],
 )
-def test_lines_of_the_takeover(changed: dict[str, str], why: str) -> None:
+def test_takeover_describes_only_the_needed_steps(
+    changed: dict[str, str], why: str
+) -> None:
     assert Takeover().why(adopted(runtime=replace(adopted().runtime, **changed))) == why
 
 
-def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:
+def test_old_binaries_are_replaced_by_symlinks() -> None:
     own = {f"{paths.BIN_DIR}/etcd": path()}
     facts = three(adopted, adopted("etcd02", paths=own))
     assert [*preflight.for_deploy(config(), facts)] == []
@@ -274,7 +275,7 @@ def test_a_release_that_has_changed_since_adopt_is_refused() -> None:
     assert (reason.kind, reason.host) == ("release-changed", "etcd02")
 
 
-def test_the_old_program_tests_the_configuration_of_its_own_release() -> None:
+def test_old_binary_tests_the_config_only_for_its_own_release() -> None:
     assert deploy.etcd_binary_path(adopted(), "3.6.16") == "/usr/bin/etcd"
     assert deploy.etcd_binary_path(adopted(), "3.6.17") == ""
     replaced = adopted(executable="/usr/bin/etcd (deleted)")

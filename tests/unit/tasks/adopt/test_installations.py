@@ -1,4 +1,4 @@
-"""What adopt makes of the settings that roles and guides give to etcd."""
+"""How adopt imports the settings that common roles and guides give etcd."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.tasks.adopt.found_etcd import FILE, running
 
 
 def cluster(version: str = "3.5.30", **settings: str) -> list[RunningMember]:
-    """``{0}`` in a value is the member's address, ``{1}`` its name."""
+    """Return three members; ``{0}`` in a value is the address and ``{1}`` the name."""
     return [
         running(
             name,
@@ -47,7 +47,9 @@ def described(members: list[RunningMember], old: str = "") -> tuple[str, Config]
         ("experimental-distributed-tracing-instance-id", "{1}", "{name}"),
     ],
 )
-def test_each_member_keeps_what_is_its_own(name: str, value: str, written: str) -> None:
+def test_per_member_values_become_placeholders(
+    name: str, value: str, written: str
+) -> None:
     members = cluster(**{name: value})
     _, config = described(members)
     assert config.cluster.settings == {name: written}
@@ -58,7 +60,7 @@ def test_each_member_keeps_what_is_its_own(name: str, value: str, written: str) 
         assert not [what for what, _ in left if what.startswith(name)]
 
 
-def test_another_address_of_one_host_is_left_out_and_named() -> None:
+def test_extra_address_of_one_host_is_omitted_and_reported() -> None:
     members = cluster(listen_metrics_urls="http://10.9.9.1:2381,http://127.0.0.1:2381")
     _, config = described(members)
     assert config.cluster.settings == {"listen-metrics-urls": "http://127.0.0.1:2381"}
@@ -68,7 +70,7 @@ def test_another_address_of_one_host_is_left_out_and_named() -> None:
 
 
 @pytest.mark.parametrize("version", ["3.6.14", "3.6.99"])
-def test_flags_become_gates_also_at_a_second_adopt(version: str) -> None:
+def test_flags_become_feature_gates_also_on_a_second_adopt(version: str) -> None:
     flags = {"experimental_initial_corrupt_check": "True", "enable_v2": "true"}
     text, _ = described(cluster(**flags))
     gates = {"feature-gates": "CompactHashCheck=true,InitialCorruptCheck=true"}
@@ -78,13 +80,13 @@ def test_flags_become_gates_also_at_a_second_adopt(version: str) -> None:
         assert config.cluster.version == version
 
 
-def test_auto_tls_beside_a_certificate_is_no_reason_to_refuse() -> None:
+def test_auto_tls_is_accepted_if_a_certificate_is_set() -> None:
     assert (
         preflight.member_refusals(running(auto_tls="true", peer_auto_tls="true")) == []
     )
 
 
-def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
+def test_single_host_defaults_are_refused_with_instructions() -> None:
     member = running(scheme="http")
     assert member.listed
     listed = replace(
@@ -105,7 +107,7 @@ def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
         ({}, "if Ansible, Puppet or a similar tool"),
     ],
 )
-def test_what_to_switch_off(known: dict[str, Any], words: str) -> None:
+def test_advice_names_the_previous_installer(known: dict[str, Any], words: str) -> None:
     assert words in previous_installer.advice([running(of=known)])
 
 
@@ -118,5 +120,7 @@ def test_what_to_switch_off(known: dict[str, Any], words: str) -> None:
         ({}, False),
     ],
 )
-def test_keys_of_the_api_v2(settings: dict[str, Any], is_said: bool) -> None:
+def test_v2_warning_is_given_only_for_a_separate_v2_store(
+    settings: dict[str, Any], is_said: bool
+) -> None:
     assert bool(v2_backup_warning(settings)) == is_said

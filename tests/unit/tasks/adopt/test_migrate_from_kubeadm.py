@@ -44,7 +44,9 @@ LINK = PathFact("link", 0o777, "root:root", target="/data/etcd")
         ({"runtime": replace(POD, version="3.6.4")}, 3, f"its release to {VERSION}"),
     ],
 )
-def test_which_pods_cannot_move(known: dict[str, Any], members: int, why: str) -> None:
+def test_pods_that_cannot_be_migrated_are_refused(
+    known: dict[str, Any], members: int, why: str
+) -> None:
     facts = replace(serving(runtime=POD, executable=IN_POD), **known)
     reasons = [reason.message for reason in migration_refusals(facts, members)]
     assert len(reasons) == bool(why)
@@ -54,7 +56,7 @@ def test_which_pods_cannot_move(known: dict[str, Any], members: int, why: str) -
 def test_no_member_leaves_its_pod_while_another_one_is_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """deploy would start that one as a service, and could not put it back."""
+    """deploy would start the stopped member as a service and could not roll back."""
 
     def wait(run: Run, **_: object) -> None:
         raise Unhealthy("etcd03: etcd (run by kubeadm) is not responding")
@@ -90,7 +92,7 @@ def test_no_member_leaves_its_pod_while_another_one_is_down(
         ("", "no answer"),
     ],
 )
-def test_when_an_api_server_is_ready(answer: str, why: str) -> None:
+def test_api_server_readiness_is_read_from_its_response(answer: str, why: str) -> None:
     said = not_ready_reason(answer)
     assert said == (why and f"its API server is not ready: {why}")
 
@@ -111,7 +113,7 @@ kind: ConfigMap
 KUBECTL = 'kubectl() { case "$*" in *get*) cat "$FILE" ;; *) cat ;; esac; }'
 
 
-def test_kubeadm_s_configuration_gets_the_new_etcd(tmp_path: Path) -> None:
+def test_command_switches_kubeadm_to_external_etcd(tmp_path: Path) -> None:
     urls = ["https://192.0.2.11:2379", "https://192.0.2.12:2379"]
     file = tmp_path / "map"
     text = CONFIG_MAP
@@ -127,7 +129,7 @@ def test_kubeadm_s_configuration_gets_the_new_etcd(tmp_path: Path) -> None:
         assert configuration["imageRepository"] == "registry.k8s.io"
 
 
-def test_the_command_names_kubeadm_s_own_folder_of_certificates() -> None:
+def test_command_uses_the_kubeadm_certificate_directory() -> None:
     pod = runtime.parse({"MANAGER": "kubeadm", "CERTIFICATE": "/pki/etcd/server.crt"})
     directory = kubeadm_pki_dir([runtime.MANAGED_UNIT, pod])
     assert '"caFile": "/pki/etcd/ca.crt"' in external_etcd_command([], directory)

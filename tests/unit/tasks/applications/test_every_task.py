@@ -1,4 +1,4 @@
-"""No task that changes something stays without a test under a real Patroni."""
+"""Every mutating task is tested under a real Patroni, or is explicitly exempt."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from etcdops.cli.tasks import ns
 from tests.lab.under_patroni import LEFT_OUT, TESTED
 
 
-def test_a_changing_task_is_tested_under_patroni_or_left_out_with_a_reason() -> None:
+def test_mutating_tasks_are_tested_under_patroni_or_exempt() -> None:
     changing = [
         name
         for name in ns.task_names

@@ -1,4 +1,4 @@
-"""What put, del and compact say of the applications, and when they ask the cluster."""
+"""When tasks query the cluster for applications, and what they warn about."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ VALUES = {
 
 @pytest.fixture
 def calls(monkeypatch):
-    """What is sent to a cluster with both applications."""
+    """The requests sent to a cluster that is used by Patroni and Kubernetes."""
     sent = []
     keys = {name: KeyValue(name.encode(), value, 1) for name, value in VALUES.items()}
 
@@ -56,7 +56,7 @@ def warned_of(capsys):
     return [name for name in ("Patroni", "Kubernetes") if name in said]
 
 
-def test_another_key_costs_no_look(run, calls):
+def test_unrelated_key_needs_no_extra_query(run, calls):
     key_tasks.put(run, "/app/config", "1")
     key_tasks.delete(run, "/app/config")
     assert calls == ["put", "del"]
@@ -72,7 +72,7 @@ def test_another_key_costs_no_look(run, calls):
         ("/service/", []),
     ],
 )
-def test_a_script_is_warned_and_goes_on(run, calls, capsys, key, names):
+def test_noninteractive_delete_warns_and_continues(run, calls, capsys, key, names):
     key_tasks.delete(run, key)
     assert calls == ["look", "del"]
     assert warned_of(capsys) == names
@@ -87,9 +87,7 @@ def test_a_script_is_warned_and_goes_on(run, calls, capsys, key, names):
         ("/shop/", []),
     ],
 )
-def test_the_warning_stands_before_the_question_for_a_prefix(
-    run, calls, capsys, prefix, names
-):
+def test_prefix_delete_warns_before_the_confirmation(run, calls, capsys, prefix, names):
     with pytest.raises(Refused, match="This deletes 1 key"):
         key_tasks.delete(run, prefix, prefix=True)
     assert warned_of(capsys) == names
@@ -103,14 +101,14 @@ def test_a_person_is_asked_before_anything_is_written(run, calls, monkeypatch):
     assert calls == ["look"]
 
 
-def test_nobody_is_awaited_after_a_compaction_or_a_stop(run, monkeypatch, capsys):
+def test_no_application_is_awaited_after_compaction_or_stop(run, monkeypatch, capsys):
     waited = []
     for kind in (Patroni, Kubernetes):
         monkeypatch.setattr(kind, "wait", lambda one, run: waited.append(one) or ())
     run.announce(ClientImpact.COMPACTION)
     run.listener.watch.report(run)
     assert (warned_of(capsys), waited) == (["Kubernetes"], [])
-    run.announce(ClientImpact.INTERRUPTION)  # as in space
+    run.announce(ClientImpact.INTERRUPTION)  # as the space task does
     run.listener.watch.report(run)
     assert len(waited) == 2
     run.announce(ClientImpact.OUTAGE)  # stop announces both
@@ -129,6 +127,6 @@ def test_a_revocation_names_only_the_application_of_that_prefix(run, capsys):
     ("effect", "scheme"),
     [(ClientImpact.CLOSED_HTTP, "https"), (ClientImpact.CLOSED_HTTPS, "http")],
 )
-def test_api_servers_are_told_the_scheme_that_stays(run, effect, scheme):
+def test_api_server_hint_names_the_remaining_scheme(run, effect, scheme):
     (reason,) = Kubernetes("/registry/", ()).assess_impact(run, effect)
     assert reason.hint.startswith(f"add {scheme}://")

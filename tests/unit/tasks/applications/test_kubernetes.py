@@ -1,4 +1,4 @@
-"""Which API servers are waited for, and which a new CA would shut out."""
+"""Which API servers tasks wait for, and which ones a new CA would lock out."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -21,7 +21,7 @@ NEW = CA.create("new", "ecdsa-p256", YEAR, NOW)
 
 
 def keys(**servers):
-    """``servers``: the revision at which each has written its key."""
+    """Return Kubernetes keys, given the revision of each API server's lease key."""
     changes = {f"masterleases/{name}": changed for name, changed in servers.items()}
     return {
         f"/k8s/{name}": KeyValue(b"", b"", changed)
@@ -29,7 +29,7 @@ def keys(**servers):
     }
 
 
-def test_a_restore_waits_for_the_servers_of_today():
+def test_restore_waits_for_the_current_api_servers():
     assert Kubernetes.after_restore_of(keys(a=1), keys(b=1)).servers == ["b"]
     assert Kubernetes.after_restore_of(keys(a=1), {}).servers == ["a"]
     assert Kubernetes.after_restore_of({}, keys(b=1)) is None
@@ -39,7 +39,9 @@ def test_a_restore_waits_for_the_servers_of_today():
     ("directory", "expected"),
     [("/srv/pki", "/srv/pki"), ("/a';b", "/etc/kubernetes/pki")],
 )
-def test_the_command_for_kubeadm_names_its_folder(tmp_path, directory, expected):
+def test_kubeadm_command_uses_a_safe_certificate_directory(
+    tmp_path, directory, expected
+):
     text = f"apiServer: {{}}\ncertificatesDir: {directory}\netcd:\n  local: {{}}\n"
     config = KeyValue(b"", text.encode(), 1)
     restored = keys(a=1) | {"/k8s/configmaps/kube-system/kubeadm-config": config}
@@ -51,7 +53,9 @@ def test_the_command_for_kubeadm_names_its_folder(tmp_path, directory, expected)
 
 
 @pytest.mark.parametrize(("written", "works"), [(9, False), (10, True)])
-def test_a_key_from_before_does_not_count(monkeypatch, tmp_path, written, works):
+def test_api_server_is_up_only_after_it_rewrites_its_key(
+    monkeypatch, tmp_path, written, works
+):
     reading = state_keys.KeyReading(keys(a=10, b=written), 9)
     monkeypatch.setattr(state_keys, "read_prefixes", lambda run, directories: reading)
     (outcome,) = Kubernetes.find(keys(a=1, b=1)).wait(Run(tmp_path, Reporter()), 0)
@@ -67,7 +71,9 @@ def test_a_key_from_before_does_not_count(monkeypatch, tmp_path, written, works)
         ([OLD, NEW], NEW, True, [False, False]),
     ],
 )
-def test_stages_of_a_rotation(cas, issuer, has_read, refused):
+def test_rotation_stage_is_refused_until_the_api_server_is_ready(
+    cas, issuer, has_read, refused
+):
     pair = issuer.issue(LeafRequest("client", "api"), "ecdsa-p256", YEAR, NOW)
     bundle = b"".join(ca.certificate_pem for ca in cas)
     server = ApiServer("own.crt", pair.certificate_pem, "ca.crt", bundle, "7", has_read)

@@ -1,5 +1,4 @@
-"""What is read from Patroni's keys, which of them a restore keeps, and what the
-operator is told."""
+"""Patroni's keys: how they are read, which a restore keeps, and the advice given."""
 
 import json
 from pathlib import Path
@@ -44,12 +43,12 @@ def cluster(*arguments, **named):
     return only
 
 
-def test_other_programs_are_not_taken_for_patroni():
+def test_other_applications_are_not_mistaken_for_patroni():
     other = keys(directory="/app/")
     other["/app/initialize"] = KeyValue(b"/app/initialize", b"yes", 1)
     assert Patroni.find(other) is None
     running = keys("a", a=PRIMARY | {"conn_url": "postgres://a"})
-    del running[f"{DEMO}initialize"]  # somebody has just deleted it
+    del running[f"{DEMO}initialize"]  # as if it had just been deleted
     assert Patroni.find(running)
     assert list(Patroni.find(other | keys(directory="/pg/x/")).clusters) == ["/pg/x/"]
 
@@ -67,7 +66,7 @@ def test_commands_name_the_scope(directory, command):
 
 
 @pytest.mark.parametrize("value", [True, "yes", "ON", "True", 1])
-def test_what_patroni_takes_for_a_pause(value):
+def test_true_values_of_pause_are_recognized(value):
     assert cluster(config={"pause": value}).is_paused
 
 
@@ -85,7 +84,7 @@ def test_a_standby_cluster_has_a_source(section, is_standby):
 
 
 def restored(tmp_path: Path, present, past):
-    """All keys after a restore of a snapshot with the keys ``past``."""
+    """Return all keys after restoring a snapshot that contains the keys ``past``."""
     changes = [*past.values(), KeyValue(b"/shop", b"1", 5)]
 
     def read_changes(_, is_wanted):
@@ -103,14 +102,14 @@ def restored(tmp_path: Path, present, past):
     return {key.decode().removeprefix(DEMO): values[key].decode() for key in values}
 
 
-def test_without_the_old_cluster_only_settings_come_back_paused(tmp_path):
+def test_without_current_keys_only_paused_settings_are_restored(tmp_path):
     after = restored(tmp_path, {}, keys("a", a=PRIMARY, b=REPLICA))
     assert set(after) == {"/shop", "initialize", "config"}
     assert json.loads(after["config"]) == {"ttl": 30, "pause": True}
 
 
 @pytest.mark.parametrize("past", [{}, keys("a", a=PRIMARY)], ids=["older", "has it"])
-def test_present_keys_win_but_nobody_leads(tmp_path, past):
+def test_current_keys_are_kept_except_leader_and_members(tmp_path, past):
     present = keys("b", config={"ttl": 60}, b=PRIMARY)
     after = restored(tmp_path, present, past)
     assert set(after) == {"/shop", "initialize", "config", "sync"}
@@ -127,7 +126,7 @@ def test_present_keys_win_but_nobody_leads(tmp_path, past):
     ],
     ids=["runs", "paused", "stopped", "unknown"],
 )
-def test_only_our_own_pause_is_ended(present, is_ours):
+def test_only_a_cluster_paused_by_the_restore_is_resumed(present, is_ours):
     (kept,) = restore.clusters_to_preserve(present, keys("a", a=PRIMARY))
     assert kept.is_paused_by_us is is_ours
 
@@ -209,7 +208,7 @@ PROMOTE = "failover demo --candidate=b --force"
         *("nofailover is furthest", "negative priority", "standby cluster"),
     ],
 )
-def test_what_is_left_to_do(now, is_renewed, works, commands):
+def test_assessment_lists_the_remaining_commands(now, is_renewed, works, commands):
     outcome = postgres.assess(now, ["a", "b"], is_renewed=is_renewed)
     assert outcome.works is works
     assert [
@@ -249,7 +248,7 @@ def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads)
         (ClientImpact.INTERRUPTION, PRIMARY, ""),
     ],
 )
-def test_harm_unless_it_is_paused(monkeypatch, effect, node, kind):
+def test_impact_is_reported_unless_patroni_is_paused(monkeypatch, effect, node, kind):
     monkeypatch.setattr(state_keys, "query_any_member", lambda run, ask: "on\tyes")
     harms = Patroni.find(keys("a", a=node)).assess_impact(None, effect)
     kinds = ["refusal" if isinstance(one, Refused) else "warning" for one in harms]
@@ -262,18 +261,18 @@ def test_harm_unless_it_is_paused(monkeypatch, effect, node, kind):
 @pytest.mark.parametrize(
     "version", ["3.3.9", "4.0.8", "4.0.10", "4.1.1", "4.2.0", "5.0.0"]
 )
-def test_logs_in_again_by_itself(version):
+def test_newer_patroni_can_reauthenticate(version):
     assert postgres.can_reauthenticate(version)
 
 
 @pytest.mark.parametrize(
     "version", ["", "3.0.2", "3.2.99", "3.3.8", "4.0.7", "4.1.0", "4.1"]
 )
-def test_loses_its_login(version):
+def test_older_or_unknown_patroni_cannot_reauthenticate(version):
     assert not postgres.can_reauthenticate(version)
 
 
-def test_an_old_config_is_warned_of_also_while_paused():
+def test_old_config_key_is_reported_even_while_paused():
     effect = OldValues(frozenset({f"{DEMO}config".encode()}))
     assert list(
         Patroni.find(keys("a", **PAUSED, a=PRIMARY)).assess_impact(None, effect)
@@ -282,7 +281,7 @@ def test_an_old_config_is_warned_of_also_while_paused():
 
 
 @pytest.mark.parametrize("afterwards", [state_keys.KeyReading(keys(**PAUSED), 9), None])
-def test_a_restore_fails_unless_its_own_pause_has_ended(monkeypatch, afterwards):
+def test_restore_fails_if_the_cluster_it_paused_is_not_resumed(monkeypatch, afterwards):
     running = keys("a", a=PRIMARY)
     ours = restore.clusters_to_preserve(running, {})
     monkeypatch.setattr(

@@ -1,4 +1,4 @@
-"""A member on which backup.sh runs here, with stand-ins for etcd's programs."""
+"""A fake member that runs backup.sh locally, with stubs for etcd's binaries."""
 
 from __future__ import annotations
 
@@ -46,8 +46,7 @@ def snapshot(pages: int = 4) -> bytes:
 
 
 class Member:
-    """A member's host: a folder for its backups, and programs that answer what the test
-    sets."""
+    """A member's host, with a backup directory and stubs whose output the test sets."""
 
     def __init__(self, place: Path, number: int = 0, leader: int | None = 0) -> None:
         self.place, self.number = place, number
@@ -81,8 +80,10 @@ class Member:
         (self.place / what).write_text(text)
 
     def at(self, period: int, late: int = 0) -> None:
-        """Set the clock to ``late`` seconds after the backup of this period is due; the
-        first member has period 0."""
+        """Set the clock to ``late`` seconds after the backup of ``period`` is due.
+
+        Period 0 is the first member's turn.
+        """
         self.set_answer("now", f"{OFFSET_S + (83_000 * 3 + period) * EVERY_S + late}\n")
 
     def run(self, shell: str = "sh") -> subprocess.CompletedProcess[str]:
@@ -95,10 +96,10 @@ class Member:
             "ETCDOPS_EVERY": str(EVERY_S),
             "ETCDOPS_OFFSET": str(OFFSET_S),
             "ETCDOPS_VERSION": "1.2.3",
-            # what client.sh reads from the running process
+            # client.sh normally reads these from the running process.
             "main_pid": "1",
             "environment": "ETCD_ADVERTISE_CLIENT_URLS=own",
-            # as the unit of an earlier release has it
+            # The unit of an earlier etcdops release sets this.
             "ETCDCTL_ENDPOINTS": "https://192.0.2.99:2379",
             **self.env,
         }
@@ -114,8 +115,10 @@ class Member:
         )
 
     def skips(self, *words: str) -> str:
-        """Run the script, which leaves the backup to others; returns its output, which
-        has ``words``."""
+        """Run the script, check that it skips the backup, and return its output.
+
+        The output must contain each of ``words``.
+        """
         done = self.run()
         assert (done.returncode, done.stderr, self.files()) == (0, "", [])
         assert all(word in done.stdout for word in words), done
@@ -138,7 +141,7 @@ class Member:
         return sorted(path.name for path in self.dir.iterdir())
 
     def add_backup(self, name: str) -> str:
-        """Add a backup that was made earlier."""
+        """Add the files of an earlier backup."""
         for kind in ("db", "json"):
             (self.dir / f"{name}.{kind}").write_text("")
         return name
@@ -161,5 +164,5 @@ def members(*more: str, learner: int | None = None) -> str:
         f" https://192.0.2.{number}:2379, {'true' if number == learner else 'false'}"
         for number, id_ in enumerate(IDS)
     ]
-    # etcd has an order of its own
+    # etcd does not list the members in name order.
     return "\n".join([lines[2], *more, *lines[:2]]) + "\n"

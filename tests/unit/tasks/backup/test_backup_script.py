@@ -1,4 +1,4 @@
-"""files/backup/backup.sh, run with an etcdctl that answers what the test sets."""
+"""files/backup/backup.sh, run with a stub etcdctl whose output the test sets."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from tests.unit.tasks.backup.scheduled_member import (
 
 pytestmark = pytest.mark.linux
 
-# As etcdctl logs why it has got no answer.
+# The line that etcdctl logs when it gets no response.
 LOGGED = r"""{"level":"warn","error":"rpc error: code = DeadlineExceeded desc = latest balancer error: desc = \"%s\""}"""
 
 
 @pytest.mark.parametrize("late", [0, 1, -1, EVERY_S // 2 - 1, -EVERY_S // 2], ids=str)
 @pytest.mark.parametrize("period", range(4))
 @pytest.mark.parametrize("number", range(3))
-def test_each_member_makes_every_third_backup(
+def test_each_member_takes_every_third_backup(
     tmp_path: Path, number: int, period: int, late: int
 ) -> None:
-    """Whatever their clocks say, as long as it is within half a period."""
+    """This holds as long as each clock is off by less than half a period."""
     follower = Member(tmp_path, number, leader=(number + 1) % 3)
     follower.at(period, late)
     if period % 3 == number:
@@ -45,17 +45,17 @@ def test_each_member_makes_every_third_backup(
         assert "192.0.2" not in follower.asked()
 
 
-def test_leader_makes_no_backup_if_the_member_whose_turn_it_is_answers(
+def test_leader_skips_the_backup_if_the_due_member_responds(
     tmp_path: Path,
 ) -> None:
     leader = Member(tmp_path, 2, leader=2)
     leader.set_answer("reachable", "")
     leader.skips("it is etcd01's turn")
-    # `endpoint health` says no when the quota is full
+    # The probe is a read, because `endpoint health` fails when the quota is full.
     assert "https://192.0.2.0:2379 get etcdops" in leader.asked()
 
 
-def test_leader_makes_the_backup_if_the_member_whose_turn_it_is_does_not_answer(
+def test_leader_takes_the_backup_if_the_due_member_is_down(
     tmp_path: Path,
 ) -> None:
     leader = Member(tmp_path, 2, leader=2)
@@ -67,7 +67,7 @@ def test_leader_makes_the_backup_if_the_member_whose_turn_it_is_does_not_answer(
 def test_unstarted_members_and_learners_have_no_turn(tmp_path: Path) -> None:
     second = Member(tmp_path, 1, leader=2)
     unstarted = "1, unstarted, , https://192.0.2.9:2380, , false"
-    # voters: the second and the third
+    # Only the second and third members are voters.
     second.set_answer("members", members(unstarted, learner=0))
     second.at(1)  # 83,000 * 3 + 1 is odd
     second.skips("it is etcd03's turn")
@@ -92,7 +92,7 @@ def test_unstarted_members_and_learners_have_no_turn(tmp_path: Path) -> None:
 def test_member_that_cannot_tell_whose_turn_it_is_fails(
     tmp_path: Path, what: str, text: str | None, why: str
 ) -> None:
-    """Otherwise no member might make a backup, and nobody would hear of it."""
+    """Otherwise every member might skip the backup without anyone being notified."""
     member = Member(tmp_path)
     member.program("sleep", "#!/bin/sh\n")
     if text is None:
@@ -158,7 +158,7 @@ def unreadable(member: Member) -> None:
 
 
 def restored(member: Member) -> None:
-    """A restore replaces the cluster between the first question and the snapshot."""
+    """Simulate a restore between the first status query and the snapshot."""
     member.set_answer("restored", status(IDS[0], IDS[0], cluster=0xC2))
 
 
@@ -248,7 +248,7 @@ def test_files_of_a_killed_run_are_removed(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "shell", [shell for shell in ("dash", "bash") if (Path("/bin") / shell).exists()]
 )
-def test_manifest_is_that_of_inv_backup(tmp_path: Path, shell: str) -> None:
+def test_manifest_has_the_same_fields_as_inv_backup(tmp_path: Path, shell: str) -> None:
     member = Member(tmp_path, 2, leader=0)
     member.at(2)
     assert member.run(shell).returncode == 0
@@ -308,18 +308,17 @@ def test_unusual_names_and_urls_do_not_break_the_manifest(tmp_path: Path) -> Non
     assert by_name[""].client_urls == ()
 
 
-def test_revision_is_that_of_the_cluster_if_the_newest_ones_are_compacted(
+def test_cluster_revision_is_used_if_the_newest_are_compacted(
     tmp_path: Path,
 ) -> None:
-    """They were deletions, and a compaction has removed them: the database ends before
-    the cluster's revision."""
+    """After trailing deletions are compacted, the database ends at a lower revision."""
     member = Member(tmp_path)
     member.set_answer("found", '"Revision" : 0\n')
     member.backs_up()
     assert Manifest.read(next(member.dir.glob("*.json"))).revision == 41
 
 
-def test_etcd_3_4_without_etcdutl_and_key_counts(tmp_path: Path) -> None:
+def test_backup_works_on_3_4_without_etcdutl_or_key_counts(tmp_path: Path) -> None:
     member = Member(tmp_path)
     (member.place / "bin/etcdutl").unlink()
     text = ETCDCTL.replace(
@@ -370,16 +369,15 @@ def test_backups_dated_in_the_future_are_neither_counted_nor_deleted(
         assert {f"{name}.json" for name in (*ahead, *made[-2:])} == set(
             member.files()
         ) & {f"{name}.json" for name in (*ahead, *made)}
-    member.at(-3)  # the clock was put back
+    member.at(-3)  # the clock was set back
     assert f"{member.backs_up().split()[1].rstrip(':')}.db" in member.files()
     assert len(member.files()) == 2 * (2 + 2 + 1)
 
 
-def test_new_cluster_on_the_same_hosts_does_not_delete_the_last_backups_of_the_old_one(
+def test_last_backup_of_each_earlier_cluster_is_kept(
     tmp_path: Path,
 ) -> None:
-    """For example after all data was lost: same hosts, same name, same timers, and an
-    empty cluster."""
+    """After a total data loss, an empty cluster has the same hosts, name and timers."""
     member = Member(tmp_path)
     made: dict[int, list[str]] = {}
     for period, cluster in enumerate(
@@ -421,7 +419,7 @@ def test_backup_on_a_disk_of_etcd_needs_more_free_space(
     member.backs_up()
 
 
-def test_backup_while_the_quota_is_full(tmp_path: Path) -> None:
+def test_backup_succeeds_while_the_quota_is_full(tmp_path: Path) -> None:
     member = Member(tmp_path)
     member.set_answer("status", status(IDS[0], IDS[0], "memberID:1 alarm:NOSPACE "))
     member.backs_up()

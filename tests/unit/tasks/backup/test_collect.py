@@ -1,5 +1,4 @@
-"""Backups that the members made come into the store: only good ones, and only if there
-is room."""
+"""Collecting members' backups into the store, if they are intact and there is space."""
 
 from __future__ import annotations
 
@@ -26,10 +25,10 @@ GOOD = manifest(DATA)
 
 
 def host(name: str) -> Any:
-    """The disk of etcd02 has changed a bit of its backup, and etcd03 is down."""
+    """Return a fake host. The backup on etcd02 is damaged, and etcd03 is down."""
 
     def run(script: str, *paths: str, relay: Any = None, **_: Any) -> CommandResult:
-        if not relay:  # it has no CA files
+        if not relay:  # the host has no CA files
             return CommandResult(0, "", "", 0.1)
         if name == "etcd03":
             raise Unreachable("no answer", host=name)
@@ -46,24 +45,24 @@ def collect_from(directory: Path, *names: str, **backup: Any) -> None:
     collect.collect(run, [(name, GOOD) for name in names])
 
 
-def test_one_that_fails_does_not_stop_the_others(tmp_path: Path) -> None:
+def test_failed_host_does_not_stop_the_others(tmp_path: Path) -> None:
     with pytest.raises(HostsFailed) as caught:
         collect_from(tmp_path, "etcd02", "etcd03", "etcd01")
     damaged, away = caught.value.reasons
     assert (damaged.host, away.host) == ("etcd02", "etcd03")
     assert f"delete {GOOD.name}.db" in damaged.hint
-    assert (away.message, away.hint) == ("no answer", "")  # its backup may be good
+    assert (away.message, away.hint) == ("no answer", "")  # its backup may be intact
     assert (tmp_path / "backups" / GOOD.file).read_bytes() == DATA
 
 
-def test_it_is_compressed_on_its_way_into_the_store(tmp_path: Path) -> None:
+def test_collected_backup_is_compressed(tmp_path: Path) -> None:
     collect_from(tmp_path, "etcd01", compress=True)
     (file,) = (tmp_path / "backups").glob("*.db*")
     assert file.name == f"{GOOD.name}.db.gz"
     assert gzip.decompress(file.read_bytes()) == DATA
 
 
-def test_the_disk_of_this_machine_is_not_filled(
+def test_collecting_does_not_fill_the_local_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -76,7 +75,7 @@ def test_the_disk_of_this_machine_is_not_filled(
     assert [*(tmp_path / "backups").glob("*.db")] == []
 
 
-def test_a_full_disk_here_is_not_blamed_on_a_host(
+def test_full_local_disk_is_not_blamed_on_a_host(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fetch_file(host: Any, *_: object) -> None:

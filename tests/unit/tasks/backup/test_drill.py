@@ -1,5 +1,7 @@
-"""The test restore: which etcd it takes, and comparing the restored data with file,
-manifest and cluster."""
+"""The test restore: choosing an etcd release, and checking the restored data.
+
+The data is compared with the snapshot file, the manifest, and the live cluster.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ ID = f"{build.CLUSTER_ID:x}"
 
 
 def answer(revision: int = 36, hash_: int = 7, compacted: int = 33) -> SimpleNamespace:
-    """What the temporary etcd says."""
+    """Return a stub for the temporary etcd."""
     return SimpleNamespace(revision=revision, hash=lambda: hash_, compacted=compacted)
 
 
@@ -62,7 +64,7 @@ def of(**known: Any) -> Manifest:
     )
 
 
-def test_drill_without_a_manifest(
+def test_drill_succeeds_without_a_manifest(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reasons = drilled(tmp_path, monkeypatch, answer())
@@ -112,7 +114,7 @@ def test_drill_fails_if_file_or_manifest_differ(
     assert words in caught.value.message
 
 
-def test_drill_fails_if_the_cluster_holds_other_data(
+def test_drill_fails_if_the_cluster_data_differs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     views: dict[str, View | OpsError] = {"etcd01": build.view("etcd01")}
@@ -132,13 +134,13 @@ def test_drill_fails_if_the_cluster_holds_other_data(
         (View(), None),
         (build.view("etcd01"), HostError("it has just gone")),
         (build.view("etcd01", healthy=False), None),
-        # it was restored since
+        # The cluster has been restored since the backup.
         (build.view("etcd01", status=build.status("etcd01", cluster_id=0xC2)), None),
         (build.view("etcd01"), MemberData(40, 20, None, None)),  # compacted since
         (build.view("etcd01"), MemberData(40, 20, 8, 36)),
     ],
 )
-def test_drill_without_a_comparable_member(
+def test_drill_skips_the_cluster_if_no_member_is_comparable(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     view: View | OpsError,
@@ -169,14 +171,16 @@ def test_a_cluster_that_was_never_compacted_is_compared(tmp_path, monkeypatch) -
         ("", "3.99.0", "3.99.0"),
     ],
 )
-def test_the_release_is_that_of_the_backup(in_manifest, in_database, release) -> None:
+def test_drill_uses_the_release_of_the_backup(
+    in_manifest, in_database, release
+) -> None:
     info = replace(snapshots.info(), storage_version=in_database, cluster_version="")
     manifest = of(etcd_version=in_manifest) if in_manifest else None
     snapshot = Snapshot("a", Path(), info, manifest)
     assert drill.release_for(snapshot, "3.6.14") == release
 
 
-def test_no_older_etcd_stands_in_for_an_unknown_release(tmp_path, monkeypatch) -> None:
+def test_older_etcd_is_not_used_for_an_unknown_release(tmp_path, monkeypatch) -> None:
     run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
     run.config = snapshots.config(tmp_path)
     sites = {run.config.cluster.version: ReplaySite(run.config.cluster.version, "", "")}

@@ -1,5 +1,4 @@
-"""notify.sh, as it is installed on a host, with programs that record how they are
-called."""
+"""notify.sh as installed on a host, with stubs that record how they are called."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ def notify(
     script, _ = backup_units.notifications(
         config_with_schedule(notify=section), serving()
     )
-    # it has the secrets
+    # The script contains secrets.
     assert (script.path, script.mode, script.owner) == (
         paths.NOTIFY,
         0o640,
@@ -76,7 +75,9 @@ def notify(
         ),
     ],
 )
-def test_call(tmp_path: Path, caller: str, event: str, url: str, text: str) -> None:
+def test_url_is_called_without_the_secret_in_arguments(
+    tmp_path: Path, caller: str, event: str, url: str, text: str
+) -> None:
     done = notify(tmp_path, event, caller, url=URL)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
     arguments = (tmp_path / f"{caller}.arguments").read_text()
@@ -96,7 +97,7 @@ def test_command_gets_a_failure_as_text(tmp_path: Path) -> None:
     assert JOURNAL.rstrip() in (tmp_path / "it's here").read_text()
 
 
-def test_service_that_does_not_answer_is_named_without_its_secret(
+def test_unreachable_url_is_reported_without_its_secret(
     tmp_path: Path,
 ) -> None:
     done = notify(tmp_path, "success", "curl", code=28, url=URL)

@@ -1,4 +1,4 @@
-"""Where a backup ends up when the store fails."""
+"""Where a backup is saved when the store fails."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_backup_for_a_repair_is_kept_locally(run, store_is_down, tmp_path):
         backup(run, for_repair=True)
     (kept,) = (tmp_path / repository.RESCUE_DIR).glob("*.db")
     assert kept.read_bytes() == WHOLE
-    assert not repository.Repository(run).local_rescues()  # it undoes no restore
+    assert not repository.Repository(run).local_rescues()  # not a way to undo a restore
 
 
 def test_failure_after_the_upload_does_not_stop_a_repair(run, monkeypatch, capsys):

@@ -62,12 +62,14 @@ CALENDAR: dict[str, tuple[timedelta, timedelta, list[str]]] = {
 @pytest.mark.parametrize(
     ("every", "offset", "lines"), CALENDAR.values(), ids=CALENDAR.keys()
 )
-def test_calendar_lines(every: timedelta, offset: timedelta, lines: list[str]) -> None:
+def test_interval_and_offset_become_calendar_lines(
+    every: timedelta, offset: timedelta, lines: list[str]
+) -> None:
     assert backup_units.calendar(every, offset) == lines
 
 
 def due_times(lines: list[str]) -> set[tuple[str, int, int]]:
-    """The day, hour and minute of every time in a week at which the timer fires."""
+    """Return the day, hour and minute of each time in a week that the timer fires."""
     times = set()
     for line in lines:
         *day, _, time, _ = line.split()
@@ -150,7 +152,9 @@ FILES = {
         ),
     ],
 )
-def test_units(name: str, made: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_units_match_the_golden_files(
+    name: str, made: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("etcdops.remote.hosts.backup_units.__version__", "1.2.3")
     for resource in backup_units.resources(made, serving()):
         if isinstance(resource, File) and resource.path in FILES:
@@ -162,7 +166,7 @@ def test_units(name: str, made: Config, monkeypatch: pytest.MonkeyPatch) -> None
 @pytest.mark.parametrize(
     ("adopted", "owner"), [({}, "etcd:etcd"), ({"MANAGER": "kubeadm"}, "root:root")]
 )
-def test_only_one_account_can_read_the_folder_and_the_script_is_executable(
+def test_directory_is_private_and_script_is_executable(
     adopted: dict[str, str], owner: str
 ) -> None:
     files = backup_units.resources(
@@ -172,7 +176,7 @@ def test_only_one_account_can_read_the_folder_and_the_script_is_executable(
     directory, script = by_path["/var/backups/etcd"], by_path[paths.BACKUP]
     assert (directory.mode, directory.owner) == (0o700, owner)  # type: ignore[union-attr]
     assert (script.mode, script.owner) == (0o755, "root:root")  # type: ignore[union-attr]
-    # the unit of the first release starts it without a shell
+    # The unit of the first etcdops release runs the script without a shell.
     assert script.content.startswith(b"#!/bin/sh\n")  # type: ignore[union-attr]
 
 
@@ -229,7 +233,7 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
         ),
     ],
 )
-def test_no_folder_of_others_is_taken(
+def test_directory_used_for_other_purposes_is_refused(
     directory: str, owner: str, content: str, message: str
 ) -> None:
     run = run_of(Fleet(CommandResult(0, content, "", 0.0)))
@@ -262,7 +266,7 @@ SPANS = {
 
 
 @pytest.mark.parametrize(("seconds", "text"), SPANS.items(), ids=str)
-def test_span(seconds: int, text: str) -> None:
+def test_duration_is_formatted_in_a_suitable_unit(seconds: int, text: str) -> None:
     assert format_duration(timedelta(seconds=seconds)) == text
 
 

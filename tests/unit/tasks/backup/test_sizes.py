@@ -1,4 +1,4 @@
-"""snapshot.sizes: which keys take the space."""
+"""snapshot.sizes: which keys take up the space."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_groups_hold_all_keys(name: str, tmp_path: Path, capsys: Any) -> None:
     assert all(part["prefix"].startswith(first["prefix"]) for part in inner)
 
 
-def test_a_single_group_is_looked_into(tmp_path: Path, capsys: Any) -> None:
+def test_single_group_is_expanded(tmp_path: Path, capsys: Any) -> None:
     assert [
         (group["prefix"], group["keys"], group["revisions"])
         for group in show(tmp_path, capsys)["sizes"]
@@ -53,7 +53,7 @@ def test_a_single_group_is_looked_into(tmp_path: Path, capsys: Any) -> None:
     assert len(inner) == 20
 
 
-def test_the_only_key_may_look_like_a_folder(tmp_path: Path, capsys: Any) -> None:
+def test_only_key_may_end_with_a_slash(tmp_path: Path, capsys: Any) -> None:
     path = snapshots.put(tmp_path / "a.db", made_up.snapshot({b"/locks/": b"1"}))
     sizes(Run(tmp_path / "none"), str(path), "")
     assert capsys.readouterr().out.split()[-1] == "/locks/"

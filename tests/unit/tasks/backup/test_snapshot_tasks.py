@@ -1,4 +1,4 @@
-"""snapshot.list, snapshot.verify and snapshot.prune, on a folder of real snapshots."""
+"""snapshot.list, snapshot.verify and snapshot.prune, with real snapshots."""
 
 from __future__ import annotations
 
@@ -118,7 +118,9 @@ def test_list_shows_the_store_size_including_the_wal(
     assert listed["wal_size"] == 2 * MIB
 
 
-def test_list_of_an_empty_store(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+def test_list_reports_a_missing_or_empty_store(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
     list_(run)
     assert "the directory does not exist" in printed(capsys)[0]
     run.config.resolve("store").mkdir()
@@ -126,7 +128,7 @@ def test_list_of_an_empty_store(run: Run, capsys: pytest.CaptureFixture[str]) ->
     assert printed(capsys) == [f"{run.config.resolve('store')}: no backup"]
 
 
-def test_keys_of_json_are_documented(
+def test_json_keys_are_documented(
     config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(config, json=True, _fleet=Answering({}))
@@ -222,7 +224,7 @@ def test_latest_is_refused_if_two_clusters_match(
 
 
 def test_nothing_is_deleted_while_the_timeline_is_in_doubt(run: Run) -> None:
-    """A restore was undone, or old hosts have come back."""
+    """This happens when a restore was undone or old hosts have returned."""
     for hours, id_ in ((7, "a"), (5, "a"), (3, "b"), (1, "a")):
         store(run, hours, cluster_id=id_, members=at("192.0.2.1"))
     before = names(run)
@@ -246,8 +248,7 @@ def test_nothing_is_deleted_if_the_backup_that_stays_is_damaged(
 def test_prune_deletes_no_backups_of_another_cluster_with_the_name(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`latest` does accept them: after a loss of all hosts, the cluster may have new
-    addresses."""
+    """`latest` accepts them, because a cluster that lost its hosts may have moved."""
     older, newer = (
         store(run, hours, cluster_id="a", members=at("198.51.100.1"))
         for hours in (5, 3)
@@ -311,12 +312,12 @@ def test_latest_tolerates_a_small_clock_difference(
     )
 
 
-def test_latest_is_the_same_if_the_clock_of_this_machine_is_behind(
+def test_latest_is_unchanged_if_the_local_clock_is_behind(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As in WSL after the laptop has slept.
+    """This happens in WSL after the laptop has been asleep.
 
-    The oldest backup is the only one that is not from the future.
+    Only the oldest backup is not dated in the future.
     """
     store(run, 3, revision=30)
     store(run, -3, revision=35)
@@ -347,7 +348,7 @@ def test_restore_warns_that_hosts_may_have_newer_backups(
     assert f"warning: {old.name} is 7 h old; " in (said := capsys.readouterr().err)
     assert plain(HOSTS) in said
     without_wal(backups(run), backups(run).find(Backup(old.name)))
-    # without that warning: it changes nothing, and may run every night
+    # verify omits that warning, because it changes nothing and may run every night.
     verify(run, "latest")
     store(run, 5)
     latest_in_store(backups(run), Latest())
@@ -378,7 +379,7 @@ def test_restore_warns_of_later_writes_that_only_a_rescue_has(
     assert "later writes" not in warnings()
 
 
-def test_restore_warns_if_latest_is_of_other_addresses(
+def test_restore_warns_if_latest_has_different_addresses(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     new = store(run, 1, members=at("198.51.100.1"))
@@ -394,7 +395,7 @@ def test_restore_warns_if_latest_is_of_other_addresses(
     assert "addresses differed" not in capsys.readouterr().err
 
 
-# it is elsewhere once new backups are encrypted
+# The workspace is outside the store once new backups are encrypted.
 @pytest.mark.parametrize("at", ["store", "elsewhere"])
 @pytest.mark.parametrize("has_links", [True, False])
 @pytest.mark.parametrize(
@@ -403,7 +404,7 @@ def test_restore_warns_if_latest_is_of_other_addresses(
 def test_a_backup_in_use_stays_when_another_run_deletes_it(
     run: Run, monkeypatch: pytest.MonkeyPatch, which: str, has_links: bool, at: str
 ) -> None:
-    """A restore shows a backup and waits for an answer, while cron makes new ones."""
+    """A restore may be waiting for confirmation while cron takes new backups."""
     old = store(run, 30)
     directory = run.config.resolve("store")
     (directory / "latest").symlink_to(old.file)
@@ -438,7 +439,7 @@ def test_verify_takes_a_name_or_a_file(
         assert "verified: revision 36, 20 keys, 56 KiB, 30 h old" in printed(capsys)[0]
 
 
-def test_verify_a_file_without_manifest(
+def test_verify_warns_about_a_file_without_a_manifest(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     verify(run, str(put(run.path.parent / "a.db", WHOLE)))
@@ -449,7 +450,7 @@ def test_verify_a_file_without_manifest(
     )
 
 
-def test_a_backup_that_was_decrypted_by_hand(
+def test_verify_accepts_a_manually_decrypted_backup(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = put(run.path.parent / "a.db", WHOLE)
@@ -458,10 +459,10 @@ def test_a_backup_that_was_decrypted_by_hand(
     assert capsys.readouterr().out.startswith("a.db: verified: revision 36, ")
 
 
-def test_json_of_other_tools_beside_a_snapshot_is_passed_over(
+def test_foreign_json_next_to_a_snapshot_is_ignored(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`etcdutl snapshot status -w json` writes such a file."""
+    """`etcdutl snapshot status -w json` produces such a file."""
     path = put(run.path.parent / "other.db", WHOLE)
     document = put(
         path.with_suffix(".json"),
@@ -484,7 +485,7 @@ def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
         verify(run, str(directory / stored.file))
 
 
-def test_verify_prints_what_the_drill_found(
+def test_verify_prints_the_test_restore_result(
     config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     new = store(run := Run(config, json=True))
@@ -526,7 +527,7 @@ def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
     put(run.config.resolve("store") / stored.file, snapshots.content("other"))
     with pytest.raises(OpsError, match="does not match its manifest"):
         verify(run, str(run.config.resolve("store") / stored.file))
-    # its size is not that of the manifest
+    # Its size does not match the manifest.
     with pytest.raises(OpsError, match="has no backup of 'prod'"):
         verify(run, "latest")
     with pytest.raises(
@@ -536,17 +537,17 @@ def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
 
 
 @pytest.mark.parametrize("which", ["nothing", "lastest", "prod-20260101T000000Z-r1"])
-def test_no_such_snapshot(run: Run, which: str) -> None:
-    run._fleet = Answering({"etcd01": []})  # its host has none either
+def test_unknown_backup_name_suggests_snapshot_list(run: Run, which: str) -> None:
+    run._fleet = Answering({"etcd01": []})  # the host has no backups either
     with pytest.raises(
         UsageError, match=f"{which} is neither a local file nor a backup in "
     ) as caught:
         verify(run, which)
-    # and no other backup, whose name is always similar
+    # No other backup is suggested, because all backup names are similar.
     assert caught.value.hint == "`inv snapshot.list`"
 
 
-def test_no_such_file(run: Run) -> None:
+def test_missing_file_suggests_restore_keys(run: Run) -> None:
     with pytest.raises(
         OpsError, match=r"/nowhere/a\.db: No such file or directory"
     ) as caught:
@@ -554,7 +555,7 @@ def test_no_such_file(run: Run) -> None:
     assert "inv restore-keys PREFIX" in caught.value.hint  # for `inv restore /school/`
 
 
-def test_prune_deletes_what_keep_does_not_keep(
+def test_prune_deletes_backups_outside_the_retention(
     config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(config)
@@ -632,7 +633,7 @@ def test_prune_deletes_nothing_without_keep(
     assert printed(capsys)[-1] == "nothing to do"
 
 
-def test_a_new_cluster_with_old_backups_is_told_how_to_get_its_data(
+def test_new_cluster_with_old_backups_suggests_a_restore(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     confirm_empty_cluster(run)
@@ -667,8 +668,8 @@ def test_deploy_asks_at_a_terminal_if_the_store_has_data(
 
 
 @pytest.mark.parametrize("which", ["", "/", "."])
-def test_no_name_is_no_backup(run: Run, which: str) -> None:
-    """Such as from a script whose variable is not set."""
+def test_empty_backup_name_is_rejected(run: Run, which: str) -> None:
+    """A script with an unset variable can produce such a name."""
     store(run, 1)
     with pytest.raises(UsageError, match="is not a backup name"):
         backups(run).find(parse_snapshot_ref(which))

@@ -18,7 +18,7 @@ from tests.unit.keystore import make_ca
 
 
 @pytest.mark.parametrize("has_key", [True, False])
-def test_requests_are_refused_before_anything_is_made(
+def test_signing_requests_are_refused_if_the_ca_key_exists(
     tmp_path: Path, has_key: bool
 ) -> None:
     settings = config()

@@ -1,4 +1,4 @@
-"""rotate-ca: how far a rotation has come, and when it goes on."""
+"""rotate-ca: how the progress of a rotation is determined, and when it continues."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.unit.keystore import make_ca, make_leaves
 
 
 def pem(*names: str) -> bytes:
-    """A bundle of CAs, whose content does not matter here."""
+    """Return a CA bundle with placeholder content."""
     return "".join(
         f"-----BEGIN CERTIFICATE-----\n{name}\n-----END CERTIFICATE-----\n"
         for name in names
@@ -38,8 +38,7 @@ def pem(*names: str) -> bytes:
 
 
 def pki(*cas: str, leaves: str = "old") -> MemberPki:
-    """The files of a member in pki.dir: the CAs ``cas``, and certificates
-    ``leaves``."""
+    """Return a member's files in pki.dir, with these CAs and leaf certificates."""
     pairs = {
         role: CertPair(f"{leaves} {role}\n".encode(), b"key")
         for role in ("server", "peer", "client")
@@ -49,8 +48,10 @@ def pki(*cas: str, leaves: str = "old") -> MemberPki:
 
 
 def host(files: MemberPki, loaded: MemberPki | None = None, **known: Any) -> HostFacts:
-    """A host with these ``files``, whose member has loaded the CAs of ``loaded``, or of
-    ``files``."""
+    """Return the facts of a host that has these ``files``.
+
+    Its member has loaded the CAs of ``loaded``, which defaults to ``files``.
+    """
     facts = serving()
     on_disk = {}
     for resource in distribute(
@@ -157,7 +158,7 @@ CASES: dict[str, tuple[RolloverStage, MemberPki, list[HostFacts], str]] = {
 @pytest.mark.parametrize(
     ("stage", "wanted", "hosts", "words"), CASES.values(), ids=CASES.keys()
 )
-def test_progress(
+def test_progress_names_the_stage_and_the_pending_members(
     stage: RolloverStage, wanted: MemberPki, hosts: list[HostFacts], words: str
 ) -> None:
     wants = {
@@ -177,8 +178,10 @@ def test_progress(
 def rotation(
     stage: RolloverStage, pki: MemberPki, hosts: list[HostFacts], *, ended: bool = False
 ) -> Rotation:
-    """A rotation at ``stage``, with the files of ``pki`` in pki.dir; ``ended``: the old
-    CAs have expired."""
+    """Return a rotation at ``stage``, with the files of ``pki`` in pki.dir.
+
+    If ``ended`` is set, the old CAs have expired.
+    """
     run = Run(Path("config.yaml"), yes=True, command="inv rotate-ca")
     run._fleet = cast(
         Any, SimpleNamespace(all=lambda work: dict(zip(NAMES, hosts, strict=True)))
@@ -233,9 +236,7 @@ def test_the_old_cas_count_as_expired_only_while_members_need_them(
     assert task._is_expired(dict(zip(NAMES, hosts, strict=True))) is expired
 
 
-def test_the_next_stage_is_refused_if_a_host_was_changed_while_the_operator_was_asked() -> (
-    None
-):
+def test_next_stage_fails_if_a_host_changed_during_the_prompt() -> None:
     hosts = [host(BOTH), host(OLD), host(BOTH)]
     task = rotation("trust", BOTH, hosts)
     with pytest.raises(HostError, match=r"^etcd02: ca.pem peer-ca.pem"):
@@ -244,7 +245,7 @@ def test_the_next_stage_is_refused_if_a_host_was_changed_while_the_operator_was_
     task._confirm_stage("leaves", "every client has to trust both")
 
 
-def test_read_only_folder_is_refused_before_anything_is_changed() -> None:
+def test_read_only_directory_is_refused_before_any_change() -> None:
     hosts = [
         host(OLD),
         host(OLD, name="etcd02", read_only={paths.SERVER: "/etc/etcd/ssl"}),
@@ -259,9 +260,9 @@ def test_read_only_folder_is_refused_before_anything_is_changed() -> None:
 
 
 class Hosts:
-    """Three members.
+    """Three fake members.
 
-    ``push`` brings them the files of pki.dir, and a restart makes etcd read them.
+    ``push`` copies the files from pki.dir to them, and a restart makes etcd load them.
     """
 
     def __init__(self, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -345,7 +346,7 @@ RESTARTS = [
 ]
 
 
-def test_all_three_stages(hosts: Hosts, tmp_path: Path) -> None:
+def test_rotation_runs_all_three_stages_in_order(hosts: Hosts, tmp_path: Path) -> None:
     old = (tmp_path / "ca.pem").read_bytes()
     rotation = Rotation(hosts.run)
     run_steps(rotation.steps(hosts.facts(None)))

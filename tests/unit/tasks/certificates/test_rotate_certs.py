@@ -1,4 +1,4 @@
-"""rotate-certs: which clusters it refuses, and its plan."""
+"""The plan of rotate-certs."""
 
 from __future__ import annotations
 

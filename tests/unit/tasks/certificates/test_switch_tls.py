@@ -1,5 +1,4 @@
-"""enable-tls and disable-tls: when a member is put back, what is refused, and what
-needs confirmation."""
+"""enable-tls and disable-tls: rollbacks, refusals, and confirmations."""
 
 from __future__ import annotations
 
@@ -88,7 +87,7 @@ def plan(
         "lock lost",
     ],
 )
-def test_member_is_put_back_only_if_it_does_not_serve_with_its_new_stage(
+def test_member_is_rolled_back_only_if_its_new_stage_fails(
     monkeypatch: pytest.MonkeyPatch,
     error: OpsError,
     answer: HostFacts | OpsError,
@@ -110,7 +109,7 @@ def test_member_is_put_back_only_if_it_does_not_serve_with_its_new_stage(
 @pytest.mark.parametrize(
     ("answer", "restarts"), [(at(PLAIN), 0), (at(BOTH), 1), (at(PLAIN, view=View()), 1)]
 )
-def test_member_that_was_not_restarted_yet_is_put_back_without_a_restart(
+def test_rollback_restarts_a_member_only_if_needed(
     monkeypatch: pytest.MonkeyPatch, answer: HostFacts, restarts: int
 ) -> None:
     done: list[str] = []
@@ -139,8 +138,7 @@ def test_member_that_was_not_restarted_yet_is_put_back_without_a_restart(
 def test_members_get_another_ca_only_before_they_use_one(
     monkeypatch: pytest.MonkeyPatch, stages: tuple[TlsStage, ...], is_new: bool
 ) -> None:
-    """A pki folder may have only the CA that the user has brought, and that has signed
-    for running members."""
+    """The pki directory may hold only the user's CA, which running members rely on."""
     asked: list[bool] = []
     monkeypatch.setattr(
         switch_tls.certificates,
@@ -159,10 +157,10 @@ def test_members_get_another_ca_only_before_they_use_one(
     assert asked == [is_new, is_new]
 
 
-def test_plan_says_what_an_interrupted_change_has_left(
+def test_plan_lists_the_cleanup_after_an_interrupted_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nothing else is left to do: no certificate is renewed then."""
+    """The plan has no other steps; in particular, no certificate is renewed."""
     monkeypatch.setattr(TlsChange, "config_changes", lambda *_: ("etcd.conf",))
     here = plan(goal=PLAIN)
     assert plan_lines(here.steps()) == []
@@ -179,7 +177,9 @@ def test_plan_says_what_an_interrupted_change_has_left(
     ]
 
 
-def test_ports_may_need_as_long_as_a_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_check_waits_as_long_as_for_a_start(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     now = [0.0]
     sleep = lambda seconds: now.__setitem__(0, now[0] + seconds)  # noqa: E731
     clock = SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
@@ -298,10 +298,10 @@ BY_CHANCE = (
         (TLS, "3.5.1", "3.5.16", []),
         (PLAIN, "3.5.1", "3.5.16", []),
         (PEERS, "3.5.16", "3.5.9", []),
-        (PEERS, "3.5.1", "3.5.1", []),  # it runs with this release already
+        (PEERS, "3.5.1", "3.5.1", []),  # already running this release
     ],
 )
-def test_release_that_cannot_serve_http_and_https_is_refused_on_members_that_do(
+def test_release_is_refused_if_it_cannot_serve_both_schemes(
     stage: TlsStage, version: str, runs: str, said: list[str]
 ) -> None:
     facts = at(stage, executable=f"/opt/etcd/{runs}/etcd")
@@ -341,8 +341,8 @@ def test_hint_for_a_wrong_peer_url_has_the_etcdctl_command() -> None:
     )
 
 
-def test_initial_cluster_of_a_new_member_has_the_schemes_of_the_member_list() -> None:
-    """Otherwise etcd does not start: "no match found for existing member"."""
+def test_new_member_uses_the_peer_schemes_of_the_member_list() -> None:
+    """Otherwise etcd fails to start with "no match found for existing member"."""
     dialled = {"etcd01": "https", "etcd02": "http"}
     want = DesiredHost(
         config(),
@@ -386,7 +386,7 @@ def test_initial_cluster_of_a_new_member_has_the_schemes_of_the_member_list() ->
     [{}, {"healthy": False, "error": "Active Alarm(s): NOSPACE"}],
     ids=["well", "full"],
 )
-def test_member_left_down_by_an_interrupted_change_is_found_even_if_the_quota_is_full(
+def test_member_left_down_is_found_even_if_the_quota_is_full(
     answer: dict[str, Any],
 ) -> None:
     facts = HostResults(

@@ -1,4 +1,4 @@
-"""client.add when etcd fails in between: the same command completes the change."""
+"""client.add, including how repeating it completes a change that failed midway."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ OLD = Application(name="app", prefix="/old/")
 
 
 class Cluster:
-    """etcd with the application ``OLD``; ``asked`` has the commands of each run, of
-    which the first one fails."""
+    """A fake etcd with the application ``OLD``, on which the first change fails.
+
+    ``asked`` records the commands of each run.
+    """
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.asked: list[list[Command]] = []
@@ -68,7 +70,7 @@ class Cluster:
     ],
     ids=["the old keys", "the first password"],
 )
-def test_a_change_that_fails_is_completed(
+def test_repeating_a_failed_change_completes_it(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     new: tuple[str, str],
@@ -87,10 +89,10 @@ def test_a_change_that_fails_is_completed(
     assert '"/new/"' in (tmp_path / "clients/app/application.json").read_text()
 
 
-def test_folder_of_another_cluster_is_refused(
+def test_pki_directory_of_another_cluster_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Or an older copy, as tests/unit/remote/hosts/test_trusted_cas.py has them."""
+    """Stale copies are covered in tests/unit/remote/hosts/test_trusted_cas.py."""
     cluster = Cluster(tmp_path, monkeypatch)
     make_ca(cluster.run.keystore, datetime.now(UTC))
     cluster.cas[paths.CLIENT_CA] = (
@@ -124,7 +126,7 @@ def test_without_a_ca_nothing_is_written(
     ],
     ids=["no separator", "a separator", "usual for the program"],
 )
-def test_a_prefix_that_covers_other_keys_is_named(
+def test_prefix_that_matches_other_keys_gets_a_warning(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     wanted: tuple[str, str],
@@ -138,10 +140,10 @@ def test_a_prefix_that_covers_other_keys_is_named(
     assert said == warnings
 
 
-def test_without_its_file_the_password_is_made_anew(
+def test_password_is_regenerated_if_its_file_is_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """client.renew names this as the way to a new password."""
+    """client.renew recommends this as a way to get a new password."""
     cluster = Cluster(tmp_path, monkeypatch)
     make_ca(cluster.run.keystore, datetime.now(UTC))
     told: list[str] = []

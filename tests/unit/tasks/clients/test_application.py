@@ -60,11 +60,13 @@ def chosen(
         ),
     ],
 )
-def test_what_is_not_given(given: tuple[str, ...], prefix: str, program: str) -> None:
+def test_omitted_options_get_defaults(
+    given: tuple[str, ...], prefix: str, program: str
+) -> None:
     assert chosen(*given) == Application(name=given[0], prefix=prefix, program=program)
 
 
-def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
+def test_names_that_differ_only_in_case_collide_on_macos(
     tmp_path: Path,
 ) -> None:
     keystore = Keystore(tmp_path, PkiSection())
@@ -96,7 +98,7 @@ def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
     ],
     ids=str,
 )
-def test_what_is_refused(given: tuple[str, ...], says: str) -> None:
+def test_invalid_options_are_rejected(given: tuple[str, ...], says: str) -> None:
     with pytest.raises(UsageError, match=says):
         chosen(*given)
 
@@ -112,7 +114,7 @@ def section(program: str, prefix: str, *, on: bool = True) -> str:
     return texts(written)[made.kind.section]
 
 
-def test_who_has_the_addresses_of_former_members(tmp_path: Path) -> None:
+def test_applications_with_stale_endpoints_are_found(tmp_path: Path) -> None:
     keystore = Keystore(tmp_path, PkiSection())
     before = config()
     for made in (
@@ -192,7 +194,7 @@ def test_a_corefile_escapes_nothing_but_quotes() -> None:
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_the_password_is_there_only_when_etcd_asks_for_it(program: str) -> None:
+def test_section_has_the_password_only_if_etcd_requires_it(program: str) -> None:
     gateway = PROGRAMS[program].uses_gateway
     assert ("secret" in section(program, "/a/")) is gateway
     assert "secret" not in section(program, "/a/", on=False)

@@ -1,6 +1,6 @@
-"""Whether authentication is on, found with client.sh and a fake etcdctl.
+"""Detecting whether authentication is on, with client.sh and a fake etcdctl.
 
-No answer does not mean "off".
+A member that does not respond must not be taken to mean "off".
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ LATE = "Error: context deadline exceeded"
 
 @pytest.fixture
 def run(tmp_path: Path) -> Run:
-    """Hosts whose etcdctl prints the content of a file, and fails if there is any."""
+    """A run whose hosts' etcdctl prints a file's content, and fails if there is any."""
 
     def client(name: str) -> Callable[..., CommandResult]:
         def ask(script: str, **_: object) -> CommandResult:

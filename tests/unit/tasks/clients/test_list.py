@@ -1,5 +1,4 @@
-"""What client.list advises where the cluster differs from what client.add has
-recorded."""
+"""The advice of client.list when the cluster differs from what client.add recorded."""
 
 from __future__ import annotations
 
@@ -42,7 +41,7 @@ def test_client_add_is_advised_only_where_it_helps(
     assert listed(tmp_path, monkeypatch, known) == says
 
 
-def test_an_application_that_has_missed_a_new_ca(
+def test_application_with_an_old_ca_needs_renewal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "clients/shop").mkdir(parents=True)

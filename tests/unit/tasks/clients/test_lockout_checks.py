@@ -1,4 +1,4 @@
-"""Which programs authentication would cut off, told by their keys."""
+"""Which applications authentication would lock out, judging by their keys."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ PATRONI = Access(
 )
 SHOP = Application(name="shop", prefix="/shop/")
 ROOT = Access(users={"root": ["root"]})
-# Answers as etcdctl does, from a cluster with two Patronis.
+# A stub etcdctl for a cluster that is used by two Patroni clusters.
 CLIENT = r"""
 report() { printf '%s\t%s\n' "$1" "$2"; }
 client() {
@@ -89,7 +89,7 @@ def run_here(program: str, *arguments: str, **_: object) -> CommandResult:
         "a role for half of the keys",
     ],
 )
-def test_who_would_be_refused(
+def test_applications_without_a_suitable_user_are_reported(
     used: ClusterUsage, known: Access, says: list[str]
 ) -> None:
     reasons = [
@@ -99,8 +99,8 @@ def test_who_would_be_refused(
     assert all(begin in reason for begin, reason in zip(says, reasons, strict=True))
 
 
-def test_the_role_root_counts_only_for_a_program_that_needs_it() -> None:
-    """And not if the tasks themselves log in as that user."""
+def test_root_role_counts_only_for_a_program_that_needs_it() -> None:
+    """It also does not count if the tasks themselves log in as that user."""
     used, known = (
         ClusterUsage([], [*KUBERNETES, "/apisix/routes/1"]),
         Access(users={"boss": ["root"]}),
@@ -116,7 +116,7 @@ def test_the_role_root_counts_only_for_a_program_that_needs_it() -> None:
     assert [message.split()[0] for message in messages] == ["apisix", "kubernetes"]
 
 
-def test_every_program_is_found(tmp_path: Path) -> None:
+def test_usage_includes_known_keys_and_all_applications(tmp_path: Path) -> None:
     for name in ("a", "b"):
         directory = tmp_path / "clients" / name
         directory.mkdir(parents=True)

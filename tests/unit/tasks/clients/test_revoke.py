@@ -1,5 +1,4 @@
-"""What client.revoke says before it changes anything: which members restart, and
-whether it is refused."""
+"""The plan of client.revoke: which members restart, and when it is refused."""
 
 from __future__ import annotations
 
@@ -46,11 +45,12 @@ def planned(
     missing: Sequence[Resource] = (),
     stopped: Collection[str] = (),
 ) -> list[str]:
-    """The names of the members that a dry run restarts.
+    """Return the names of the members that a dry run would restart.
 
-    ``restarts``: what inv deploy would restart; ``listed``: shop is revoked already;
-    ``using``: members with a list. ``missing``: what the hosts lack; ``stopped``:
-    members that do not run.
+    ``restarts`` is what ``inv deploy`` would restart, and ``listed`` is whether shop is
+    already revoked. ``using`` names the members that use a revocation list, ``missing``
+    the resources that are missing from the hosts, and ``stopped`` the members that are
+    not running.
     """
     settings, lines, announced = config(), [], []
     store = Keystore(directory, settings.pki)
@@ -110,7 +110,7 @@ def planned(
     ("using", "restarted"),
     [(NAMES, []), (["etcd02"], ["etcd01", "etcd03"]), ([], [*NAMES])],
 )
-def test_only_members_without_a_list_restart(
+def test_only_members_without_a_revocation_list_restart(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     using: Collection[str],
@@ -119,17 +119,17 @@ def test_only_members_without_a_list_restart(
     assert planned(tmp_path, monkeypatch, {}, using=using) == restarted
 
 
-def test_prometheus_is_shut_out_as_an_application(
+def test_prometheus_can_be_revoked_like_an_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Once inv monitoring has noted its certificate."""
+    """This requires that `inv monitoring` has recorded its certificate."""
     with pytest.raises(UsageError, match="no application named 'prometheus'"):
         planned(tmp_path, monkeypatch, {}, name="prometheus")
     revocation.record_serials(tmp_path / "clients/prometheus", [5])
     assert planned(tmp_path, monkeypatch, {}, name="prometheus") == [*NAMES]
 
 
-def test_a_run_after_a_killed_one_names_the_members_that_are_left(
+def test_resumed_run_restarts_only_the_remaining_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert planned(
@@ -145,10 +145,10 @@ def test_without_a_certificate_the_hosts_are_compared_too(
     assert "the hosts differ from config.yaml" in str(caught.value.reasons[0])
 
 
-def test_members_that_do_not_run_are_named(
+def test_revoke_is_refused_while_a_member_is_stopped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """But a run that was killed is continued."""
+    """An interrupted revocation is resumed despite a stopped member."""
     with pytest.raises(Refused) as caught:
         planned(tmp_path, monkeypatch, {}, stopped=["etcd02"])
     (reason,) = caught.value.reasons
@@ -162,12 +162,12 @@ def test_members_that_do_not_run_are_named(
     )
 
 
-def test_a_cluster_of_an_older_release_gets_the_record_of_times_with_the_list(
+def test_missing_revision_time_units_do_not_block_a_revocation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """To shut somebody out must not wait for a deploy.
+    """Revoking access must not have to wait for a deploy after an etcdops update.
 
-    Other changes are for the operator to see first.
+    The operator has to review any other changes first.
     """
     times = [
         *revision_times.resources(config()),

@@ -1,5 +1,4 @@
-"""Which etcdctl commands give an application its user and role, and which rights are
-somebody else's."""
+"""The etcdctl commands that set up an application's user and role, and conflicts."""
 
 from __future__ import annotations
 
@@ -160,7 +159,7 @@ GRANT = (
         "keys elsewhere no more",
     ],
 )
-def test_commands(
+def test_plan_has_only_the_needed_commands(
     wanted: Application,
     current: Access,
     how: dict[str, Any],
@@ -195,7 +194,7 @@ def test_commands(
     ],
     ids=["none", "same", "fewer", "another role", "other keys"],
 )
-def test_somebody_elses_rights(
+def test_differences_are_reported_and_extra_permissions_refused(
     current: Access, reasons: list[str], difference: str
 ) -> None:
     assert users_and_roles.difference(SHOP, current) == difference
@@ -206,7 +205,7 @@ def test_somebody_elses_rights(
     assert all(reason in message for reason, message in zip(reasons, said, strict=True))
 
 
-def test_who_may_write_and_should_only_read_has_more_rights() -> None:
+def test_read_only_mismatch_is_reported_in_both_directions() -> None:
     reader = Application(name="shop", prefix="/shop/", read_only=True)
     more = "extra permissions: write access"
     assert users_and_roles.difference(reader, GOOD) == more
@@ -214,8 +213,8 @@ def test_who_may_write_and_should_only_read_has_more_rights() -> None:
     assert users_and_roles.difference(SHOP, reads) == "permissions are missing"
 
 
-def test_the_answer_of_etcdctl() -> None:
-    """Zero values are left out, and who does not exist has no answer."""
+def test_etcdctl_output_is_parsed() -> None:
+    """etcdctl omits zero values, and an unknown user or role has an empty response."""
     key, end = (base64.b64encode(edge).decode() for edge in (b"/shop/", b"/shop0"))
     role = {"perm": [{"permType": 2, "key": key, "range_end": end}, {"key": key}]}
     lines = [

@@ -1,4 +1,4 @@
-"""`config`: what it says about the settings, and what it does to the file."""
+"""`config`: what it reports about the settings, and how it edits the file."""
 
 from __future__ import annotations
 
@@ -55,20 +55,20 @@ class Said:
 
     @property
     def commands(self) -> list[list[str]]:
-        """The words after `inv config` in each suggested line."""
+        """The arguments after `inv config` in each suggested command."""
         lines = re.findall(r"(?m)^    .*: inv config (.*)", self.err)
         return [shlex.split(line) for line in lines]
 
 
 @dataclass
 class User:
-    """Somebody who types `inv config`."""
+    """A user who runs `inv config`."""
 
     path: Path
     output: pytest.CaptureFixture[str]
 
     def types(self, *words: str, into: str = "") -> Said:
-        """``into``: the text that the file has before."""
+        """Run the task with ``words``, after writing ``into`` to the file if given."""
         if into:
             self.path.write_text(into)
         flags = {"--unset", "--dry-run", "--json", "--"}
@@ -193,14 +193,14 @@ def test_the_old_value_is_shown_and_can_be_typed_again(
         ("--unset notify", "; next: inv upkeep.schedule; and inv snapshot.schedule"),
     ],
 )
-def test_the_answer_names_the_tasks_that_apply_a_change(
+def test_output_names_the_tasks_that_apply_a_change(
     user: User, typed: str, end: str
 ) -> None:
     assert user.types(*typed.split()).out.endswith(f"{end}\n")
 
 
 @pytest.mark.parametrize("typed", ["backup.dir /mnt", "--unset pki.names"])
-def test_a_dry_run_says_the_same_and_changes_nothing(user: User, typed: str) -> None:
+def test_dry_run_reports_the_same_and_changes_nothing(user: User, typed: str) -> None:
     planned = user.types(*typed.split(), "--dry-run").out
     assert user.text == TEXT
     assert planned == user.types(*typed.split()).out.replace("is now", "would be")
@@ -216,7 +216,7 @@ def test_a_dry_run_says_the_same_and_changes_nothing(user: User, typed: str) -> 
         ("", f"backup.age.recipients [{EXAMPLE_RECIPIENT}]", "is only an example"),
     ],
 )
-def test_a_change_that_may_do_harm_is_warned_of(
+def test_risky_change_gets_a_warning(
     user: User, more: str, typed: str, warning: str
 ) -> None:
     said = user.types(*typed.split(), into=BASE + more)
@@ -237,7 +237,7 @@ def test_a_change_that_may_do_harm_is_warned_of(
             "backup.keep",
             "backup:\n  dir: b\n",
         ),
-        # mistakes
+        # Invalid files:
         ("ssh:\n# end\n", "ssh", "# end\n"),
         ("ssh:\n  usr: a\n  port: 2\n", "ssh.usr", "ssh:\n  port: 2\n"),
         ("backup.dir: b\n", "backup.dir", ""),
@@ -291,7 +291,7 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         ("", "backup.store s3://mine/a", "backup.s3 '{bucket: mine, prefix: a}'"),
     ],
 )
-def test_a_refusal_changes_nothing_and_shows_the_way(
+def test_rejected_command_changes_nothing_and_gives_a_hint(
     user: User, more: str, typed: str, answer: str
 ) -> None:
     said = user.types(*typed.split(), into=BASE + more)
@@ -315,7 +315,7 @@ def test_a_refusal_changes_nothing_and_shows_the_way(
         ),
     ],
 )
-def test_a_change_repairs_a_mistake_and_keeps_the_comments(
+def test_change_repairs_an_error_and_keeps_the_comments(
     user: User, before: str, typed: str, after: str
 ) -> None:
     said = user.types(*typed.split(maxsplit=1), into=BASE + before)
@@ -323,7 +323,7 @@ def test_a_change_repairs_a_mistake_and_keeps_the_comments(
     load_config(user.path)
 
 
-def test_mistakes_are_repaired_one_at_a_time(user: User) -> None:
+def test_errors_can_be_repaired_one_at_a_time(user: User) -> None:
     user.path.write_text(f"{BASE}ssh: {{port: 0}}\nnotify: {{webhook: SECRET}}\n")
     assert user.types().code == user.types("backup.dir").code == 2
     assert user.types("ssh.port", "0").code == 2
@@ -366,13 +366,13 @@ def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
         assert load_config(user.path).notify.command == command
 
 
-def test_another_mistake_hides_no_warning(user: User) -> None:
+def test_unrelated_error_does_not_hide_the_store_warning(user: User) -> None:
     text = BASE + SFTP + "upkeep: {evry: 6h}\n"
     said = user.types("backup.s3.bucket", "bbb", into=text)
     assert "existing backups remain in sftp://" in said.err
 
 
-def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
+def test_no_warning_if_the_old_store_is_empty_or_the_same(
     user: User,
 ) -> None:
     assert user.types("backup.s3.bucket", "new").err == ""
@@ -404,7 +404,7 @@ def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
         ("etcd.snapshot-count", "cluster.settings.snapshot-count"),
     ],
 )
-def test_the_meant_key_is_among_the_first_two(
+def test_intended_key_is_among_the_first_two_suggestions(
     user: User, typed: str, meant: str
 ) -> None:
     assert [meant] in user.types(typed).commands[:2]
@@ -452,7 +452,7 @@ def test_a_section_lists_all_its_keys_for_a_plain_value(
 
 
 def test_every_suggestion_without_a_placeholder_is_accepted(user: User) -> None:
-    """Each key and each section gets a value, also with a slip in its name."""
+    """Suggestions are collected by setting every key and section, also misspelled."""
     text = BASE + SFTP
     values = cycle(["90d", "true", "-7"])
     commands = set()

@@ -1,5 +1,4 @@
-"""deploy: what is sent, started and restarted, and in which order, on hosts that only
-answer."""
+"""deploy with fake hosts: what is sent, started and restarted, and in what order."""
 
 from __future__ import annotations
 
@@ -51,8 +50,7 @@ WAITING = UnitFact("activating", pid=700)
 
 
 def plain(name: str) -> HostFacts:
-    """A member that serves by plain http, with other settings than those in
-    config.yaml."""
+    """Return a member that serves plain http, with settings unlike config.yaml's."""
     running = {
         "ETCD_LISTEN_CLIENT_URLS": f"http://{address(name)}:2379",
         "ETCDOPS_STARTED_WITH": "0",
@@ -65,7 +63,7 @@ def plain(name: str) -> HostFacts:
 
 @pytest.fixture
 def log(monkeypatch: pytest.MonkeyPatch) -> Log:
-    """What is done to the hosts, in order."""
+    """The actions performed on the hosts, in order."""
     done: Log = []
 
     def push(
@@ -165,7 +163,7 @@ def test_running_members_get_new_files_right_before_their_restart(log: Log) -> N
     assert rest[-1] == ("compare", "")
 
 
-def test_a_release_that_is_not_installed_tests_the_configuration_before_the_first_restart(
+def test_new_release_tests_the_config_before_the_first_restart(
     log: Log,
 ) -> None:
     deploy.deploy(
@@ -180,7 +178,7 @@ def test_a_release_that_is_not_installed_tests_the_configuration_before_the_firs
 @pytest.mark.parametrize(
     "sha256", ["", "b" * 64], ids=["the same archive", "another one"]
 )
-def test_members_restart_with_the_programs_of_another_archive(
+def test_members_restart_if_the_release_archive_differs(
     monkeypatch: pytest.MonkeyPatch, sha256: str
 ) -> None:
     monkeypatch.setattr(deploy.desired, "restart_reason", lambda want, sends_cas: "")
@@ -191,7 +189,7 @@ def test_members_restart_with_the_programs_of_another_archive(
     assert [*plan.restart.values()] == [reason] * (3 if sha256 else 0)
 
 
-def test_a_single_step_restarts_nobody_and_says_who_needs_it(
+def test_single_step_only_warns_about_needed_restarts(
     log: Log, capsys: pytest.CaptureFixture[str]
 ) -> None:
     deploy.change_files(run_with(three(plain)), deploy.desired.configure)
@@ -206,7 +204,7 @@ def test_a_single_step_restarts_nobody_and_says_who_needs_it(
     assert all(line.endswith("; inv restart") for line in warnings)
 
 
-def test_a_host_that_is_down_can_be_left_out(log: Log) -> None:
+def test_unattended_change_skips_a_host_that_is_down(log: Log) -> None:
     run = run_with({**three(plain), "etcd02": Unreachable("no answer")})
     with pytest.raises(HostsFailed):
         deploy.change_files(run, deploy.desired.configure)
@@ -221,12 +219,12 @@ def test_a_host_that_is_down_can_be_left_out(log: Log) -> None:
         )
 
 
-def test_hosts_without_data_come_after_the_others(
+def test_hosts_without_data_are_handled_last(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The cluster is down, because etcd03 lacks its unit.
+    """The cluster is down because the unit is missing on etcd03.
 
-    So nobody can say yet whether the empty host was a member.
+    It is therefore not yet known whether the empty host was a member.
     """
     alone = replace(plain("etcd01"), view=View(False, error=messages.TIMED_OUT))
     down = replace(cut_short("etcd03", identity=identity("etcd03")), unit=UnitFact())
@@ -259,7 +257,7 @@ def test_a_dry_run_has_etcd_test_a_new_configuration(log: Log) -> None:
     assert log == [("test", [*NAMES])]
 
 
-def test_start_leaves_out_a_member_that_has_lost_its_data(
+def test_start_skips_a_member_that_has_lost_its_data(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -277,9 +275,8 @@ def test_start_leaves_out_a_member_that_has_lost_its_data(
     assert "inv replace-member etcd03" in caught.value.reasons[0].hint
 
 
-def test_only_what_sends_certificates_needs_the_newest_ones(tmp_path: Path) -> None:
-    """Here there are none at all, as on the machine of somebody who is called at
-    night."""
+def test_only_sending_certificates_needs_a_current_pki_dir(tmp_path: Path) -> None:
+    """pki.dir is empty, as it may be on the machine of an on-call operator."""
     run = Run(Path("config.yaml"))
     run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
     cas = Keystore(tmp_path / "theirs", run.config.pki)
@@ -331,8 +328,8 @@ def with_unit(unit: UnitFact) -> HostFacts:
     return serving("etcd02", unit=unit)
 
 
-# etcd02, the reason to restart it ('' for none), the expected systemctl command ('' for
-# none)
+# Each case has the facts of etcd02, the reason to restart it, and the expected
+# systemctl command. An empty string means none.
 START: dict[str, tuple[HostFacts, str, str]] = {
     "new": (fresh("etcd02"), "", "start"),
     "stopped": (with_unit(UnitFact("inactive")), "", "start"),
@@ -358,7 +355,7 @@ START: dict[str, tuple[HostFacts, str, str]] = {
 @pytest.mark.parametrize(
     ("facts", "reason", "command"), START.values(), ids=START.keys()
 )
-def test_systemctl_command_of_a_member_that_does_not_serve(
+def test_member_that_is_not_serving_is_started_or_restarted(
     facts: HostFacts, reason: str, command: str
 ) -> None:
     assert deploy.members_to_start(three(serving, facts), {"etcd02": reason}) == (
@@ -367,7 +364,7 @@ def test_systemctl_command_of_a_member_that_does_not_serve(
     assert deploy.members_to_restart(three(serving, facts), {"etcd02": reason}) == {}
 
 
-def test_members_of_a_cluster_that_is_too_busy_to_answer_keep_running() -> None:
+def test_members_of_an_overloaded_cluster_keep_running() -> None:
     busy = three(lambda name: serving(name, view=hanging()))
     assert deploy.members_to_start(busy, {}) == {}
 
@@ -375,7 +372,7 @@ def test_members_of_a_cluster_that_is_too_busy_to_answer_keep_running() -> None:
 def test_members_that_hang_are_restarted_one_after_the_other(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They may still vote, and be needed for the quorum."""
+    """They may still be voting, and the quorum may depend on them."""
     monkeypatch.setattr(start_order, "start_members", deploy.start_members)
     facts = three(
         serving,
@@ -414,7 +411,7 @@ def test_no_member_is_both_started_and_restarted() -> None:
     assert list(deploy.members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
 
 
-def test_a_member_that_does_not_answer_does_not_count_as_leader() -> None:
+def test_unresponsive_member_does_not_count_as_leader() -> None:
     facts = three(serving, serving("etcd01", view=view(status=None)))
     assert list(deploy.members_to_restart(facts, dict.fromkeys(NAMES, "unit"))) == [
         "etcd01",
@@ -424,7 +421,7 @@ def test_a_member_that_does_not_answer_does_not_count_as_leader() -> None:
 
 
 @pytest.mark.parametrize("port", [2379, 4001])
-def test_a_client_port_that_closes_is_warned_of(log: Log, port: int) -> None:
+def test_closing_a_client_port_is_announced(log: Log, port: int) -> None:
     def listening(name: str) -> HostFacts:
         urls = f"http://{address(name)}:{port},http://[::1]:{port}"
         fact = plain(name)

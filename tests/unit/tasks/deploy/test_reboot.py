@@ -1,4 +1,4 @@
-"""Which hosts a rolling reboot still has to do after it was killed."""
+"""The rolling reboot, including how it resumes after being killed."""
 
 from __future__ import annotations
 
@@ -30,15 +30,17 @@ pytestmark = pytest.mark.usefixtures("open_ports")
     ("noted", "rebooted", "rest"),
     [
         ("", "", []),
-        ("abc", "", []),  # killed before the first: all of them, from the beginning
+        ("abc", "", []),  # killed before the first reboot, so start over
         ("abc", "a", ["b", "c"]),
         ("abc", "ab", ["c"]),
         ("abc", "abc", []),
-        ("ab", "", []),  # killed while it wrote the notes
-        ("ab", "a", ["b"]),  # another member has come since
+        ("ab", "", []),  # killed while writing the markers
+        ("ab", "a", ["b"]),  # a member has been added since
     ],
 )
-def test_the_hosts_that_are_left(noted: str, rebooted: str, rest: list[str]) -> None:
+def test_pending_hosts_follow_from_markers_and_boot_ids(
+    noted: str, rebooted: str, rest: list[str]
+) -> None:
     notes = {name: "old" if name in noted else "" for name in "abc"}
     facts = {
         name: serving(boot_id="new" if name in rebooted else "old") for name in "abc"
@@ -46,14 +48,14 @@ def test_the_hosts_that_are_left(noted: str, rebooted: str, rest: list[str]) -> 
     assert pending_hosts(notes, facts) == rest
 
 
-def test_the_note_of_an_older_release_does_not_count() -> None:
-    """It stayed there after its run had ended."""
+def test_marker_of_an_older_release_is_ignored() -> None:
+    """An older etcdops release left its marker in place after a completed run."""
     older = '{"run": "1797903002", "hosts": ["a", "b"], "boot": "older"}'
     facts = {name: serving(boot_id="old") for name in "ab"}
     assert pending_hosts({"a": older, "b": "old"}, facts) == []
 
 
-def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
+def test_wait_compares_with_the_boot_id_just_before_the_reboot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     boots = iter(["second", "second", "second", "third"])
@@ -74,7 +76,7 @@ def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
     assert looks == [reboot.READ_BOOT_ID, reboot.REBOOT, *[reboot.READ_BOOT_ID] * 3]
 
 
-def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
+def test_first_ctrl_c_stops_waiting_for_an_unresponsive_host(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     scripts: list[str] = []
@@ -103,7 +105,7 @@ def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
 def test_the_cluster_is_checked_again_after_the_operators_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It may have taken hours."""
+    """The command may have taken hours."""
     done: list[str] = []
     run = Run(Path("config.yaml"))
     run.config = config()
@@ -126,7 +128,7 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     assert done == ["check", "apt-get upgrade", "check", "reboot"]
 
 
-def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
+def test_plan_shows_that_a_reboot_depends_on_the_before_command() -> None:
     facts = three(serving, serving("etcd02", wants_reboot="linux-image"))
     plan = reboot.RebootPlan(Run(Path("config.yaml")), facts, True, "apt-get upgrade")
     assert plan_lines(plan.steps(["etcd02", "etcd01"])) == [

@@ -1,4 +1,4 @@
-"""start while some hosts do not answer or have no good data, and restart."""
+"""start, stop and restart, mainly with hosts that are down or have lost data."""
 
 from __future__ import annotations
 
@@ -35,8 +35,10 @@ def stopped(name: str, **known: Any) -> HostFacts:
 
 @pytest.fixture
 def start(monkeypatch: pytest.MonkeyPatch) -> Start:
-    """Calls ``start_existing_members`` for a cluster of which only these hosts answer; returns
-    what was started, and how."""
+    """A function that calls ``start_existing_members`` with only some hosts up.
+
+    It returns which members were started, and how.
+    """
 
     def on(*answering: HostFacts, **options: Any) -> list[tuple[str, Sequence[str]]]:
         facts = {fact.name: fact for fact in answering}
@@ -64,7 +66,7 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Start:
     return on
 
 
-def test_members_that_make_a_quorum_are_started(
+def test_members_that_form_a_quorum_are_started(
     start: Start, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert start(serving("etcd01"), stopped("etcd02")) == [("until ready", ["etcd02"])]
@@ -83,7 +85,7 @@ def test_a_member_that_systemd_is_starting_is_waited_for(start):
 @pytest.mark.parametrize(
     ("state", "is_down"), [("activating", True), ("active", False)]
 )
-def test_a_member_that_never_gets_ready_after_half_an_upgrade(state, is_down):
+def test_member_stuck_after_a_partial_upgrade_counts_as_down(state, is_down):
     old = serving(
         unit=UnitFact(state, "enabled", pid=700),
         executable=f"{paths.RELEASES}/3.5.30/etcd",
@@ -93,8 +95,7 @@ def test_a_member_that_never_gets_ready_after_half_an_upgrade(state, is_down):
 
 
 def test_member_that_would_not_start_at_boot_stays_down(start: Start) -> None:
-    """Its host may have come back after `inv recover`, and two of them would be a
-    quorum of the old cluster."""
+    """Old hosts that return after `inv recover` could form the old cluster's quorum."""
     disabled = UnitFact("inactive", "disabled")
     assert (
         start(serving("etcd02", unit=disabled), serving("etcd03", unit=disabled)) == []
@@ -105,7 +106,7 @@ def test_a_new_member_waits_for_the_others(start: Start) -> None:
     assert start(fresh("etcd01"), fresh("etcd02")) == []
 
 
-def test_a_dry_run_starts_nobody(
+def test_dry_run_starts_no_member(
     start: Start, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert start(serving("etcd01"), stopped("etcd02"), dry_run=True) == []
@@ -121,7 +122,7 @@ def test_a_member_of_another_cluster_is_refused(start: Start) -> None:
 
 
 def test_restart_is_refused_while_the_data_of_a_member_is_gone() -> None:
-    """It serves until it stops, and could not come back."""
+    """The member keeps serving, but could not start again once stopped."""
     run = Run(Path("config.yaml"))
     run.config = config()
     facts = three(serving, serving("etcd03", data=""))
@@ -146,7 +147,7 @@ def test_a_member_that_hangs_is_restarted_first(
     assert names == ["etcd03", "etcd02", "etcd01"]
 
 
-def test_a_member_that_nobody_has_named_is_not_restarted() -> None:
+def test_restart_of_one_member_is_refused_if_another_hangs() -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
     run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
@@ -155,7 +156,7 @@ def test_a_member_that_nobody_has_named_is_not_restarted() -> None:
 
 
 @pytest.mark.parametrize("task", [start_stop_restart.start, start_stop_restart.restart])
-def test_a_member_without_the_end_of_its_log_does_not_start(
+def test_member_with_a_truncated_wal_is_not_started(
     task: Callable[[Run], None],
 ) -> None:
     view = silent(failure="tocommit(81) is out of range [lastIndex(3)]")
@@ -168,8 +169,8 @@ def test_a_member_without_the_end_of_its_log_does_not_start(
     assert "`inv replace-member etcd03`" in {reason.hint for reason in reasons}
 
 
-def test_restart_of_a_cluster_that_has_lost_most_data_names_recover() -> None:
-    """No member can be replaced then."""
+def test_restart_suggests_recover_if_most_members_lost_data() -> None:
+    """Without a quorum, no member can be replaced."""
     gone = silent(lost_data=True)
     lost = [serving(name, data="", unit=UnitFact(), view=gone) for name in NAMES[:2]]
     alone = serving("etcd03", view=view("etcd03", healthy=False, members=None))
@@ -180,8 +181,8 @@ def test_restart_of_a_cluster_that_has_lost_most_data_names_recover() -> None:
         start_stop_restart.restart(run)
 
 
-def test_restart_takes_a_cluster_that_somebody_else_has_set_up() -> None:
-    """Its data may be in our place, without our record of it."""
+def test_restart_accepts_a_cluster_set_up_by_another_tool() -> None:
+    """Its data may be in the managed data directory without an identity file."""
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
     foreign = three(
@@ -232,7 +233,7 @@ def test_one_member_is_stopped(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().out == "etcd02  systemctl stop etcd\n"
 
 
-def test_no_member_is_stopped_if_clients_could_not_write_then() -> None:
+def test_stop_is_refused_if_it_would_lose_the_quorum() -> None:
     with pytest.raises(
         Refused, match=r"without etcd02, etcd03, .* would have no quorum"
     ):
@@ -241,7 +242,7 @@ def test_no_member_is_stopped_if_clients_could_not_write_then() -> None:
         stop(["etcd02"], serving("etcd03", view=hanging()))
 
 
-def test_a_member_that_hangs_is_restarted_while_a_host_is_away(
+def test_hung_member_is_restarted_while_another_host_is_down(
     start: Start, capsys: pytest.CaptureFixture[str]
 ) -> None:
     start(serving("etcd01"), serving("etcd02", view=hanging()), dry_run=True)

@@ -50,7 +50,9 @@ def parsed(directory: Path, cluster: str, rest: str) -> Config:
         ("", "copy_of: {cluster: b, dir: c, s3: {bucket: ddd}}", ["copy_of.dir"]),
     ],
 )
-def test_keys(tmp_path: Path, cluster: str, rest: str, keys: list[str]) -> None:
+def test_settings_without_effect_are_reported(
+    tmp_path: Path, cluster: str, rest: str, keys: list[str]
+) -> None:
     settings = parsed(tmp_path, cluster, rest)
     unused = [
         *unused_settings.unused_in_config(settings),
@@ -64,7 +66,7 @@ def here(settings: Config) -> list[str]:
     return [one.key for one in unused_settings.unused_on_control_machine(settings)]
 
 
-def test_a_timer_with_another_interval(
+def test_timer_with_a_different_interval_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     units = LocalUnits(
@@ -78,7 +80,7 @@ def test_a_timer_with_another_interval(
     assert here(parsed(tmp_path, "", "")) == ["upkeep.every"]
 
 
-def test_alerts_with_another_runbook(tmp_path: Path) -> None:
+def test_alerts_with_a_different_runbook_url_are_reported(tmp_path: Path) -> None:
     def with_url(url: str) -> Config:
         return parsed(tmp_path, "tls: false", f"monitoring: {{runbook_url: '{url}'}}")
 
@@ -106,7 +108,9 @@ def test_alerts_with_another_runbook(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_firewall_clients(firewall: Firewall | None, why: str) -> None:
+def test_ineffective_firewall_clients_are_reported(
+    firewall: Firewall | None, why: str
+) -> None:
     settings = keeping(config(), "10.0.0.0/24", "fd00::/64")
     unused = unused_settings.unused_in_firewall(settings, "etcd01", firewall)
     assert "".join(one.why for one in unused) == why

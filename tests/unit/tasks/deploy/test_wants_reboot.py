@@ -1,4 +1,4 @@
-"""wants-reboot.sh with the package managers of RHEL and its kin, imitated."""
+"""wants-reboot.sh, with stubs for the package managers of the RHEL family."""
 
 from __future__ import annotations
 
@@ -24,10 +24,12 @@ DNF = "echo 'Core libraries have been updated:'; echo '  * microcode_ctl'; exit 
         ("needs-restarting", "echo 'Reboot should not be necessary.'", ""),
     ],
 )
-def test_packages(tmp_path: Path, program: str, script: str, packages: str) -> None:
+def test_packages_that_need_a_reboot_are_listed(
+    tmp_path: Path, program: str, script: str, packages: str
+) -> None:
     (tmp_path / program).write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / program).chmod(0o755)
-    # without the lines that look at this machine
+    # Omit the part of the script that would inspect this machine.
     functions = host_scripts.HostScript(("wants-reboot",)).text.partition("\nupdates=")[
         0
     ]

@@ -1,4 +1,4 @@
-"""Whose etcd destroy may remove."""
+"""Which etcd installations destroy may remove."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def test_the_etcd_of_another_tool_is_recognized(
     assert belongs_to_other_tool(fact) == is_foreign
 
 
-def test_running_member_that_config_lacks_is_refused(monkeypatch) -> None:
-    """It would keep serving, and its later writes would be in no backup."""
+def test_running_member_missing_from_config_is_refused(monkeypatch) -> None:
+    """It would keep serving, and no backup would contain its later writes."""
     run = run_of(FakeFleet())
     run.config = config(members=NAMES[:2])
     facts = {name: replace(serving(name), unit_text=OURS.unit_text) for name in NAMES}

@@ -1,4 +1,4 @@
-"""What destroy stores from stopped members, and when it must not go on."""
+"""What destroy backs up from stopped members, and when it must abort."""
 
 from __future__ import annotations
 
@@ -62,7 +62,10 @@ class StoppedCluster:
         return manifest, False
 
     def store(self, *revisions: int, deletes_data: bool = True) -> FinalBackup:
-        """Run the step with the first members, which have these revisions."""
+        """Take the final backup when only the first members have data.
+
+        ``revisions`` has the revision of each of those members.
+        """
         self.revisions = dict(zip(NAMES, revisions, strict=False))
         facts = three(
             lambda name: cut_short(

@@ -1,4 +1,4 @@
-"""The config.yaml of a copy runs etcd as production does, and leads nowhere there."""
+"""A copy's config.yaml runs etcd like production, but never points to production."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_copy_runs_etcd_as_production_does(tmp_path: Path) -> None:
     assert copy.backup.age.identity == "key.txt"
 
 
-def test_it_has_nothing_that_leads_to_production(tmp_path: Path) -> None:
+def test_copy_has_no_settings_that_point_to_production(tmp_path: Path) -> None:
     copy = copy_of(tmp_path, "root@10.0.9.11")
     assert [member.address for member in copy.members] == ["10.0.9.11"]
     assert copy.ssh.user == "root"
@@ -70,7 +70,7 @@ def test_it_has_nothing_that_leads_to_production(tmp_path: Path) -> None:
     assert (copy.copy_of.cluster, copy.copy_of.s3.prefix) == ("prod", "prod")
 
 
-def test_addresses_and_hooks_are_left_out_and_named(
+def test_addresses_and_hooks_are_omitted_and_reported(
     tmp_path: Path, monkeypatch, capsys
 ) -> None:
     run = Run(tmp_path / "config.yaml")
@@ -93,7 +93,7 @@ def test_addresses_and_hooks_are_left_out_and_named(
     assert ", ".join(leading_there) in capsys.readouterr().err
 
 
-def test_its_store_is_never_that_of_production(tmp_path: Path) -> None:
+def test_copy_never_uses_the_production_store(tmp_path: Path) -> None:
     copy = copy_of(tmp_path, "10.0.9.11", {"dir": str(tmp_path / "backups")})
     assert copy.backup.dir == "backups-staging"
 
@@ -113,7 +113,7 @@ def test_a_host_of_production_is_refused(tmp_path: Path, login: str) -> None:
         ("store", "10.0.9.11", "prod"),
     ],
 )
-def test_it_needs_a_store_a_name_and_hosts(
+def test_copy_needs_a_store_a_name_and_hosts(
     tmp_path: Path, store: str, hosts: str, name: str
 ) -> None:
     with pytest.raises(UsageError, match="a copy needs"):

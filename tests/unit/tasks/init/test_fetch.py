@@ -1,4 +1,4 @@
-"""The folder goes into the store, and ``init --from`` writes it again."""
+"""Saving the project directory to the store, and fetching it with ``init --from``."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def machines(tmp_path: Path) -> Machines:
     return Machines(tmp_path)
 
 
-def test_the_folder_comes_back_as_it_was(machines: Machines, capsys) -> None:
+def test_fetched_directory_matches_the_original(machines: Machines, capsys) -> None:
     run = machines.fetch("new")
     assert run.path.read_text() == machines.text
     assert machines.pki("new") == machines.pki("first")
@@ -50,7 +50,7 @@ def test_the_folder_comes_back_as_it_was(machines: Machines, capsys) -> None:
     assert b"PRIVATE KEY" not in machines.records[0].read_bytes()
 
 
-def test_other_keys_never_go_in(machines: Machines) -> None:
+def test_unrelated_secrets_are_never_stored(machines: Machines) -> None:
     before = machines.pki("first")
     machines.write("first/pki/age.txt", (machines.root / "age.txt").read_text())
     machines.write("first/pki/id", "-----BEGIN OPENSSH PRIVATE KEY-----")
@@ -74,7 +74,7 @@ def test_other_keys_never_go_in(machines: Machines) -> None:
         ),
     ],
 )
-def test_addresses_replace_those_of_the_members(machines, hosts, members) -> None:
+def test_given_hosts_replace_the_member_addresses(machines, hosts, members) -> None:
     config = machines.fetch("new", hosts).config
     assert [f"{one.name} {one.address} {one.ssh}" for one in config.members] == members
 
@@ -116,7 +116,10 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
     machines, capsys
 ) -> None:
     def restore(name: str, golden: str = "large") -> None:
-        """Authentication is on only in 'large', whose one user is root."""
+        """Check access after a restore.
+
+        Authentication is on only in the snapshot "large", whose only user is root.
+        """
         run = machines.run(name)
         path = snapshots.put(machines.root / "b.db", snapshots.content(golden))
         handover = ApplicationCutover(
@@ -161,7 +164,7 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
     assert "root may be locked out" in capsys.readouterr().err
 
 
-def test_a_revocation_counts_also_if_an_earlier_certificate_is_lost() -> None:
+def test_revocation_counts_even_if_an_earlier_certificate_is_lost() -> None:
     stored = PkiMetadata(applications={"A": "shop"})
     stored = PkiMetadata(applications={"B": "shop"}).merged_with(stored)
     assert PkiMetadata().missing_applications(stored) == ["shop"]
@@ -183,7 +186,7 @@ def test_password_set_last_is_the_newest_without_copies(machines: Machines) -> N
     assert machines.stored("second").warning is None
 
 
-def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> None:
+def test_stale_directory_is_not_stored_and_loses_no_files(machines: Machines) -> None:
     shutil.copytree(machines.root / "first", machines.root / "old")
     first = machines.run("first")
     machines.write("first/pki/clients/shop/password", "new")
@@ -216,7 +219,7 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
     assert machines.stored("old").outdated_reason is None
 
 
-def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> None:
+def test_metadata_reveals_a_stale_directory_without_a_copy(machines: Machines) -> None:
     machines.write("first/config.yaml", machines.text.replace("true", "false"))
     machines.write("first/pki/clients/shop/password", "old")
     first = machines.run("first")
@@ -241,14 +244,14 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     assert machines.stored("first").outdated_reason is None
 
 
-def test_a_folder_that_was_copied_by_hand_is_no_application(machines) -> None:
+def test_manually_copied_client_directory_is_not_an_application(machines) -> None:
     machines.write("first/pki/clients/shop/password", "new")
     machines.write("first/pki/clients/shop (old)/password", "old")
     assert push(machines.run("first"))
     assert machines.stored("first").stored_facts.passwords == {"shop": 1}
 
 
-def test_the_next_run_makes_up_for_a_killed_one(machines: Machines) -> None:
+def test_next_run_completes_a_killed_save(machines: Machines) -> None:
     machines.write("first/pki/notes.txt", "new")
     first = machines.run("first")
     assert keystore.killed(1, lambda: push(first), "replace")
@@ -260,8 +263,8 @@ def test_the_next_run_makes_up_for_a_killed_one(machines: Machines) -> None:
     assert machines.stored("first").outdated_reason is None
 
 
-def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
-    """As after a rehearsal without pki.dir."""
+def test_unrelated_cas_do_not_make_other_directories_stale(machines: Machines) -> None:
+    """This happens after a rehearsal without pki.dir."""
     machines.write("anew/config.yaml", machines.text)
     fresh = machines.run("anew")
     keystore.make_ca(fresh.keystore, keystore.NOW)
@@ -277,7 +280,9 @@ def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
     assert machines.pki("later") == machines.pki("anew")
 
 
-def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> None:
+def test_unsealed_copy_must_be_reviewed_interactively(
+    machines, capsys, monkeypatch
+) -> None:
     evil = f"{machines.text}notify: {{command: do-harm}}\npki: {{dir: ../out}}\n"
     ca = machines.pki("first")["ca.pem"]
     machines.forge({"config.yaml": evil.encode(), "pki/trusted/evil.pem": ca})
@@ -300,7 +305,9 @@ def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> 
 
 
 @pytest.mark.parametrize("name", ["pki/../../x", "/x", "inv", "pki/.git/x", "pki//x"])
-def test_no_name_leaves_the_folder(machines: Machines, name: str) -> None:
+def test_unsafe_file_names_in_a_copy_are_rejected(
+    machines: Machines, name: str
+) -> None:
     machines.forge({"config.yaml": machines.text.encode(), name: b"x"})
     with pytest.raises(NeedsAttention):
         machines.fetch("new")
@@ -308,7 +315,7 @@ def test_no_name_leaves_the_folder(machines: Machines, name: str) -> None:
     assert not [*machines.root.rglob("x")]
 
 
-def test_a_forged_config_with_mistakes_does_not_hide_the_folder(machines) -> None:
+def test_invalid_forged_config_does_not_hide_the_real_copy(machines) -> None:
     machines.forge({"config.yaml": b"cluster: ["})
     with pytest.raises(NeedsAttention, match="000001"):
         machines.fetch("new")
@@ -338,7 +345,7 @@ def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
     assert machines.pki("new") == machines.pki("first")
 
 
-def test_an_older_genuine_copy_sets_no_folder_back(machines: Machines) -> None:
+def test_older_genuine_copy_does_not_roll_a_directory_back(machines: Machines) -> None:
     machines.write("first/pki/notes.txt", "new")
     push(machines.run("first"))
     machines.records[-1].unlink()
@@ -349,7 +356,7 @@ def test_an_older_genuine_copy_sets_no_folder_back(machines: Machines) -> None:
     assert machines.pki("new")["notes.txt"] == b"new"
 
 
-def test_a_store_without_a_folder_gives_what_its_manifests_know(machines) -> None:
+def test_config_is_built_from_manifests_without_a_copy(machines) -> None:
     shutil.rmtree(machines.root / "store/folder")
     config = machines.fetch("new", "192.0.2.7").config
     (manifest,) = machines.store.manifests()
@@ -365,7 +372,7 @@ def test_a_store_without_a_folder_gives_what_its_manifests_know(machines) -> Non
     )
 
 
-def test_wrong_input_is_named(machines: Machines) -> None:
+def test_invalid_input_is_reported(machines: Machines) -> None:
     run = machines.run("new")
     machines.write("other.txt", str(pyrage.x25519.Identity.generate()))
     for store, key, words in [
@@ -391,7 +398,7 @@ def test_wrong_input_is_named(machines: Machines) -> None:
         "/mnt/backups",
     ],
 )
-def test_an_address_leads_to_its_store(machines: Machines, address: str) -> None:
+def test_store_address_survives_a_round_trip(machines: Machines, address: str) -> None:
     path = machines.run("first").path
     content = machines.text.encode()
     for store in ("sftp://other/place", address):

@@ -19,7 +19,7 @@ from etcdops.tasks.init.new_config import EXAMPLE_ADDRESSES, suggested_name, wri
         ("192.0.2.1, 2001:db8::1,", ("192.0.2.1", "2001:db8::1")),
     ],
 )
-def test_it_loads_with_these_members(
+def test_new_config_loads_with_the_given_members(
     tmp_path: Path, hosts: str, addresses: tuple[str, ...]
 ) -> None:
     path = tmp_path / "config.yaml"
@@ -31,13 +31,13 @@ def test_it_loads_with_these_members(
     ]
 
 
-def test_a_wrong_address_is_named_and_nothing_written(tmp_path: Path) -> None:
+def test_invalid_address_is_reported_and_nothing_is_written(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"^--hosts: 'b\"ad' is neither an IP address"):
         write_new(tmp_path / "config.yaml", '192.0.2.1,b"ad')
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_file_that_is_there_stays(tmp_path: Path) -> None:
+def test_existing_file_is_not_overwritten(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_text("mine")
     with pytest.raises(Refused, match="already exists"):
@@ -45,7 +45,7 @@ def test_a_file_that_is_there_stays(tmp_path: Path) -> None:
     assert path.read_text() == "mine"
 
 
-def test_another_file_in_the_folder_has_other_keys_and_backups(tmp_path: Path) -> None:
+def test_second_config_gets_its_own_pki_and_backup_dirs(tmp_path: Path) -> None:
     for name in ("config.yaml", "stage.yaml"):
         write_new(tmp_path / name, "10.0.0.11")
     first, second = (
@@ -62,7 +62,7 @@ def test_another_file_in_the_folder_has_other_keys_and_backups(tmp_path: Path) -
         ("ops@192.0.2.1,192.0.2.2", "root", ["ops@192.0.2.1", ""]),
     ],
 )
-def test_a_host_may_have_its_user(
+def test_host_may_include_an_ssh_user(
     tmp_path: Path, hosts: str, user: str, logins: list[str]
 ) -> None:
     write_new(tmp_path / "config.yaml", hosts)
@@ -73,12 +73,12 @@ def test_a_host_may_have_its_user(
 
 
 @pytest.mark.parametrize("name", ["prod", "2026", "1e3", "n" * 63])
-def test_a_name_stays_text(tmp_path: Path, name: str) -> None:
+def test_cluster_name_is_always_loaded_as_a_string(tmp_path: Path, name: str) -> None:
     write_new(tmp_path / "config.yaml", "", name)
     assert load_config(tmp_path / "config.yaml").cluster.name == name
 
 
-def test_a_wrong_name_is_named_and_nothing_written(tmp_path: Path) -> None:
+def test_invalid_name_is_reported_and_nothing_is_written(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"^--name: .*at most 63 letters"):
         write_new(tmp_path / "config.yaml", "", "a: b\n# c")
     assert list(tmp_path.iterdir()) == []
@@ -93,5 +93,5 @@ def test_a_wrong_name_is_named_and_nothing_written(tmp_path: Path) -> None:
         ("/config.yaml", "etcd-cluster"),
     ],
 )
-def test_the_offered_name_is_that_of_the_folder(path: str, name: str) -> None:
+def test_suggested_name_comes_from_the_directory_or_file(path: str, name: str) -> None:
     assert suggested_name(Path(path)) == name

@@ -1,4 +1,4 @@
-"""What goes from the WALs of members into the store, through the real script."""
+"""Archiving members' WALs to the store, using the real host script."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ case "$*" in *" get "*) cat /run/read ;; *hashkv*) cat /run/hash ;;
 
 @dataclass
 class Cluster:
-    """Members with made-up WALs, and a store whose WAL begins after entry 1."""
+    """Members with synthetic WALs, and a store whose archive starts after entry 1."""
 
     hosts: FakeHosts
     directory: Path
@@ -98,7 +98,7 @@ class Cluster:
         return Archiver(self.run, self.store, self.gaps.append)
 
     def stored(self) -> list[tuple[int, int]]:
-        """The index and term of each entry in the store."""
+        """Return the index and term of each entry in the store."""
         log = self.log()
         entries = [(entry.index, entry.term) for entry in log.entries_from(1)]
         assert not log.errors
@@ -136,12 +136,12 @@ def of_term_1(first: int, last: int) -> list[tuple[int, int]]:
     return [(index, 1) for index in range(first, last + 1)]
 
 
-def test_each_piece_has_what_is_new(cluster: Cluster) -> None:
+def test_each_segment_contains_only_new_entries(cluster: Cluster) -> None:
     archiver = cluster.archiver()
     records = committed(1, 3)
     cluster.member(1, records, 3)
     archiver.copy()
-    records += [put(4), put(5)]  # a log says late what is committed
+    records += [put(4), put(5)]  # the WAL records commits with a delay
     cluster.member(1, records, 5)
     archiver.copy()
     (quiet,) = archiver.copy()
@@ -149,13 +149,13 @@ def test_each_piece_has_what_is_new(cluster: Cluster) -> None:
     assert cluster.stored() == of_term_1(2, 5)
 
 
-def test_what_is_not_committed_is_never_stored(cluster: Cluster) -> None:
+def test_uncommitted_entries_are_never_stored(cluster: Cluster) -> None:
     archiver = cluster.archiver()
     records = [*committed(1, 2), put(3), put(4)]
     cluster.member(1, records, 2)
     archiver.copy()
     assert cluster.stored() == [(2, 1)]
-    # The member has applied the entry of the new leader, and not written it yet.
+    # The member has applied the new leader's entry but has not written it yet.
     cluster.member(1, records, 3, term=2)
     with pytest.raises(HostsFailed):
         archiver.copy()
@@ -172,7 +172,7 @@ def test_what_is_not_committed_is_never_stored(cluster: Cluster) -> None:
     ],
     ids=["it has got a snapshot", "a damaged record"],
 )
-def test_a_member_with_a_gap_is_left_for_another(cluster: Cluster, records) -> None:
+def test_archiver_switches_from_a_member_with_a_gap(cluster: Cluster, records) -> None:
     cluster.member(1, records, 5, term=2)
     whole = [*committed(1, 2), put(3, 2), put(4, 2), put(5, 2)]
     cluster.member(2, whole, 5, term=2)
@@ -181,7 +181,7 @@ def test_a_member_with_a_gap_is_left_for_another(cluster: Cluster, records) -> N
     assert cluster.gaps == []
 
 
-def test_a_member_that_fails_is_left_for_another(cluster: Cluster) -> None:
+def test_archiver_switches_from_a_failed_member(cluster: Cluster) -> None:
     archiver = cluster.archiver()
     cluster.member(1, committed(1, 2), 2)
     archiver.copy()
@@ -198,7 +198,7 @@ def test_a_member_that_fails_is_left_for_another(cluster: Cluster) -> None:
     )
 
 
-def test_without_the_next_entry_it_goes_on_from_a_backup(cluster: Cluster) -> None:
+def test_archive_resumes_from_a_backup_if_an_entry_is_missing(cluster: Cluster) -> None:
     cluster.member(1, committed(1, 2), 2)
     cluster.archiver().copy()
     cluster.member(1, [snapshot(6), *committed(7, 8)], 8)
@@ -211,7 +211,7 @@ def test_without_the_next_entry_it_goes_on_from_a_backup(cluster: Cluster) -> No
     assert len(cluster.gaps) == 1
 
 
-def test_a_silent_member_may_have_what_the_others_lack(
+def test_archiver_waits_for_a_member_that_may_fill_a_gap(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(archiver_module, "GAP_TIMEOUT", 600)
@@ -226,7 +226,7 @@ def test_a_silent_member_may_have_what_the_others_lack(
     assert cluster.stored() == of_term_1(2, 8)
 
 
-def test_it_catches_up_in_pieces_across_files(
+def test_archiver_catches_up_in_segments_across_wal_files(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tail, "READ_SIZE", 32)  # less than a record
@@ -235,13 +235,13 @@ def test_it_catches_up_in_pieces_across_files(
     cluster.member(1, committed(5, 8), 8, file=(1, 5))
     *early, last = cluster.archiver().copy()
     assert cluster.stored() == of_term_1(2, 8)
-    # only the last one has all that was acknowledged
+    # Only the last segment includes every acknowledged write.
     assert early
     assert {(file.end.time, file.end.revision) for file in early} == {(NOW, 1)}
     assert last.end.revision == 8
 
 
-def test_a_pause_gets_its_times_from_the_host(cluster: Cluster) -> None:
+def test_times_during_a_pause_come_from_the_host(cluster: Cluster) -> None:
     cluster.member(1, committed(1, 4), 4)
     host = cluster.hosts["etcd01"]
     host.put("/var/lib/etcdops/times.cluster", f"{CLUSTER}\n")
@@ -252,7 +252,7 @@ def test_a_pause_gets_its_times_from_the_host(cluster: Cluster) -> None:
     assert sorted((one.revision, one.entry) for one in log.times) == [(3, 3), (4, 4)]
 
 
-def test_a_piece_waits_for_the_store(cluster: Cluster) -> None:
+def test_no_entry_is_lost_while_the_store_is_unmounted(cluster: Cluster) -> None:
     archiver = cluster.archiver()
     cluster.member(1, committed(1, 2), 2)
     archiver.copy()
@@ -267,7 +267,7 @@ def test_a_piece_waits_for_the_store(cluster: Cluster) -> None:
     assert cluster.stored() == of_term_1(2, 4)
 
 
-def test_a_new_archiver_goes_on_where_the_store_ends(cluster: Cluster) -> None:
+def test_new_archiver_resumes_at_the_end_of_the_archive(cluster: Cluster) -> None:
     for last in (2, 4):
         cluster.member(1, committed(1, last), last)
         cluster.archiver().copy()
@@ -276,7 +276,9 @@ def test_a_new_archiver_goes_on_where_the_store_ends(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("applied", [2, 4], ids=["behind", "gone on"])
 @pytest.mark.parametrize("is_same_run", [True, False])
-def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) -> None:
+def test_archiving_stops_if_old_disks_return(
+    cluster: Cluster, applied: int, is_same_run: bool
+) -> None:
     archiver = cluster.archiver()
     cluster.member(1, committed(1, 3), 3)
     archiver.copy()
@@ -290,7 +292,7 @@ def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) 
     assert cluster.stored() == of_term_1(2, 3)
 
 
-def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
+def test_wal_from_before_a_restore_is_never_archived(cluster: Cluster) -> None:
     host = cluster.hosts["etcd01"]
     write(host, committed(1, 2), directory=f"{WAL}.new")
     old = [put(1), put(2, 7), put(3, 7), commit(3)]
@@ -305,7 +307,7 @@ def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
     assert cluster.stored() == [(2, 1)]
 
 
-def test_the_log_of_3_4_is_stored_only_with_age(cluster: Cluster) -> None:
+def test_wal_of_3_4_is_archived_only_with_encryption(cluster: Cluster) -> None:
     cluster.member(1, committed(1, 2), 2, version="3.4.23")
     with pytest.raises(Refused, match="passwords"):
         cluster.archiver().copy()
@@ -320,7 +322,7 @@ def test_an_empty_cluster_on_new_hosts_gets_no_backup(cluster: Cluster) -> None:
     assert len(cluster.store.manifests()) == 2
 
 
-def test_a_running_restore_is_not_answered_with_advice_to_restore(cluster, monkeypatch):
+def test_running_restore_is_reported_instead_of_a_new_cluster(cluster, monkeypatch):
     cluster.back_up(50)
     cluster.member(1, committed(1, 2), 2, id=0xC2)
     views = HostResults(
@@ -331,14 +333,14 @@ def test_a_running_restore_is_not_answered_with_advice_to_restore(cluster, monke
         cluster.archiver().copy()
 
 
-def test_an_auth_revision_counts_only_if_two_looks_agree() -> None:
+def test_auth_revision_counts_only_if_two_samples_agree() -> None:
     log = RemoteWal(SimpleNamespace(name="etcd01"))
     told = ["", "", "4", "4", "5", "5", "0", "0"]
     witnesses = [log._auth_witness(*look) for look in enumerate(told)]
     assert [*filter(None, witnesses)] == [(3, 4), (5, 5)]
 
 
-def test_segments_have_the_release_and_seldom_a_new_hash(
+def test_segments_record_the_release_and_occasionally_a_hash(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def copy(applied: int, hashed: int) -> None:
@@ -349,7 +351,7 @@ def test_segments_have_the_release_and_seldom_a_new_hash(
 
     archiver = cluster.archiver()
     monkeypatch.setattr(tail, "HASH_TIME_FRACTION", 1)
-    copy(3, hashed=4)  # a write has come in between
+    copy(3, hashed=4)  # a write arrived in between
     copy(3, hashed=3)  # a segment without entries
     monkeypatch.setattr(tail, "HASH_TIME_FRACTION", 1e-9)
     copy(5, hashed=5)
@@ -362,7 +364,7 @@ def test_segments_have_the_release_and_seldom_a_new_hash(
 
 
 def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
-    """These hosts answer that each is the only member of its cluster."""
+    """Make each of these hosts report that it is the only member of its cluster."""
     views = {
         name: build.view(
             status=build.status(name, leader=name, cluster_id=id_),
@@ -375,7 +377,7 @@ def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
     )
 
 
-def test_of_separate_clusters_only_one_with_most_hosts_is_archived(
+def test_only_the_majority_is_archived_in_a_split_brain(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     archiver = cluster.archiver()
@@ -395,7 +397,7 @@ def test_of_separate_clusters_only_one_with_most_hosts_is_archived(
 def test_a_lone_member_is_archived_until_another_has_its_cluster_id(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As after `inv recover`, when a host of the old cluster comes back."""
+    """This happens when a host of the old cluster returns after `inv recover`."""
     monkeypatch.setattr(archiver_module, "LISTING_INTERVAL", 0)
     archiver = cluster.archiver()
     cluster.member(1, committed(1, 2), 2, members=1)
@@ -409,7 +411,7 @@ def test_a_lone_member_is_archived_until_another_has_its_cluster_id(
 
 @pytest.fixture
 def overtaken(cluster: Cluster) -> Archiver:
-    """It has failed after entry 2, and upkeep has archived up to entry 4."""
+    """An archiver that failed after entry 2, while upkeep archived up to entry 4."""
     archiver = cluster.archiver()
     cluster.member(1, committed(1, 2), 2)
     archiver.copy()
@@ -420,7 +422,7 @@ def overtaken(cluster: Cluster) -> Archiver:
     return archiver
 
 
-def test_what_upkeep_has_archived_is_no_gap(
+def test_entries_archived_by_upkeep_are_not_a_gap(
     cluster: Cluster, overtaken: Archiver
 ) -> None:
     cluster.member(1, [snapshot(4), *committed(5, 6)], 6)
@@ -428,7 +430,7 @@ def test_what_upkeep_has_archived_is_no_gap(
     assert (cluster.stored(), cluster.gaps) == (of_term_1(2, 6), [])
 
 
-def test_old_disks_lack_what_upkeep_has_archived(
+def test_divergence_from_entries_archived_by_upkeep_is_detected(
     cluster: Cluster, overtaken: Archiver
 ) -> None:
     cluster.member(1, [*committed(1, 2), put(3, 2)], 3, term=2)
@@ -438,8 +440,10 @@ def test_old_disks_lack_what_upkeep_has_archived(
 
 
 def lose_segments(cluster: Cluster, *lost: int) -> Archiver:
-    """An archiver has stored the entries up to 6, one in each segment. Then the store
-    has lost those that end with one of the ``lost`` entries."""
+    """Archive entries 2 to 6, one per segment, and return the archiver.
+
+    The segments that end with one of the ``lost`` entries are then deleted.
+    """
     archiver = cluster.archiver()
     for last in range(2, 7):
         cluster.member(1, committed(1, last), last)
@@ -461,7 +465,7 @@ def test_lost_segments_are_stored_again(
     assert cluster.stored() == of_term_1(2, 7)
 
 
-def test_a_gap_is_filled_by_the_member_that_has_it_and_not_asked_for_each_minute(
+def test_gap_is_filled_from_another_member_but_retried_rarely(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(archiver_module, "LISTING_INTERVAL", 0)
@@ -485,7 +489,7 @@ def test_a_gap_is_filled_by_the_member_that_has_it_and_not_asked_for_each_minute
     ],
     ids=["as after a restore", "it is old", "no member has the WAL after it"],
 )
-def test_a_new_archive_begins_at_the_newest_backup(
+def test_new_archive_starts_at_the_newest_usable_backup(
     cluster: Cluster, minutes_old: int, records, backups: int, first: int
 ) -> None:
     shutil.rmtree(cluster.store.where)
@@ -496,8 +500,8 @@ def test_a_new_archive_begins_at_the_newest_backup(
     assert cluster.gaps == []
 
 
-def test_no_archive_begins_at_a_backup_that_is_ahead(cluster: Cluster) -> None:
-    """Old disks have come back."""
+def test_archive_does_not_start_at_a_backup_that_is_ahead(cluster: Cluster) -> None:
+    """This happens when the members return to old disks."""
     shutil.rmtree(cluster.store.where)
     cluster.back_up(20, taken=datetime.now(UTC))
     cluster.member(1, committed(1, 8), 8)

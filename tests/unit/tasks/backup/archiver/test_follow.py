@@ -1,4 +1,4 @@
-"""Who is told what of backup --follow, and what upkeep does about the WAL archive."""
+"""Notifications from backup --follow, and how upkeep treats the WAL archive."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.unit.tasks.upkeep.quiet_cluster import look
 SECOND = 1 / 3600
 
 
-def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
+def test_follow_requires_continuous_backup_to_be_enabled(tmp_path: Path) -> None:
     run = Run(tmp_path / "config.yaml")
     run.config = build.config()
     with pytest.raises(UsageError) as refused:
@@ -47,8 +47,7 @@ def test_loop_stops_after_a_signal_whose_exception_was_swallowed(
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """The ``notifications`` of a run, the time ``now``, and what notify was
-    ``told``."""
+    """A run's ``notifications``, the clock ``now``, and the sent events ``told``."""
     world = SimpleNamespace(now=100.0, told=[])
     monkeypatch.setattr(notifications, "in_background", lambda work: work())
     monkeypatch.setattr(
@@ -63,7 +62,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return world
 
 
-def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> None:
+def test_lasting_failure_is_notified_once(world, tmp_path, capsys) -> None:
     world.notifications.stored("revision 2")
     world.notifications.stored("revision 4")
     for seconds, is_told in ((30, False), (31, True), (300, True)):
@@ -83,7 +82,7 @@ def test_running_restore_is_not_recorded_as_a_failure(world, tmp_path) -> None:
 
 
 @pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
-def test_failed_tidying_does_not_use_up_the_notice(world, kind, told) -> None:
+def test_failed_maintenance_does_not_suppress_later_failures(world, kind, told) -> None:
     for _ in range(3):
         world.notifications.maintenance_finished(kind("no"))
     assert world.told == ["fail"] * told
@@ -97,11 +96,11 @@ def test_failed_tidying_does_not_use_up_the_notice(world, kind, told) -> None:
     [
         ((35, 25, 15, 5), "10s", False),
         ((130, 120, 110, 100), "10s", True),
-        ((4000, 3000, 2000, 1000), "10s", False),  # only upkeep has stored it
+        ((4000, 3000, 2000, 1000), "10s", False),  # archived only by upkeep
         ((80_003, 80_002, 80_001, 80_000), "6h", False),
     ],
 )
-def test_upkeep_finds_a_follower_that_has_stopped(seconds_ago, every, is_stopped):
+def test_upkeep_detects_a_stopped_archiver(seconds_ago, every, is_stopped):
     id_ = {"cluster_id": look().cluster_id}
     files = [file(2, 1, seconds * SECOND, **id_) for seconds in seconds_ago]
     state = look(
@@ -113,7 +112,9 @@ def test_upkeep_finds_a_follower_that_has_stopped(seconds_ago, every, is_stopped
 
 
 @pytest.mark.parametrize(("behind", "is_due"), [(0, False), (1, True)])
-def test_upkeep_stores_what_the_store_lacks(behind: int, is_due: bool) -> None:
+def test_upkeep_archives_entries_missing_from_the_store(
+    behind: int, is_due: bool
+) -> None:
     quiet = look()
     assert not archiving_due(quiet)
     applied = max(status.applied for status in quiet.statuses.values())

@@ -1,4 +1,4 @@
-"""After an error, backup --follow behaves like a new start."""
+"""After an error, backup --follow behaves as if it had been restarted."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def run(tmp_path: Path) -> Run:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
-    """Stands for the store, the archiver and the time."""
+    """Mocks for the store, the archiver and the clock."""
     world = MagicMock(now=0.0, asleep=0.0)
     world.MaintenanceRunner().is_running = False
 
@@ -52,7 +52,9 @@ def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
 
 
 @pytest.mark.parametrize("error", [HostError("away"), RuntimeError("away")])
-def test_each_error_opens_all_again(run: Run, world: MagicMock, error) -> None:
+def test_run_and_store_are_reopened_after_each_error(
+    run: Run, world: MagicMock, error
+) -> None:
     world.open_store.side_effect = [
         UsageError("no credentials"),
         MagicMock(),
@@ -70,7 +72,9 @@ def test_each_error_opens_all_again(run: Run, world: MagicMock, error) -> None:
     assert "away" in ArchiverRecord.read(run.config).error
 
 
-def test_a_machine_that_wakes_up_stores_at_once(run: Run, world: MagicMock) -> None:
+def test_archiving_resumes_immediately_after_a_suspend(
+    run: Run, world: MagicMock
+) -> None:
     world.asleep = 7200
     world.Archiver().copy.side_effect = [STORED, KeyboardInterrupt]
     follow.follow(run)
@@ -78,7 +82,9 @@ def test_a_machine_that_wakes_up_stores_at_once(run: Run, world: MagicMock) -> N
     assert ArchiverRecord.read(run.config).error == ""
 
 
-def test_a_password_is_typed_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_password_is_prompted_for_only_once(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ask = Mock(side_effect=["typed"])
     monkeypatch.delenv("ETCDOPS_ETCD_PASSWORD", raising=False)
     monkeypatch.setattr(run_module, "password_prompt", lambda: ask)
@@ -86,7 +92,7 @@ def test_a_password_is_typed_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> 
         assert run.fresh(run.config).credentials.password == "typed"
 
 
-def test_an_updated_program_is_started_when_it_works(
+def test_updated_etcdops_is_started_once_it_works(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     execute = Mock()
@@ -103,7 +109,7 @@ def test_an_updated_program_is_started_when_it_works(
     execute.assert_called_once_with("true", words)
 
 
-def test_a_service_ends_to_get_its_new_variables(
+def test_service_exits_when_its_environment_changes(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     secrets = tmp_path / "my secrets.env"
@@ -130,7 +136,7 @@ def test_a_service_ends_to_get_its_new_variables(
         start.restart_if_outdated(run)
 
 
-def test_an_end_during_a_backup_leaves_no_plain_database(
+def test_exit_during_a_backup_leaves_no_unencrypted_database(
     run: Run, world: MagicMock, tmp_path: Path
 ) -> None:
     world.Archiver().copy.side_effect = KeyboardInterrupt
@@ -141,7 +147,7 @@ def test_an_end_during_a_backup_leaves_no_plain_database(
 
 
 @pytest.mark.parametrize("is_ours", [True, False])
-def test_replaced_single_file_in_tmp_is_started_only_if_it_is_ours(
+def test_replaced_executable_in_tmp_runs_only_if_we_own_it(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_ours: bool
 ) -> None:
     execute = Mock()
