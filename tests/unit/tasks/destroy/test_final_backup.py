@@ -8,11 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.errors import HostError, OpsError
+from etcdops.errors import ConnectionLost, HostError, HostsFailed, OpsError
 from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import open_repository
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.destroy import final_backup
 from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.restore import recover
@@ -27,7 +28,7 @@ class StoppedCluster:
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.revisions = {}
-        self.unreadable = set()
+        self.failures: dict[str, HostError] = {}
         self.run = Run(root / "config.yaml")
         self.run.config = config()
         self.run._fleet = FakeFleet()
@@ -49,8 +50,9 @@ class StoppedCluster:
         return Wal(Position(term=2, index=index), 0, 0, 0, 0, 0, 0), 0
 
     def _save(self, host, cluster, programs, path, *_):
-        if host.name in self.unreadable:
-            raise HostError("Input/output error", host=host.name)
+        if error := self.failures.get(host.name):
+            error.host = host.name
+            raise error
         manifest = snapshots.make(
             path,
             10,
@@ -107,8 +109,41 @@ def test_member_left_by_an_interrupted_run_does_not_become_latest(cluster) -> No
     assert cluster.stored == [("backup", 9), ("rescue", 7)]
 
 
-def test_data_is_not_deleted_if_the_newest_member_is_unreadable(cluster) -> None:
-    cluster.unreadable = {"etcd02"}
-    with pytest.raises(OpsError, match="nothing was removed"):
+@pytest.fixture(params=["failed", "killed"])
+def script_failure(request) -> HostError:
+    """An error from a host script that failed although the connection worked."""
+    if request.param == "killed":
+        return CommandKilled("killed by SIGKILL", "", hint="")
+    return HostError("Input/output error")
+
+
+def test_data_is_not_deleted_if_the_newest_member_is_unreadable(
+    cluster, script_failure
+) -> None:
+    cluster.failures = {"etcd02": script_failure}
+    with pytest.raises(OpsError, match="nothing was removed") as caught:
         cluster.store(7, 9, 8)
+    assert script_failure.message in caught.value.message
+    assert "omit --delete-data" in caught.value.hint
     assert cluster.stored == []
+
+
+def test_unreadable_member_is_only_a_warning_if_the_data_is_kept(
+    cluster, script_failure, capsys
+) -> None:
+    cluster.failures = {"etcd02": script_failure}
+    cluster.store(7, 9, 8, deletes_data=False)
+    assert (
+        "warning: the final backup may be missing writes:"
+        f" etcd02: {script_failure.message}; the data stays on the hosts"
+    ) in capsys.readouterr().err
+    assert cluster.stored == []
+
+
+def test_lost_connection_aborts_even_if_the_data_is_kept(cluster) -> None:
+    """Unlike a failed script, a lost connection may be fixed by a retry."""
+    lost = ConnectionLost("the connection was lost")
+    cluster.failures = {"etcd02": lost}
+    with pytest.raises(HostsFailed) as caught:
+        cluster.store(7, 9, 8, deletes_data=False)
+    assert caught.value.failures == (lost,)
