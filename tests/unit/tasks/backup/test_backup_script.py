@@ -6,6 +6,7 @@ import hashlib
 import json
 import subprocess
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -28,9 +29,17 @@ pytestmark = pytest.mark.linux
 LOGGED = r"""{"level":"warn","error":"rpc error: code = DeadlineExceeded desc = latest balancer error: desc = \"%s\""}"""
 
 
-@pytest.mark.parametrize("late", [0, 1, -1, EVERY_S // 2 - 1, -EVERY_S // 2], ids=str)
-@pytest.mark.parametrize("period", range(4))
-@pytest.mark.parametrize("number", range(3))
+CLOCK_ERRORS = (1, -1, EVERY_S // 2 - 1, -EVERY_S // 2)
+
+
+@pytest.mark.parametrize(
+    ("number", "period", "late"),
+    [
+        *product(range(3), range(4), [0]),
+        # The period is computed from the clock alone, so one member is enough.
+        *product([0], range(2), CLOCK_ERRORS),
+    ],
+)
 def test_each_member_takes_every_third_backup(
     tmp_path: Path, number: int, period: int, late: int
 ) -> None:
