@@ -186,7 +186,7 @@ def test_the_records_of_its_runs_are_read(inv: Inv, stored: Path) -> None:
     } == {(0, "ended", "alice@desk", "prod")}
     assert "deploy" in {run["task"] for run in runs}
     # a part of its name, without a flag
-    assert "ended with 0" in inv("history", "deploy", config=stored).stdout
+    assert "exited with code 0" in inv("history", "deploy", config=stored).stdout
 
 
 def test_its_backups_are_listed_and_proven(inv: Inv, stored: Path) -> None:

@@ -182,7 +182,7 @@ def test_an_installation_that_fails_is_tried_again(
     run: Run, tools: Tools, tmp_path: Path
 ) -> None:
     tools.codes = {"install": 1}
-    with pytest.raises(OpsError, match=r"'pip install \.\.\.' ended with 1"):
+    with pytest.raises(OpsError, match=r"'pip install \.\.\.' exited with status 1"):
         dev.install(run)
     assert list(tmp_path.iterdir()) == []
 
@@ -306,4 +306,4 @@ def test_another_project_has_these_tasks_beside_a_module_dev_of_its_own(
         argv, cwd=tmp_path, capture_output=True, text=True, timeout=60
     )
     assert (done.returncode, done.stdout) == (2, "")
-    assert done.stderr.startswith("error: there is no measurement of 'nothing'; ")
+    assert done.stderr.startswith("error: there is no benchmark 'nothing'; ")

@@ -31,7 +31,7 @@ GUESSES = {
     "certs --renew": "inv rotate-certs",
     "alarms --clear": "inv space",
     "snapshot.schedule --off": "inv snapshot.unschedule",
-    "restart all": "leave it out",
+    "restart all": "omit it to select all members",
     "status m2": "all members",
     "logs --last 5": "inv logs --lines=5",
 }

@@ -100,8 +100,8 @@ def test_an_old_copy_of_the_folder_is_found_out(desk: Desk) -> None:
     shutil.rmtree(desk.directory / "pki")
     (desk.directory / "old").rename(desk.directory / "pki")
     warnings = str(desk.inv("status", code=4)["warnings"])
-    assert "lacks the revocation of 1 certificate" in warnings
-    assert "has an old password of patroni" in warnings
+    assert "is missing the revocation of 1 certificate" in warnings
+    assert "has an outdated password for patroni" in warnings
 
 
 def files_in(directory: Path) -> dict[Path, bytes]:
@@ -137,5 +137,8 @@ def test_the_last_upkeep_is_known(desk: Desk) -> None:
 def test_the_backup_with_the_missing_writes_is_kept(desk: Desk) -> None:
     older, _ = sorted(desk.directory.glob("backups/*.json"))
     done = desk.run("snapshot.prune", "--keep=1", config=desk.directory / "config.yaml")
-    assert f"{older.stem}  kept: it has writes that the cluster has lost" in done.stdout
+    assert (
+        f"{older.stem}  kept: it contains writes that the cluster has lost"
+        in done.stdout
+    )
     assert older.exists()

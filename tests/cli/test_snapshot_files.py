@@ -66,16 +66,18 @@ DAMAGED = {
     "is truncated": SMALL[:16384],
     "is damaged: the SHA-256": zipped(SMALL[:-1] + b"x"),
     "is damaged: page": SMALL[:8192].ljust(len(SMALL) - 32, b"\0"),
-    "cannot be decompressed": gzip.compress(SMALL)[:-20],
-    "cannot be decompressed: CRC": gzip.compress(tarred(SMALL[:-32]), 0).replace(
+    "could not decompress": gzip.compress(SMALL)[:-20],
+    "could not decompress: CRC": gzip.compress(tarred(SMALL[:-32]), 0).replace(
         b"pod-30", b"pod-31"
     ),
-    "cannot be decompressed: a header": gzip.compress(tarred(SMALL, "a" * 300_000)),
-    "cannot be decompressed: it uses another": zipped(SMALL, zipfile.ZIP_BZIP2),
+    "could not decompress: a tar header": gzip.compress(tarred(SMALL, "a" * 300_000)),
+    "could not decompress: it uses a compression method other": zipped(
+        SMALL, zipfile.ZIP_BZIP2
+    ),
     "is encrypted with age; decrypt it": b"age-encryption.org/v1\n-> X25519 a\n",
-    "is a database of SQLite": b"SQLite format 3\0".ljust(4096, b"\0"),
+    "is an SQLite database": b"SQLite format 3\0".ljust(4096, b"\0"),
     "is compressed with xz": lzma.compress(SMALL),
-    "is a file of etcd's WAL": lzma.decompress(
+    "is an etcd WAL file": lzma.decompress(
         (ROOT / "tests/golden/wal/3.6.16.wal.xz").read_bytes()
     )[:4096],
 }
@@ -139,7 +141,7 @@ def test_an_encrypted_secret_with_an_owner(read) -> None:
     secret = YAML().load(done.stdout)
     assert secret["metadata"] == {"name": "till-key", "namespace": "blog"}
     assert secret["type"] == "Opaque"
-    assert "its owner Widget till is left out" in done.stderr
+    assert "omitted the reference to its owner Widget till" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -187,14 +189,14 @@ def test_another_kind_gets_the_command_for_auger(read, start, nowhere) -> None:
     ("words", "code", "said"),
     [
         ("get --object=secret/till-key", 1, "did you mean --namespace=blog"),
-        ("get --namespace=blog --object=secret/till-key", 1, "aescbc and the key test"),
+        ("get --namespace=blog --object=secret/till-key", 1, "aescbc and key test"),
         ("get --namespace=blog --object=service.knative.dev/web", 1, "has no service"),
         ("get /a --revision=99999", 1, "use a newer snapshot"),
         ("get --object=db", 2, "KIND/NAME"),
         ("get /a --namespace=blog", 2, "does not work with --namespace"),
-        ("get --namespace=shoe", 1, "no object in the namespace shoe"),
+        ("get --namespace=shoe", 1, "no objects in the namespace shoe"),
         ("get /a --at=10m", 2, "--at does not work with --snapshot"),
-        ("keys --namespace=shoe", 0, "no object in the namespace shoe"),
+        ("keys --namespace=shoe", 0, "no objects in the namespace shoe"),
     ],
 )
 def test_what_cannot_be_read(read, words, code, said) -> None:
@@ -246,7 +248,7 @@ def test_what_is_not_readable_is_named(read, tmp_path, damage, lost, said) -> No
     snapshots.put(tmp_path / "a.db", damage(made_up.snapshot(keys)))
     done = read("keys --allow-damage")
     assert done.stdout.split() == [f"/{n}" for n in range(2, 7) if n != lost]
-    assert f"lacks changes between the revisions {said};" in done.stderr
+    assert f"is missing changes between revisions {said};" in done.stderr
 
 
 def test_keys_are_found_without_the_page_above_them(read, tmp_path) -> None:
@@ -254,11 +256,11 @@ def test_keys_are_found_without_the_page_above_them(read, tmp_path) -> None:
     snapshots.put(tmp_path / "a.db", whole[:16384] + bytes(4096) + whole[20480:])
     done = read("keys --allow-damage")
     assert (done.returncode, done.stdout.split()) == (0, ["/2", "/3"])
-    assert "may be shown again" in done.stderr
+    assert "may reappear" in done.stderr
     snapshots.put(tmp_path / "a.db", whole[:8192] + bytes(12288) + whole[20480:])
     done = read("keys --allow-damage")
     assert done.returncode == 1
-    assert "no key in it can be read" in done.stderr
+    assert "none of its keys can be read" in done.stderr
 
 
 def test_a_whole_namespace(read) -> None:
@@ -291,9 +293,9 @@ OWNER = rb',"ownerReferences":[{"kind":"A","name":"b\nerror: c","uid":"2"}]'
             0,
             " shop ",
         ),
-        (ELSEWHERE, "snapshot.sizes --by=kind", 0, "no key begins with /registry/"),
-        (ELSEWHERE, "keys --namespace=shop", 0, "no key begins with /registry/"),
-        (ELSEWHERE, "get --object=widget/a", 1, "no key begins with /registry/"),
+        (ELSEWHERE, "snapshot.sizes --by=kind", 0, "no key starts with /registry/"),
+        (ELSEWHERE, "keys --namespace=shop", 0, "no key starts with /registry/"),
+        (ELSEWHERE, "get --object=widget/a", 1, "no key starts with /registry/"),
         (WITH_KMS, "keys --namespace=shop {encryption}", 0, "\nsecret/b\n"),
         (WITH_KMS, "get /registry/ --prefix {encryption}", 0, '"kind":"Widget"'),
         (WITH_KMS, "get --namespace=shop {encryption}", 0, "kind: Widget"),
@@ -329,4 +331,4 @@ def test_aliases_in_the_encryption_configuration_have_a_limit(read, tmp_path) ->
         f"resources: [{'*r,' * 300}]\n"
     )
     done = read("keys --encryption-config=aliases.yaml")
-    assert "with its aliases written out, this is larger" in done.stderr
+    assert "with its aliases expanded, this value is larger" in done.stderr

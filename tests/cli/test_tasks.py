@@ -283,10 +283,10 @@ def test_a_key_or_value_may_begin_with_a_dash(
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("put /n -Xmx2g", "begins with a dash stands after --"),
-        ("put /n -foo", "begins with a dash stands after --"),
-        ("put /n --key=-x --value=1", "the key is given twice"),
-        ("del /a -- --dry-run", "'--dry-run' is one word too many"),
+        ("put /n -Xmx2g", "starts with a dash after --"),
+        ("put /n -foo", "starts with a dash after --"),
+        ("put /n --key=-x --value=1", "the key was given twice"),
+        ("del /a -- --dry-run", "unexpected argument '--dry-run'"),
         ("keys restore -- latest", "restore accepts nothing after --"),
     ],
 )

@@ -50,15 +50,15 @@ BROKEN = (
         (["upgrade", "--max-gap"], "--max-gap needs a value"),
         (["upgrade", "--max-gap=long"], "--max-gap takes a number, not 'long'"),
         (["compact", "--keep=all"], "--keep takes a number, not 'all'"),
-        (["upgrade"], "--to is missing; write --to=MAJOR."),
+        (["upgrade"], "--to is missing; use --to=MAJOR."),
         (["upgrade", "--to="], "the version is empty"),
         (["upgrade", ""], "the version is empty"),
         (["upgrade", "--to=3.5"], "all three parts of an etcd release, such as 3.5."),
         (
             ["replace-member", "m1", "m2", "10.0.0.9", "--with=m3"],
-            "--with=m3 and m2: write one name",
+            "both --with=m3 and m2 were given; pass only one new name",
         ),
-        (["downgrade", "--plan"], "--to is missing; write --to=MAJOR."),
+        (["downgrade", "--plan"], "--to is missing; use --to=MAJOR."),
         (["upgrade", "--to=9.9"], "--to=9.9: write all three parts"),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
@@ -272,14 +272,12 @@ def test_a_word_that_need_not_be_given(inv: Inv, config: Path) -> None:
         ["latest", "--calls"],
     ):
         done = inv("history", *words, config=config)
-        expected = (
-            "error: there is no record of a run latest; to list them: inv history\n"
-        )
+        expected = "error: no recorded run matches latest; to list them: inv history\n"
         assert (done.returncode, done.stderr) == (2, expected), words
     assert "Usage: inv" in inv("history", "--help", config=config).stdout
     assert inv("history", "--hlep", config=config).returncode == 2
     assert inv("history", "one", "two", config=config).stderr.startswith(
-        "error: unknown word 'two'"
+        "error: unexpected argument 'two'"
     )
 
 
@@ -301,7 +299,7 @@ def test_a_plain_http_cluster_has_nothing_to_rotate(
 
 def test_commands_in_the_text_of_an_option_can_be_typed(inv: Inv, config: Path) -> None:
     done = inv("-f", str(config), "deploy", "--help")
-    assert "part from inv -f " in " ".join(done.stdout.split())
+    assert "Run inv -f " in " ".join(done.stdout.split())
 
 
 def test_two_words_of_etcdctl_are_answered_with_our_task(

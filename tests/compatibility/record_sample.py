@@ -131,7 +131,7 @@ def records(project: Project, sample: Path) -> None:
     stop_and_keep(project, sample, "/etc/shop")
 
 
-def directory(project: Project, sample: Path) -> None:
+def folder(project: Project, sample: Path) -> None:
     """The store has the folder. After the backup, a password was changed and a
     certificate revoked; old/ is a copy from before that."""
     encrypt_backups()
@@ -253,7 +253,7 @@ KINDS = {
     record.__name__: record
     for record in (
         store,
-        directory,
+        folder,
         applications,
         records,
         kept_log,

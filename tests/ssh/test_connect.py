@@ -80,11 +80,11 @@ def test_nobody_answers(ground: Ground, silent_port: int) -> None:
     ("words", "hang_up", "message"),
     [
         (b"", False, "no SSH handshake within 0.4 s"),
-        (b"", True, "the connection was closed before any SSH server answered"),
+        (b"", True, "the connection was closed before any SSH server responded"),
         (
             b"HTTP/1.0 400 Bad Request\r\n\r\n",
             True,
-            "the program that answers there is not an SSH server",
+            "the service on that port is not an SSH server",
         ),
         (b"SSH-1.5-old\r\n", True, "Incompatible version (1.5 instead of 2.0)"),
         (b"SSH-2.0-mute\r\n", False, "no SSH handshake within 0.4 s"),
@@ -115,7 +115,7 @@ def test_a_host_with_too_many_logins_is_tried_again(ground: Ground) -> None:
         error = refused(ground.fleet(server.port, connect_timeout=0.5))
         assert (
             error.message
-            == f"127.0.0.1:{server.port}: its sshd has too many logins at the same time"
+            == f"127.0.0.1:{server.port}: its sshd has too many concurrent logins"
         )
         assert "MaxStartups" in error.hint
         threading.Timer(0.5, lambda: other.shutdown(socket.SHUT_RDWR)).start()
@@ -127,7 +127,7 @@ def test_a_name_that_does_not_resolve(ground: Ground) -> None:
     members = [Member(name="m1", address="192.0.2.1", ssh="no-such-host.invalid")]
     error = refused(Fleet(members, ground.ssh(), Path, ask=None))
     assert error.message.startswith(
-        "no-such-host.invalid:22: the name cannot be resolved"
+        "no-such-host.invalid:22: could not resolve the name"
     )
 
 
@@ -328,7 +328,7 @@ def test_an_agent_that_only_ssh_config_names(
     user_config("IdentityAgent ~/gone")
     message = refused(Fleet(one(sshd), no_key(ground), Path, ask=None)).message
     assert message.endswith(
-        f"the agent at {ground.directory}/home/gone does not answer (No such file or"
+        f"the agent at {ground.directory}/home/gone does not respond (No such file or"
         " directory)"
     )
     user_config("IdentityAgent none")
@@ -669,7 +669,7 @@ def test_jump_hosts_that_lead_to_each_other(
     )
     with (
         ground.fleet(sshd.port) as fleet,
-        pytest.raises(UsageError, match="its jump hosts lead to each other"),
+        pytest.raises(UsageError, match="its jump hosts form a loop"),
     ):
         fleet["m1"].run("true")
 
@@ -711,7 +711,7 @@ def test_proxy_command_of_ssh_config(
 def test_text_for_the_shell_of_a_proxy_command_is_checked() -> None:
     good = {"h": "db1.example.net", "n": "db1", "r": "me", "p": "22"}
     assert proxy_command("/nowhere/nc %h %p", good) == "/nowhere/nc db1.example.net 22"
-    with pytest.raises(UsageError, match=r"^a;b: .* a shell runs ProxyCommand"):
+    with pytest.raises(UsageError, match=r"^a;b: .* unsafe in ProxyCommand"):
         proxy_command("nc %h %p", {**good, "r": "a;b"})
 
 

@@ -69,7 +69,7 @@ def test_the_file_of_the_system_counts_too(
     known = KnownHosts(own, accept_new=True)
     known.check("host1", A)
     with pytest.raises(
-        HostError, match=f"has changed: .* but {system}:1 has another key"
+        HostError, match=f"has changed: .* but {system}:1 has a different key"
     ):
         known.check("host1", B)
     assert not own.exists()
@@ -135,13 +135,13 @@ def test_known_name(host: str, port: int, name: str) -> None:
         (f"@revoked * {LINE_B}\nhost1 {LINE_A}", A, ""),
         (f"@revoked host1 {LINE_B}", A, "is not in FILE"),
         (f"@cert-authority host1 {LINE_B}", A, "is not in FILE"),
-        (ODD, B, "but FILE:11 has another key"),
+        (ODD, B, "but FILE:11 has a different key"),
         (
             f"host1 {LINE_A}\nhost2 {LINE_B}\nhost1 {LINE_A}",
             B,
-            "but FILE:1, FILE:3 has another key",
+            "but FILE:1, FILE:3 has a different key",
         ),
-        (f"host1 ssh-rsa {LINE_A.split()[1]}", A, "but FILE:1 has another key"),
+        (f"host1 ssh-rsa {LINE_A.split()[1]}", A, "but FILE:1 has a different key"),
         ("host1 ssh-dss a2V5IGE=", A, "is not in FILE"),
         ("", A, "is not in FILE"),
         (None, A, "is not in FILE"),
@@ -195,7 +195,7 @@ def test_what_is_accepted_is_remembered(tmp_path: Path) -> None:
     assert file.read_text() == f"host1 {LINE_A}\n[host1]:2222 {LINE_B}\n"
     assert file.stat().st_mode & 0o777 == 0o600
     with pytest.raises(
-        HostError, match=r"has changed.*known_hosts:1 has another key"
+        HostError, match=r"has changed.*known_hosts:1 has a different key"
     ) as caught:
         known.check("host1", B)
     assert f"ssh-keygen -f {file} -R 'host1'" in caught.value.hint
@@ -227,7 +227,7 @@ def test_a_disk_that_is_full_leaves_no_part_of_a_key(tmp_path: Path) -> None:
         text=True,
         check=True,
     )
-    assert "cannot be added" in done.stdout
+    assert "could not add the host key of host2" in done.stdout
     assert file.read_text() == f"host1 {LINE_A}\n"
     KnownHosts(file, accept_new=True).check("host2", B)
 
@@ -326,7 +326,7 @@ def test_a_changed_key_is_refused(ground: Ground, sshd: Sshd, mode: str) -> None
         pytest.raises(HostError, match="has changed") as caught,
     ):
         fleet["m1"].run("true")
-    assert f"{ground.known_hosts}:2 has another key" in caught.value.message
+    assert f"{ground.known_hosts}:2 has a different key" in caught.value.message
     assert f"-R '[127.0.0.1]:{sshd.port}'" in caught.value.hint
     assert ground.known_hosts.read_text() == f"# mine\n[127.0.0.1]:{sshd.port} {other}"
 

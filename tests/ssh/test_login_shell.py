@@ -4,7 +4,7 @@ sh, or they run nothing."""
 from __future__ import annotations
 
 import hashlib
-import os
+import random
 import shutil
 from typing import TYPE_CHECKING
 
@@ -68,7 +68,7 @@ def path_of(shell: str) -> str:
 def test_only_the_script_is_heard(ground: Ground, shell: str) -> None:
     rc = NOISY if shell == "fish" else f"{NOISY}set -x\n"
     server = ground.sshd(shell=path_of(shell), rc=rc)
-    payload = os.urandom(3_000_000)
+    payload = random.Random(0).randbytes(3_000_000)
     heard: tuple[list[bytes], list[bytes]] = ([], [])
     with ground.fleet(server.port) as fleet:
         host = fleet["m1"]
@@ -108,7 +108,7 @@ def test_refusal_of_sudo_is_told_without_the_noise(ground: Ground) -> None:
     sudo = Sudo(ground, shell=path_of("bash"), rc=NOISY)
     with (
         sudo.mode("asks") as fleet,
-        pytest.raises(HostError, match=r"m1: sudo wants a password for operator$"),
+        pytest.raises(HostError, match=r"m1: sudo requires a password for operator$"),
     ):
         fleet["m1"].run("true")
 

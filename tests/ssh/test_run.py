@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -114,9 +115,9 @@ def test_output_that_is_not_utf8_is_replaced(host: Host) -> None:
             "m1: line 2; line 3; line 4",
         ),
         ("echo only stdout; false", "m1: only stdout"),
-        ("exit 7", "m1: a command ended with exit status 7 and no message"),
+        ("exit 7", "m1: a command failed with exit status 7 and no message"),
         ("kill -9 $PPID", "m1: the command was killed by a signal"),
-        ("exit 124", "m1: a command ended with exit status 124 and no message"),
+        ("exit 124", "m1: a command failed with exit status 124 and no message"),
     ],
 )
 def test_error_has_the_last_lines_of_the_script(
@@ -133,7 +134,14 @@ def test_unchecked_an_exit_status_is_an_answer(host: Host) -> None:
 
 
 @pytest.mark.parametrize(
-    "stdin", [b"", b"one line\n", os.urandom(5 * MB), [b"a" * 3, b"", b"b" * MB, b"c"]]
+    "stdin",
+    [
+        b"",
+        b"one line\n",
+        random.Random(0).randbytes(5 * MB),
+        [b"a" * 3, b"", b"b" * MB, b"c"],
+    ],
+    ids=["empty", "line", "large", "chunks"],
 )
 def test_stdin_arrives_whole(host: Host, stdin: bytes | list[bytes]) -> None:
     whole = stdin if isinstance(stdin, bytes) else b"".join(stdin)
@@ -306,7 +314,7 @@ def test_a_transfer_ends_when_no_byte_moves(impatient: Host) -> None:
         (bytes(20 * MB), with_work),
     ):
         with pytest.raises(
-            HostError, match=r"^m1: no byte has moved for 1 s$"
+            HostError, match=r"^m1: no data was transferred for 1 s$"
         ) as caught:
             impatient.run("echo begun; sleep 5", stdin=stdin, timeout=limit)
         assert "ssh.command_timeout" in caught.value.hint
@@ -369,7 +377,7 @@ def test_more_sessions_than_sshd_allows_on_one_connection(
 def test_no_session_at_all(ground: Ground) -> None:
     with (
         ground.fleet(ground.sshd("MaxSessions 0").port) as fleet,
-        pytest.raises(HostError, match="allows no session"),
+        pytest.raises(HostError, match="refused to open a session"),
     ):
         fleet["m1"].run("true")
 
@@ -386,7 +394,7 @@ def test_a_connection_that_breaks_right_after_a_command(
 
 def test_lost_connection_is_reported_and_opened_again(host: Host) -> None:
     with pytest.raises(
-        HostError, match=r"^m1: the connection was lost while a command ran$"
+        HostError, match=r"^m1: the connection was lost while a command was running$"
     ) as caught:
         host.run(f"{SESSION}; kill -9 $session; sleep 5")
     assert "unknown" in caught.value.hint

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
-import os
+import random
 import re
 import threading
 from pathlib import Path
@@ -69,7 +69,7 @@ def test_a_password_is_asked_for_once_and_never_shown(
 ) -> None:
     sudo.mode("asks")
     ask = Ask(PASSWORD)
-    payload = os.urandom(3_000_000)
+    payload = random.Random(0).randbytes(3_000_000)
     with caplog.at_level(logging.DEBUG), sudo.fleet(ask) as fleet:
         sums = fleet.all(
             lambda host: host.run("sha256sum", stdin=payload).stdout.split()[0]
@@ -126,7 +126,7 @@ def test_a_wrong_password_is_tried_once_for_each_host(
     sudo.mode(mode)
     ask = Ask("wrong")
     errors = failures(sudo.fleet(ask))
-    message = f"sudo does not accept the password of operator: {said}"
+    message = f"sudo rejected the password of operator: {said}"
     assert errors[0].message == message
     assert len(ask.prompts) == 1
     assert sudo.calls.count("-k -S") == 3
@@ -136,7 +136,7 @@ def test_a_wrong_password_is_tried_once_for_each_host(
 def test_nobody_to_ask(sudo: Sudo, ask: Ask | None) -> None:
     sudo.mode("asks")
     [error, *_] = failures(sudo.fleet(ask))
-    assert error.message == "sudo wants a password for operator"
+    assert error.message == "sudo requires a password for operator"
     assert "ETCDOPS_SUDO_PASSWORD" in error.hint
 
 
@@ -181,7 +181,7 @@ def test_connection_is_closed_if_root_is_refused(sudo: Sudo) -> None:
         ),
         (
             "tty",
-            "sudo wants a terminal: sudo: sorry, you must have a tty to run sudo",
+            "sudo requires a terminal: sudo: sorry, you must have a tty to run sudo",
             "requiretty",
         ),
     ],
@@ -205,7 +205,7 @@ def test_no_sudo_at_all(ground: Ground) -> None:
         pytest.raises(HostError) as caught,
     ):
         fleet["m1"].run("true")
-    assert str(caught.value) == "m1: operator is not root, and there is no sudo"
+    assert str(caught.value) == "m1: operator is not root, and sudo is not installed"
     assert "install sudo" in caught.value.hint
 
 

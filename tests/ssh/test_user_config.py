@@ -175,7 +175,7 @@ def test_ssh_says_itself_why_it_refuses_its_files(
     for _ in range(2):  # the second connection gets the same answer
         with pytest.raises(UsageError) as caught:
             config.lookup("db1")
-        assert str(caught.value).startswith("ssh refuses its settings: /")
+        assert str(caught.value).startswith("ssh rejected its configuration: /")
         assert str(caught.value).endswith(
             "/.ssh/config: line 3: Bad configuration option: nonsense"
         )

@@ -149,7 +149,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
         ("restore", "--from", "a.db", "inv restore a.db"),
         ("watch", "--key", "/a", ""),  # not that of ssh
         ("deploy", "--limit", "etcd02", ""),  # as Ansible has it
-        ("get", "--user", "root:secret", "inv config auth.user root; then"),
+        ("get", "--user", "root:secret", "inv config auth.user root; you will then be"),
         ("deploy", "--bogus", "", ""),
         (
             "snapshot.prune",
@@ -161,7 +161,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
         ("backup", "--sftp", "nas", "'{host: nas, path: PATH}'"),
         ("backup", "--to", "s3://mine/a", "'{bucket: mine, prefix: a}'"),
         ("restore", "--source", "s3://mine/a", ""),
-        ("put", "--expire", "30s", "write --ttl=30s"),
+        ("put", "--expire", "30s", "use --ttl=30s"),
         ("restore", "--from", "a b;c.db", "inv restore 'a b;c.db'"),
         ("logs", "--grep", "it's", "grep 'it'\\''s'"),
     ],

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 import tasks
+from etcdops import program_name
 from etcdops.cli.program import Inv
 from tests.examples import examples
 from tests.unit.only_parses import OnlyParses
@@ -60,6 +61,8 @@ def test_a_task_has_an_example_and_the_parser_takes_each(
 ) -> None:
     def tasks_in(words: list[str]) -> list[str]:
         monkeypatch.setattr(sys, "argv", words)
+        # The program remembers an example's -f, which must not leak into other tests.
+        monkeypatch.setattr(program_name, "_options", [])
         program = OnlyParses(name="inv", binary="inv")
         program.run()
         return [context.name for context in program.tasks]
@@ -74,7 +77,7 @@ def test_a_task_has_an_example_and_the_parser_takes_each(
     assert ours, "it has no example"
     assert ours[0][:2] == ["inv", task], "the first example is not of this task"
     for words in ours:
-        assert tasks_in(words) == [words[1]]
+        assert tasks_in(words) == [words[3] if words[1] == "-f" else words[1]]
 
 
 def test_the_version_has_the_name_of_the_product(

@@ -47,9 +47,9 @@ def test_the_differences_name_the_files_to_look_at() -> None:
     assert [
         line.partition("; see ")[0] for line in releases.differences(before, after)
     ] == [
-        "no flag --a '1'",
+        "removed flag --a '1'",
         "new flag --a '2'",
-        "no message damaged",
+        "removed message damaged",
     ]
 
 

@@ -153,7 +153,7 @@ def test_an_ordinary_user_is_told_what_is_left_out(
     testing.test(run, "", "")
     assert f"not hosts and not root and {NOT_SLOW}" in fake.calls[0]
     said = capsys.readouterr().err
-    assert "left out: the tests on real hosts, because they need root\n" in said
+    assert "skipping the tests on real hosts, because they need root\n" in said
 
 
 @pytest.mark.parametrize(("tier", "part"), [("lab", ""), ("chaos", ""), ("", "1/8")])

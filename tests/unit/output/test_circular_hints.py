@@ -62,5 +62,7 @@ def test_no_line_of_a_run_has_it_and_an_error_names_a_way_out(
     ui.error(HostError("it did not start", hint="`inv start`"))
     waiting, warning, error = capsys.readouterr().err.splitlines()
     assert (waiting, warning) == ("    waiting: it hangs", "warning: it is down")
-    assert error.startswith("error: it did not start; the same command does not help")
+    assert error.startswith(
+        "error: it did not start; repeating the command will not help"
+    )
     assert error.endswith(FALLBACK_HINT.partition("/")[2])

@@ -24,8 +24,8 @@ NO_MESSAGES = {"completion.py", "markup.py", "message.py", "program_name.py"}
 # Unmarked strings with a command, which are not messages.
 NOT_MESSAGES = {
     (  # the help text of a shared flag
-        "Leave these members out, because their hosts are away, such as etcd05. They"
-        " get their part from inv deploy when they are back."
+        "Skip these members, such as etcd05, because their hosts are unreachable. Run"
+        " inv deploy to update them when they are back."
     ),
     "here  inv backup",  # a line of a plan
     "only the backup from before: inv restore",  # the same, and a value in its JSON
@@ -37,7 +37,7 @@ OTHER_BACKTICKS = {
 }
 # Candidates for an interpolated value: an argument, optional flags, a task, or the
 # first part of a task's name.
-VALUES = ("1", "", "deploy", "enable", "add")
+VALUES = ("1", "", "deploy", "enable", "add", "init")
 INV = re.compile(rf"(?<![\w/.-])inv [a-z{VALUE}-]")
 
 

@@ -163,6 +163,6 @@ def test_the_text_of_users_stays_text(
 ) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     row = ["app\nline2\x1b[2J", "ask inv about", "inv start"]
-    text = "\n".join(shown(["client", "begins with", "why not"], [row], width))
+    text = "\n".join(shown(["client", "starts with", "reason"], [row], width))
     assert r"app\nline2\x1b[2J  ask inv about" in text
     assert "etcdops start" in text
