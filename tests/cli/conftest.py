@@ -1,5 +1,4 @@
-"""The command line as a user has it: ./inv as a process of its own, in an empty home,
-far from any terminal."""
+"""Fixtures that run ./inv as a separate process, with an empty home and no terminal."""
 
 from __future__ import annotations
 
@@ -17,14 +16,14 @@ from tests.process import Launcher, Process
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# variables that change what the tasks do
+# Prefixes of the environment variables that affect the tasks.
 FOREIGN = ("ETCDOPS", "INVOKE", "PYTHON", "SSH_")
 Done = subprocess.CompletedProcess[str]
 
 
 @pytest.fixture
 def environment(tmp_path: Path) -> dict[str, str]:
-    """Ours, without what would point the tasks elsewhere."""
+    """This process's environment, without the variables that affect the tasks."""
     kept = {
         name: value
         for name, value in os.environ.items()
@@ -32,7 +31,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
     }
     home = tmp_path / "home"
     (home / ".ssh").mkdir(parents=True)
-    # init looks at its hosts, and the addresses in these tests may be somebody's
+    # init connects to its hosts, and the addresses in these tests may be real.
     (home / ".ssh/config").write_text("Host 10.* 192.0.2.*\n  ProxyCommand false\n")
     return {
         **kept,
@@ -43,7 +42,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 
 def pointing_to(config: str | Path, environment: dict[str, str]) -> dict[str, str]:
-    """The environment with ``config`` in ETCDOPS_CONFIG; '' for none."""
+    """Return the environment with ETCDOPS_CONFIG set to ``config``, unless empty."""
     return {**environment, **({"ETCDOPS_CONFIG": str(config)} if config else {})}
 
 
@@ -51,7 +50,7 @@ def pointing_to(config: str | Path, environment: dict[str, str]) -> dict[str, st
 def start(
     environment: dict[str, str], tmp_path: Path
 ) -> Iterator[Callable[..., subprocess.Popen[str]]]:
-    """Start ./inv with these words; ``config`` goes into ETCDOPS_CONFIG."""
+    """A function that starts the real ./inv, with ``config`` as ETCDOPS_CONFIG."""
     started = []
 
     def start(
@@ -79,7 +78,7 @@ def start(
 
 @pytest.fixture(scope="session")
 def launcher() -> Iterator[Launcher]:
-    """To load Python and all modules takes longer than most of these runs."""
+    """A shared launcher, because Python's startup takes longer than most runs."""
     launcher = Launcher()
     yield launcher
     launcher.close()
@@ -89,8 +88,10 @@ def launcher() -> Iterator[Launcher]:
 def inv(
     environment: dict[str, str], tmp_path: Path, launcher: Launcher
 ) -> Callable[..., Done]:
-    """Run ./inv to its end; what holds for every run is checked here. ``start`` is for
-    how it starts."""
+    """A function that runs a command and checks the invariants of every run.
+
+    It goes through the launcher. Use ``start`` to test the startup itself.
+    """
 
     def run(
         *words: str, config: str | Path = "", stdin: str = "", cwd: Path = tmp_path
@@ -108,15 +109,14 @@ def inv(
 
 @pytest.fixture
 def nowhere(tmp_path: Path) -> Path:
-    """A configuration that is not there: whichever task ran would say so and end with
-    2."""
+    """The path of a missing config file, with which any task would exit with 2."""
     return tmp_path / "no-such-config.yaml"
 
 
 @pytest.fixture
 def config(tmp_path: Path) -> Path:
-    """Three members whose hosts refuse the connection."""
-    # bound and never listening, then closed: nobody answers there
+    """A config file with three members whose hosts refuse connections."""
+    # Bind and close a socket to find a port on which nothing listens.
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         port = sock.getsockname()[1]
@@ -127,8 +127,7 @@ def config(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def silent(tmp_path: Path) -> Iterator[tuple[socket.socket, Path]]:
-    """A server that takes connections and never says a word, and a configuration whose
-    one member it is."""
+    """A server that never responds, and a config file with it as the only member."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(10)
         yield (
@@ -159,7 +158,7 @@ def write_config(directory: Path, port: int, *hosts: str) -> Path:
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:
-    """One that has uv."""
+    """A fake control machine with uv installed."""
     machine = Machine(tmp_path / "machine")
     machine.put("uv", UV)
     yield machine
@@ -171,8 +170,10 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
 
 @pytest.fixture
 def debian(machine: Machine) -> Machine:
-    """One with Debian's bare python3, its apt-get (package lists and all), and no uv;
-    we are root."""
+    """A fake Debian machine with a minimal python3, apt-get and no uv.
+
+    The package lists are present, and the user is root.
+    """
     (machine.bin / "uv").unlink()
     machine.put("python3", PYTHON)
     machine.put("apt-get", APT)

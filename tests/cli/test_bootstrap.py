@@ -1,4 +1,4 @@
-"""./inv sets up .venv, once, and again when something is broken."""
+"""./inv sets up .venv on the first run, and again whenever it is broken."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from tests.machine import REAL, SET_UP, Machine
 
 
-def test_the_first_run_sets_up_and_the_second_does_not(machine: Machine) -> None:
+def test_only_the_first_run_sets_up_the_venv(machine: Machine) -> None:
     words = ["get", "two words", "", 'quo"te', "$HOME *"]
     assert machine.inv(*words) == (0, "|".join(words) + "\n", SET_UP)
     assert len(machine.said("uv venv")) == 1
@@ -25,13 +25,13 @@ def test_the_first_run_sets_up_and_the_second_does_not(machine: Machine) -> None
     assert machine.log.read_text() == ""
 
 
-def test_a_link_to_it_will_do(machine: Machine) -> None:
+def test_inv_works_through_a_symlink(machine: Machine) -> None:
     link = machine.directory / "link"
     link.symlink_to("a project/inv")
     assert machine.inv("x", program=link) == (0, "x\n", SET_UP)
 
 
-def test_a_new_lock_sets_up_anew(machine: Machine) -> None:
+def test_changed_lock_file_recreates_the_venv(machine: Machine) -> None:
     machine.inv()
     (machine.venv / "old").touch()
     machine.lock.write_text("# another\n")
@@ -44,8 +44,7 @@ def no_python(machine: Machine) -> None:
 
 
 def python_is_gone(machine: Machine) -> None:
-    """The system has a newer Python: the versioned file that .venv links to is not
-    there any more."""
+    """Simulate a Python upgrade that removed the binary that .venv links to."""
     python = machine.venv / "bin" / "python"
     python.unlink()
     python.symlink_to(machine.directory / "python3.10")
@@ -78,7 +77,7 @@ def stale_lock(machine: Machine) -> None:
     "damage",
     [no_python, python_is_gone, no_command, half_done, empty, a_file, stale_lock],
 )
-def test_what_is_broken_heals(
+def test_broken_venv_is_recreated(
     machine: Machine, damage: Callable[[Machine], None]
 ) -> None:
     machine.inv()
@@ -87,7 +86,7 @@ def test_what_is_broken_heals(
     assert machine.inv("x") == (0, "x\n", "")
 
 
-def test_a_package_that_is_lost_heals_with_the_next_run(machine: Machine) -> None:
+def test_missing_package_is_reinstalled_on_the_next_run(machine: Machine) -> None:
     machine.inv()
     cli = machine.root / "etcdops" / "cli.py"
     code = cli.read_text()
@@ -99,7 +98,7 @@ def test_a_package_that_is_lost_heals_with_the_next_run(machine: Machine) -> Non
     assert machine.inv("x") == (0, "x\n", SET_UP)
 
 
-def test_a_module_of_ours_that_is_missing_is_no_fault_of_the_venv(
+def test_missing_etcdops_module_does_not_invalidate_the_venv(
     machine: Machine,
 ) -> None:
     machine.inv()
@@ -110,7 +109,7 @@ def test_a_module_of_ours_that_is_missing_is_no_fault_of_the_venv(
     assert (machine.venv / "requirements.lock").exists()
 
 
-def test_a_set_up_that_fails_says_so_and_the_next_one_heals(machine: Machine) -> None:
+def test_failed_setup_is_reported_and_retried(machine: Machine) -> None:
     (machine.state / "fails").touch()
     status, out, err = machine.inv("x")
     assert (status, out) == (2, "")
@@ -121,7 +120,7 @@ def test_a_set_up_that_fails_says_so_and_the_next_one_heals(machine: Machine) ->
     assert machine.inv("x") == (0, "x\n", SET_UP)
 
 
-def test_two_first_runs_take_turns(machine: Machine) -> None:
+def test_concurrent_first_runs_set_up_the_venv_once(machine: Machine) -> None:
     (machine.state / "go").unlink()
     first = machine.start("a")
     machine.wait_for("uv pip")
@@ -135,9 +134,7 @@ def test_two_first_runs_take_turns(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
-def test_a_set_up_that_is_stopped_half_way_heals(
-    machine: Machine, how: signal.Signals
-) -> None:
+def test_interrupted_setup_is_retried(machine: Machine, how: signal.Signals) -> None:
     (machine.state / "go").unlink()
     first = machine.start("a")
     machine.wait_for("uv pip")
@@ -150,7 +147,7 @@ def test_a_set_up_that_is_stopped_half_way_heals(
     assert machine.inv("x") == (0, "x\n", SET_UP)
 
 
-def test_a_set_up_that_outlives_its_shell_is_waited_for(machine: Machine) -> None:
+def test_second_run_waits_for_an_orphaned_setup(machine: Machine) -> None:
     (machine.state / "go").unlink()
     first = machine.start("a")
     machine.wait_for("uv pip")
@@ -164,7 +161,7 @@ def test_a_set_up_that_outlives_its_shell_is_waited_for(machine: Machine) -> Non
     assert err in {"", SET_UP}
 
 
-def test_an_activated_environment_is_the_same(machine: Machine) -> None:
+def test_inv_and_invoke_work_in_an_activated_venv(machine: Machine) -> None:
     machine.inv()
     active = machine.venv / "bin"
     for name in ("inv", "invoke"):
@@ -176,15 +173,15 @@ def test_an_activated_environment_is_the_same(machine: Machine) -> None:
         )
 
 
-def test_an_activated_environment_can_be_made_anew(machine: Machine) -> None:
-    """Its python3 is first on PATH then, and goes away with it."""
+def test_activated_venv_can_be_recreated(machine: Machine) -> None:
+    """The python3 that is first on PATH is deleted along with the venv."""
     machine.inv()
     machine.lock.write_text("# another\n")
     assert machine.inv("x", path=machine.venv / "bin") == (0, "x\n", SET_UP)
     assert (machine.venv / "bin" / "python").resolve() == REAL
 
 
-def test_a_moved_project_goes_on(machine: Machine) -> None:
+def test_moved_checkout_needs_no_new_setup(machine: Machine) -> None:
     machine.inv()
     moved = machine.directory / "moved"
     machine.root.rename(moved)
@@ -192,13 +189,13 @@ def test_a_moved_project_goes_on(machine: Machine) -> None:
     assert machine.inv("x", program=moved / ".venv/bin/inv") == (0, "x\n", "")
 
 
-def test_ctrl_c_while_it_is_being_loaded_is_no_traceback(machine: Machine) -> None:
+def test_ctrl_c_during_imports_prints_no_traceback(machine: Machine) -> None:
     machine.inv()
     (machine.root / "etcdops" / "cli.py").write_text("raise KeyboardInterrupt\n")
     assert machine.inv("x") == (130, "", "")
 
 
-def test_it_is_quick_when_nothing_changed(machine: Machine) -> None:
+def test_inv_adds_little_overhead_to_a_current_venv(machine: Machine) -> None:
     machine.inv()
 
     def best(*words: str | Path) -> float:
@@ -212,5 +209,5 @@ def test_it_is_quick_when_nothing_changed(machine: Machine) -> None:
     own = best(machine.root / "inv", "x") - best(
         machine.venv / "bin" / "python", machine.venv / "bin" / "inv", "x"
     )
-    # pip alone would take longer, and a busy machine five times as long as an idle one
+    # The limit is below pip's run time, but allows for a fivefold slowdown under load.
     assert own < 0.5

@@ -1,5 +1,4 @@
-"""./inv on machines that lack something that it needs: a Python, its venv module, a
-home folder, file modes."""
+"""./inv on machines without Python, its venv module, a home directory or file modes."""
 
 from __future__ import annotations
 
@@ -8,8 +7,8 @@ import pytest
 from tests.machine import REAL, SET_UP, UV, Machine
 
 
-def test_a_uv_that_does_not_run_is_none(debian: Machine) -> None:
-    """pyenv puts up a stand-in for a program that another Python has."""
+def test_broken_uv_falls_back_to_pip(debian: Machine) -> None:
+    """pyenv installs a shim for a command that only a different Python provides."""
     debian.put("uv", "exit 127")
     (debian.state / "python3-venv").touch()
     assert debian.inv("x") == (0, "x\n", SET_UP)
@@ -18,7 +17,7 @@ def test_a_uv_that_does_not_run_is_none(debian: Machine) -> None:
     assert debian.said("apt-get") == []
 
 
-def test_debian_as_root_gets_its_venv_module(debian: Machine) -> None:
+def test_root_on_debian_installs_the_venv_module(debian: Machine) -> None:
     assert debian.inv("x") == (0, "x\n", f"{SET_UP}==> Install python3-venv\n")
     (call,) = debian.said("apt-get")
     assert call.startswith("apt-get install -y ")
@@ -27,7 +26,7 @@ def test_debian_as_root_gets_its_venv_module(debian: Machine) -> None:
     assert len(debian.said("pip install")) == 1
 
 
-def test_a_new_debian_has_no_package_lists_yet(debian: Machine) -> None:
+def test_missing_package_lists_are_downloaded(debian: Machine) -> None:
     (debian.state / "lists").unlink()
     assert debian.inv("x")[:2] == (0, "x\n")
     assert [line.split()[1] for line in debian.said("apt-get")] == [
@@ -37,7 +36,7 @@ def test_a_new_debian_has_no_package_lists_yet(debian: Machine) -> None:
     ]
 
 
-def test_debian_as_a_user_gets_the_command(debian: Machine) -> None:
+def test_non_root_user_on_debian_is_shown_the_install_command(debian: Machine) -> None:
     debian.put("id", "echo 1000")
     status, out, err = debian.inv("x")
     assert (status, out) == (2, "")
@@ -48,14 +47,14 @@ def test_debian_as_a_user_gets_the_command(debian: Machine) -> None:
     assert debian.said("apt-get") == []
 
 
-def test_apt_get_that_does_not_help_is_told(debian: Machine) -> None:
+def test_apt_get_failure_is_reported(debian: Machine) -> None:
     debian.put("apt-get", "exit 100")
     status, out, err = debian.inv("x")
     assert (status, out) == (2, "")
     assert err.splitlines()[-1].startswith("error: 'apt-get install -y ")
 
 
-def test_elsewhere_the_package_manager_is_the_users_own(debian: Machine) -> None:
+def test_missing_venv_module_is_reported_without_apt_get(debian: Machine) -> None:
     (debian.bin / "apt-get").unlink()
     status, out, err = debian.inv("x")
     assert (status, out) == (2, "")
@@ -78,7 +77,7 @@ MAC_WITHOUT_TOOLS = (
     ],
     ids=["old", "mac without developer tools", "none"],
 )
-def test_without_a_python_it_says_how_to_get_one(
+def test_missing_python_error_lists_install_commands(
     machine: Machine, python3: str, has: str, package: str
 ) -> None:
     machine.put("python3", python3)
@@ -103,7 +102,7 @@ def test_a_newer_python_beside_an_old_one_is_found(machine: Machine, name: str) 
     assert machine.inv("x") == (0, "x\n", SET_UP)
 
 
-def test_uv_alone_is_enough(machine: Machine) -> None:
+def test_uv_without_python_is_enough(machine: Machine) -> None:
     (machine.bin / "python3").unlink()
     (machine.state / "downloads").touch()
     assert machine.inv("x") == (0, "x\n", SET_UP)
@@ -111,10 +110,10 @@ def test_uv_alone_is_enough(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("tool", ["chmod", "ln"])
-def test_a_file_system_without_modes_or_links_is_told(
+def test_file_system_without_modes_or_links_is_reported(
     machine: Machine, tool: str
 ) -> None:
-    """Such as one of Windows, in WSL."""
+    """An example is a Windows drive mounted in WSL."""
     machine.put(tool, "echo 'Operation not permitted' >&2; exit 1")
     status, out, err = machine.inv("x")
     assert (status, out) == (2, "")
@@ -126,7 +125,7 @@ def test_a_file_system_without_modes_or_links_is_told(
     assert "metadata" in line
 
 
-def test_a_shell_of_windows_is_told_of_wsl(machine: Machine) -> None:
+def test_windows_shell_error_suggests_wsl(machine: Machine) -> None:
     assert machine.inv("x", OS="Windows_NT") == (
         2,
         "",
@@ -134,10 +133,10 @@ def test_a_shell_of_windows_is_told_of_wsl(machine: Machine) -> None:
     )
 
 
-def test_what_cannot_be_written_is_named(machine: Machine) -> None:
-    """Such as a project of somebody else.
+def test_unwritable_path_is_reported(machine: Machine) -> None:
+    """This happens in a checkout that belongs to a different user.
 
-    Here a folder is in the way, because root may write to any file.
+    The test blocks the path with a directory, because root can write to any file.
     """
     (machine.root / ".venv.lock").mkdir()
     status, out, err = machine.inv("x")
@@ -146,7 +145,7 @@ def test_what_cannot_be_written_is_named(machine: Machine) -> None:
     assert len(err.splitlines()) == 1
 
 
-def test_others_can_use_what_a_careful_root_has_set_up(machine: Machine) -> None:
+def test_venv_is_world_readable_despite_a_strict_umask(machine: Machine) -> None:
     command = f"umask 077; '{machine.root}/inv' x; umask"
     assert machine.inv("-c", command, program="/bin/sh")[:2] == (0, "x\n0077\n")
     for path in (
@@ -158,7 +157,7 @@ def test_others_can_use_what_a_careful_root_has_set_up(machine: Machine) -> None
 
 
 @pytest.mark.parametrize("home", [None, "/nonexistent"])
-def test_uv_does_without_a_cache_where_there_is_no_home(
+def test_uv_cache_is_disabled_without_a_home_directory(
     machine: Machine, home: str | None
 ) -> None:
     machine.put("uv", f'echo "cache ${{UV_NO_CACHE:-is used}}" >>"$LOG"\n{UV}')

@@ -1,8 +1,7 @@
-"""What the first release promised: its commands, its config.yaml, and the files that it
-has written are still good.
+"""Commands, config files and stored data from earlier releases still work.
 
-tests/compatibility/README.md says what is compared with what. Additions are fine;
-whatever fails here would break somebody's script, cron job or cluster.
+tests/compatibility/README.md describes what is compared. Additions are allowed. A
+failure here means that a user's script, cron job or cluster would break.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ RECORDED = {
     for path in HERE.glob("interface-*.json")
 }
 FOLDERS = sorted(HERE.glob("stored-*"))
-REQUIRED = "required"  # in the place of a default
+REQUIRED = "required"  # stands in for a missing default
 Inv = Callable[..., subprocess.CompletedProcess[str]]
 Start = Callable[..., subprocess.Popen[str]]
 Found = dict[str, Any]  # see interface.interface
@@ -38,7 +37,7 @@ each_release = pytest.mark.parametrize("then", RECORDED.values(), ids=RECORDED)
 
 @pytest.fixture(scope="module")
 def now() -> Found:
-    """What was written down then, of the code of today."""
+    """The interface of the current code, in the format of the recordings."""
     return interface.interface()
 
 
@@ -86,10 +85,10 @@ def test_every_key_of_config_yaml_is_still_there(then: Found, now: Found) -> Non
 
 
 @each_release
-def test_every_example_of_config_yaml_is_still_taken(
+def test_every_example_of_config_yaml_is_still_accepted(
     then: Found, inv: Inv, tmp_path: Path
 ) -> None:
-    """The shortest of them fails where a new key is required."""
+    """The minimal example fails if a new key is required."""
     path = tmp_path / "config.yaml"
     for text in then["config_examples"]:
         path.write_text(text)
@@ -98,8 +97,7 @@ def test_every_example_of_config_yaml_is_still_taken(
 
 
 def takes_all(now: Found, then: Found) -> bool:
-    """Whether a key still takes each value that it took; what a text must look like is
-    not compared."""
+    """Return whether a key accepts all its former values, ignoring string patterns."""
     lowest, highest = (("minimum", "exclusiveMinimum"), ("maximum",))
     return (
         {*then["types"]} <= {*now["types"]}
@@ -128,8 +126,7 @@ def test_every_variable_is_still_read(then: Found, now: Found) -> None:
 
 @each_release
 def test_every_field_of_json_is_still_documented(then: Found, now: Found) -> None:
-    """Those that a cluster shows in everyday life are looked for on a real one:
-    tests/lab/test_compatibility.py."""
+    """tests/lab/test_compatibility.py checks the common fields on a real cluster."""
     broken = {
         task: sorted({*names} - {*now["documented_fields"].get(task, ())})
         for task, names in then["documented_fields"].items()
@@ -142,7 +139,7 @@ def test_every_exit_code_is_still_documented(then: Found, now: Found) -> None:
     assert then["exit_codes"].keys() - now["exit_codes"].keys() == set()
 
 
-def test_exit_codes_mean_what_they_meant(
+def test_exit_codes_keep_their_meaning(
     inv: Inv,
     start: Start,
     stored: Path,
@@ -150,7 +147,7 @@ def test_exit_codes_mean_what_they_meant(
     silent: tuple[socket.socket, Path],
     tmp_path: Path,
 ) -> None:
-    """3 and 5 need a cluster: tests/lab has them."""
+    """Codes 3 and 5 need a cluster, so tests/lab covers them."""
     damaged = tmp_path / "damaged.db"
     damaged.write_bytes(bytes(4096))
     assert inv("history", config=stored).returncode == 0
@@ -168,15 +165,17 @@ def test_exit_codes_mean_what_they_meant(
 
 @pytest.fixture(params=FOLDERS, ids=lambda directory: directory.name.partition("-")[2])
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """config.yaml of a project that this release has used, with pki, backups and
-    records beside it."""
+    """The config.yaml of a recorded project directory.
+
+    The directory also holds the release's pki, backups and run records.
+    """
     directory = tmp_path / "stored"
     directory.mkdir()
     put_project(request.param, directory)
     return directory / "config.yaml"
 
 
-def test_the_records_of_its_runs_are_read(inv: Inv, stored: Path) -> None:
+def test_stored_run_records_are_readable(inv: Inv, stored: Path) -> None:
     runs = json.loads(inv("history", "--json", config=stored).stdout)
     assert {run["run"] for run in runs} == {
         path.stem for path in stored.parent.glob(".etcdops/runs/*")
@@ -185,11 +184,11 @@ def test_the_records_of_its_runs_are_read(inv: Inv, stored: Path) -> None:
         (run["exit"], run["state"], run["who"], run["cluster"]) for run in runs
     } == {(0, "ended", "alice@desk", "prod")}
     assert "deploy" in {run["task"] for run in runs}
-    # a part of its name, without a flag
+    # Select a run by part of its name, as a positional argument.
     assert "exited with code 0" in inv("history", "deploy", config=stored).stdout
 
 
-def test_its_backups_are_listed_and_proven(inv: Inv, stored: Path) -> None:
+def test_stored_backups_are_listed_and_verified(inv: Inv, stored: Path) -> None:
     listing = json.loads(inv("snapshot.list", "--json", config=stored).stdout)
     assert (len(listing["backups"]), listing["damaged"]) == (1, [])
     (manifest,) = stored.parent.glob("backups/*.json")
@@ -203,10 +202,10 @@ def test_its_backups_are_listed_and_proven(inv: Inv, stored: Path) -> None:
 @pytest.mark.parametrize(
     "directory", FOLDERS, ids=lambda directory: directory.name.partition("-")[2]
 )
-def test_a_backup_that_its_members_made_is_proven(
+def test_stored_scheduled_backup_is_verified(
     inv: Inv, directory: Path, tmp_path: Path
 ) -> None:
-    """One of the hosts has it, in /var/backups/etcd; a user copies both files here."""
+    """A user copies the snapshot and manifest from /var/backups/etcd on a host."""
     for path in directory.glob("etcd*.tar.xz"):
         with tarfile.open(path) as tar:
             for entry in tar:
@@ -226,7 +225,7 @@ def test_a_backup_that_its_members_made_is_proven(
 
 
 @pytest.mark.parametrize("task", ["gen-ca", "gen-server-cert"])
-def test_its_certificates_are_kept(inv: Inv, stored: Path, task: str) -> None:
+def test_stored_certificates_are_kept(inv: Inv, stored: Path, task: str) -> None:
     before = {path: path.read_bytes() for path in stored.parent.glob("pki/**/*.pem")}
     done = inv(task, config=stored)
     assert (

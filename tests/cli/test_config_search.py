@@ -1,4 +1,4 @@
-"""config answers a guess with commands that work."""
+"""The config task responds to a wrong key by suggesting commands that work."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ def arguments_in(suggestion: str) -> list[str]:
         ("notify.webhook", "https://h.example/a?b=1&c=2", "notify.url"),
     ],
 )
-def test_the_first_command(inv, config: Path, guess, value, meant) -> None:
+def test_first_suggestion_sets_the_intended_key(
+    inv, config: Path, guess, value, meant
+) -> None:
     before = config.read_text()
     done = inv("config", guess, value, config=config)
     assert (done.returncode, config.read_text()) == (2, before)
@@ -31,7 +33,7 @@ def test_the_first_command(inv, config: Path, guess, value, meant) -> None:
     assert inv("config", meant, config=config).stdout == f"{value}\n"
 
 
-def test_the_list_and_unset(inv, config: Path) -> None:
+def test_unset_section_is_listed_with_its_defaults(inv, config: Path) -> None:
     def timeout() -> str:
         lines = inv("config", config=config).stdout.splitlines()
         return dict(line.split(maxsplit=1) for line in lines)["ssh.command_timeout"]
@@ -48,7 +50,9 @@ def test_the_list_and_unset(inv, config: Path) -> None:
     ("typed", "value"),
     [("backup.keep 90d", ""), ("firewall true", "[]"), ("backup.sftp a", "a")],
 )
-def test_each_command_for_a_section(inv, config: Path, typed: str, value: str) -> None:
+def test_every_suggestion_for_a_section_works(
+    inv, config: Path, typed: str, value: str
+) -> None:
     _, *lines = inv("config", *typed.split(), config=config).stderr.splitlines()
     assert lines
     for line in lines:

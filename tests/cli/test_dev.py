@@ -1,4 +1,4 @@
-"""dev.*: which tools run, and how a tool's failure is told."""
+"""The dev.* tasks: which tools they run, and how they report failures."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 class Tools:
-    """Stands in for subprocess.run: what was asked for, and what each program
-    answers."""
+    """A fake subprocess.run that records calls and returns preset exit codes."""
 
     def __init__(self, **codes: int) -> None:
         self.codes = codes
@@ -42,7 +41,7 @@ def run(tmp_path: Path) -> Run:
 
 @pytest.fixture
 def tools(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Tools:
-    """.venv is an empty folder that lacks the test tools."""
+    """The fake tools, with an empty directory as the virtual environment."""
     tools = Tools()
     monkeypatch.setattr(subprocess, "run", tools)
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
@@ -72,10 +71,10 @@ def test_the_tools_are_installed_once(run: Run, tools: Tools, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("pip", [True, False])
-def test_where_uv_finds_nothing_pip_installs(
+def test_install_falls_back_to_pip_if_uv_fails(
     run: Run, tools: Tools, monkeypatch: pytest.MonkeyPatch, pip: bool
 ) -> None:
-    """A .venv that uv made has none; it is brought in then."""
+    """A venv created by uv has no pip, so ensurepip runs first."""
     tools.codes = {"uv": 2}
     monkeypatch.setattr("importlib.util.find_spec", lambda name: name if pip else None)
     dev.install(run)
@@ -91,8 +90,8 @@ def test_where_uv_finds_nothing_pip_installs(
 @pytest.mark.parametrize(
     "lock", [dev.LOCK, dev.EXTRAS_LOCK, dev.DEV_LOCK], ids=lambda path: path.stem
 )
-def test_intel_macs_have_a_cryptography_of_their_own(lock: Path) -> None:
-    """Newer ones have no wheel for them."""
+def test_intel_macs_get_an_older_cryptography(lock: Path) -> None:
+    """Newer versions have no wheel for that platform."""
     packages = [
         Requirement(line.rstrip(" \\"))
         for line in lock.read_text().splitlines()
@@ -178,7 +177,7 @@ def test_pip_installs_only_uv(
     assert "--hash=sha256:" in texts[0]
 
 
-def test_an_installation_that_fails_is_tried_again(
+def test_failed_installation_is_not_recorded_as_done(
     run: Run, tools: Tools, tmp_path: Path
 ) -> None:
     tools.codes = {"install": 1}
@@ -187,7 +186,7 @@ def test_an_installation_that_fails_is_tried_again(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_tools_go_into_no_python_of_the_system(
+def test_tools_are_never_installed_into_the_system_python(
     run: Run, tools: Tools, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "prefix", sys.base_prefix)
@@ -197,7 +196,7 @@ def test_the_tools_go_into_no_python_of_the_system(
 
 
 @pytest.mark.parametrize("upgrade", [False, True])
-def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
+def test_lock_files_are_written_with_chained_constraints(
     run: Run, tools: Tools, checkout: dict[Path, str], upgrade: bool
 ) -> None:
     dev.lock(run, upgrade)
@@ -237,7 +236,7 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
     ]
 
 
-def test_real_hosts_want_root_and_say_so_in_one_line(tmp_path: Path) -> None:
+def test_host_tests_fail_with_one_line_without_root(tmp_path: Path) -> None:
     directory = tmp_path / "tests" / "lab"
     directory.mkdir(parents=True)
     (directory / "test_host.py").write_text(
@@ -288,7 +287,7 @@ ns.add_collection(etcd_tasks.ns, name=dev.NAME)
 """
 
 
-def test_another_project_changes_a_setting_without_flags(config: Path) -> None:
+def test_nested_config_task_accepts_positional_arguments(config: Path) -> None:
     (config.parent / "dev.py").write_text('NAME = "etcd"\n')
     (config.parent / "tasks.py").write_text(OF_ANOTHER_PROJECT)
     argv = [sys.executable, "-m", "invoke", "etcd.config", "backup.dir", "/mnt/b"]
@@ -296,7 +295,7 @@ def test_another_project_changes_a_setting_without_flags(config: Path) -> None:
     assert "/mnt/b" in config.read_text()
 
 
-def test_another_project_has_these_tasks_beside_a_module_dev_of_its_own(
+def test_nested_dev_tasks_coexist_with_a_module_named_dev(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "dev.py").write_text('NAME = "etcd"\n')

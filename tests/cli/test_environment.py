@@ -1,5 +1,4 @@
-"""What a machine may lack: a name for the user, a home folder, a place for
-downloads."""
+"""Running without a user name, a home directory or a writable cache directory."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ NAMES = ("LOGNAME", "USER", "LNAME", "USERNAME")
 
 @pytest.fixture
 def unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A user id that passwd does not have."""
+    """Simulate a user ID that has no passwd entry."""
 
     def getpwuid(number: int) -> NoReturn:
         raise KeyError(f"getpwuid(): uid not found: {number}")
@@ -32,7 +31,7 @@ def unknown(monkeypatch: pytest.MonkeyPatch) -> None:
         os.environ.pop(name, None)
 
 
-def test_a_user_id_without_a_name_gets_what_python_asks_for(
+def test_unknown_user_id_gets_a_name_home_and_cache(
     unknown: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "access", lambda path, mode: False)
@@ -41,7 +40,7 @@ def test_a_user_id_without_a_name_gets_what_python_asks_for(
     assert os.environ["XDG_CACHE_HOME"] == f"{paths.PROJECT}/.etcdops/cache"
 
 
-def test_what_is_there_stays(unknown: None, tmp_path: Path) -> None:
+def test_existing_variables_are_not_changed(unknown: None, tmp_path: Path) -> None:
     there = {"USER": "ops", "HOME": str(tmp_path)}
     os.environ.update(there)
     before = dict(os.environ)
@@ -49,7 +48,7 @@ def test_what_is_there_stays(unknown: None, tmp_path: Path) -> None:
     assert dict(os.environ) == before
 
 
-def test_a_cache_that_can_be_written_is_used_in_a_home_that_cannot(
+def test_writable_cache_is_used_in_a_read_only_home(
     unknown: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "access", lambda path, mode: Path(path).name == ".cache")
@@ -57,10 +56,10 @@ def test_a_cache_that_can_be_written_is_used_in_a_home_that_cannot(
     assert "XDG_CACHE_HOME" not in os.environ
 
 
-def test_windows_is_told_of_wsl() -> None:
-    """Python lacks some modules there.
+def test_windows_error_suggests_wsl() -> None:
+    """Some standard modules do not exist on Windows.
 
-    Invoke does without them, and none of ours may load them before.
+    Invoke works without them, and etcdops must not import them before the check.
     """
     code = """
 import invoke.program, sys

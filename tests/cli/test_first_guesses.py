@@ -1,4 +1,4 @@
-"""What people type after they have read only the list of tasks, and the Tab key."""
+"""Commands that users guess from the task list alone, and tab completion."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ GUESSES = {
 
 
 @pytest.mark.parametrize("typed", GUESSES)
-def test_a_guess_is_answered_before_any_host_is_asked(
+def test_wrong_guess_gets_a_hint_before_connecting(
     inv: Inv, config: Path, typed: str
 ) -> None:
     done = inv(*typed.split(), config=config)
@@ -47,7 +47,9 @@ def test_a_guess_is_answered_before_any_host_is_asked(
 
 
 @pytest.mark.parametrize("words", ["-900", "-- -900"])
-def test_a_setting_may_begin_with_a_dash(inv: Inv, config: Path, words: str) -> None:
+def test_setting_value_may_start_with_a_dash(
+    inv: Inv, config: Path, words: str
+) -> None:
     key = "cluster.unit.Service.OOMScoreAdjust"
     assert inv("config", key, *words.split(), config=config).returncode == 0
     assert inv("config", key, config=config).stdout == "-900\n"
@@ -55,7 +57,7 @@ def test_a_setting_may_begin_with_a_dash(inv: Inv, config: Path, words: str) -> 
 
 @pytest.fixture
 def directory(config: Path) -> Path:
-    """That of a cluster with a backup and an application."""
+    """A project directory with a backup and an application."""
     (config.parent / "backups").mkdir()
     (config.parent / f"backups/{BACKUP}.json").touch()
     (config.parent / "pki/clients/shop").mkdir(parents=True)
@@ -82,7 +84,7 @@ def directory(config: Path) -> Path:
         ("-f nowhere.yaml restart ''", ""),
     ],
 )
-def test_completion_offers_what_the_folder_has(
+def test_completion_offers_values_from_the_project_directory(
     inv: Inv, directory: Path, typed: str, offered: str
 ) -> None:
     done = inv("--complete", "--", "inv", *shlex.split(typed), cwd=directory)

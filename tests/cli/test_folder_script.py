@@ -1,5 +1,4 @@
-"""The ./inv that init leaves in the folder of a cluster, and its question for the
-name."""
+"""The ./inv wrapper script that init writes, and init's prompt for the cluster name."""
 
 from __future__ import annotations
 
@@ -22,7 +21,7 @@ Shell = Callable[[str, Path], Done]
 
 @pytest.fixture
 def shell(environment: dict[str, str]) -> Shell:
-    """Type a line in a folder, on a machine without an installed etcdops."""
+    """A function that runs a shell command in a directory, without etcdops on PATH."""
     env = {**environment, "PATH": os.defpath}
     return lambda line, directory: subprocess.run(
         ["sh", "-c", line],
@@ -47,7 +46,7 @@ def leave_script(directory: Path) -> None:
     script.path.chmod(script.mode)
 
 
-def test_it_works_with_its_own_folder_and_is_named_in_hints(
+def test_script_uses_its_own_directory_and_appears_in_hints(
     inv: Callable[..., Done], shell: Shell, prod: Path, config: Path
 ) -> None:
     assert inv("init", "192.0.2.1", cwd=prod).stdout.endswith("next: ./inv check\n")
@@ -62,14 +61,16 @@ def test_it_works_with_its_own_folder_and_is_named_in_hints(
     assert shell(f"{command} --help", config.parent).returncode == 0
 
 
-def test_a_file_of_that_name_stays(inv: Callable[..., Done], prod: Path) -> None:
+def test_init_keeps_an_existing_file_named_inv(
+    inv: Callable[..., Done], prod: Path
+) -> None:
     (prod / "inv").write_text("mine")
     assert inv("init", cwd=prod).stdout.endswith("then inv check\n")
     assert (prod / "inv").read_text() == "mine"
 
 
 @pytest.mark.parametrize("is_installed", [True, False])
-def test_on_another_machine_it_takes_the_installed_program_or_says_what_to_install(
+def test_script_falls_back_to_installed_etcdops_or_an_install_hint(
     shell: Shell,
     prod: Path,
     tmp_path: Path,
@@ -109,7 +110,7 @@ def test_script_runs_a_single_file_that_is_not_executable(
     assert (checked.returncode, checked.stdout) == (0, "")
 
 
-def test_a_folder_in_the_clone_moves_with_it(
+def test_script_inside_a_checkout_survives_a_move(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clone = tmp_path / "clone"

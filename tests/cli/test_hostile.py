@@ -1,10 +1,9 @@
-"""Names and values that a shell, systemd or a terminal would take for something else,
-in every argument of every task.
+"""Values that are special to a shell, systemd or a terminal, in every task argument.
 
-Each is refused in a line, or reaches the hosts' door, where nobody opens here. What
-arrives is proven beyond it: any argument through a real sshd in tests/ssh/test_run.py,
-keys and values on real hosts in tests/lab/test_everyday.py, the worst of all in
-tests/lab/test_hostile.py.
+Each value is either rejected with a one-line error or gets as far as the SSH
+connection, which fails here. Other tests verify that values arrive intact:
+tests/ssh/test_run.py for arguments through a real sshd, tests/lab/test_everyday.py for
+keys and values on real hosts, and tests/lab/test_hostile.py for the worst cases.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ WORST = (
     "~nobody-of-this-name/x",
     "/" + "x" * 5000,
 )
-# they act on this machine, and know nothing of a cluster
+# These tasks act on the control machine and do not use a cluster.
 ELSEWHERE = {"lab", "dev", "test", "verify"}
 KNOWN = {
     "member": "m1",
@@ -50,8 +49,7 @@ KNOWN = {
 
 
 def arguments() -> dict[str, tuple[str, str, dict[str, str]]]:
-    """Of each task each argument that is text: the task, the flag, and the other flags
-    that it needs."""
+    """Return the task, name and other required flags for every string argument."""
     cases = {}
     collection: Collection = tasks.ns
     for task in collection.task_names:
@@ -85,7 +83,7 @@ def run(words: list[str], monkeypatch: pytest.MonkeyPatch) -> int:
 @pytest.mark.parametrize(
     ("task", "name", "others"), arguments().values(), ids=arguments().keys()
 )
-def test_argument(
+def test_hostile_argument_fails_cleanly(
     task: str,
     name: str,
     others: dict[str, str],
@@ -103,7 +101,7 @@ def test_argument(
         code = run([task, f"--{name.replace('_', '-')}={value}", *flags], monkeypatch)
         said = capsys.readouterr()
         if code == 0 and not value:
-            continue  # it may be left out
+            continue  # the argument is optional
         assert code in {1, 2, 3, 4, 5}, (value, code, said)
         assert re.match(r"(error|refused): |==> ", said.err), (value, said)
         assert re.search(r"^(error|refused): .", said.err, re.MULTILINE), (value, said)
@@ -112,12 +110,13 @@ def test_argument(
         assert not list(tmp_path.rglob("pwned"))
 
 
-# nobody is asked here; their values are looked at by tests/unit/config/test_load.py
+# deploy does not contact these stores. tests/unit/config/test_load.py checks their
+# values.
 FIELDS_ELSEWHERE = {"s3", "sftp"}
 
 
 def fields(section: type[BaseModel] = Config, *path: str) -> Iterator[tuple[str, ...]]:
-    """Where text may stand in config.yaml."""
+    """Yield the path of each field in config.yaml that can hold text."""
     for name, field in section.model_fields.items():
         kinds = [
             kind
@@ -144,7 +143,7 @@ def with_value(
 
 
 @pytest.mark.parametrize("path", list(fields()), ids=".".join)
-def test_field(
+def test_hostile_config_value_fails_cleanly(
     path: tuple[str, ...],
     config: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -155,7 +154,7 @@ def test_field(
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     document = YAML(typ="safe").load(config.read_text())
-    # a file in UTF-8 has no other
+    # A UTF-8 file cannot contain surrogates.
     hostile = [value.encode(errors="replace").decode() for value in WORST]
     shapes = [shape for value in hostile for shape in ({value: value}, [value])]
     for value in (

@@ -1,5 +1,7 @@
-"""What comes out where, with which exit code: results on stdout, all else on stderr,
-and no traceback ever."""
+"""Output streams and exit codes.
+
+Results go to stdout and everything else to stderr. A traceback is never printed.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 BIN = Path(sys.executable).parent
 
-# Each task that talks to hosts, as a command line.
+# A command line for each task that connects to hosts.
 WITH_JSON = ["health", "status", "members", "keys", "get /a", "put /a b", "del /a"]
 CHANGING = [
     "deploy",
@@ -46,15 +48,14 @@ HOSTS = [
 ]
 
 
-def test_the_list_of_tasks(inv: Inv, nowhere: Path) -> None:
-    """Golden: when it changed on purpose, COLUMNS=100 .venv/bin/inv --list >
-    tests/cli/list.txt."""
+def test_task_list_matches_the_expected_output(inv: Inv, nowhere: Path) -> None:
+    """To update: ``COLUMNS=100 .venv/bin/inv --list > tests/cli/list.txt``."""
     done = inv("--list", config=nowhere)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout == (HERE / "list.txt").read_text()
 
 
-def test_the_list_of_a_group(inv: Inv) -> None:
+def test_group_list_shows_only_its_tasks(inv: Inv) -> None:
     out = inv("--list", "lab").stdout
     assert "\n  .demo " in out
     assert "\n  deploy " not in out
@@ -72,25 +73,25 @@ def test_the_list_of_a_group(inv: Inv) -> None:
         "start get -h",
     ],
 )
-def test_help_asks_for_no_configuration(inv: Inv, nowhere: Path, words: str) -> None:
+def test_help_needs_no_config_file(inv: Inv, nowhere: Path, words: str) -> None:
     done = inv(*words.split(), config=nowhere)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("Usage: inv ")
 
 
 @pytest.mark.parametrize("words", ["--help", "-h"])
-def test_the_help_of_the_program(inv: Inv, words: str) -> None:
+def test_help_without_a_task_prints_the_task_list(inv: Inv, words: str) -> None:
     done = inv(*words.split())
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout == (HERE / "list.txt").read_text()
 
 
-def test_the_version(inv: Inv) -> None:
+def test_version_flag_prints_name_and_version(inv: Inv) -> None:
     assert inv("--version").stdout == f"etcdops {__version__}\n"
 
 
 @pytest.mark.parametrize("words", HOSTS)
-def test_hosts_out_of_reach_are_exit_4_and_a_line_each(
+def test_unreachable_hosts_exit_with_4_and_one_line_each(
     inv: Inv, config: Path, words: str
 ) -> None:
     done = inv(*words.split(), config=config)
@@ -122,7 +123,7 @@ def test_json_stays_empty_when_the_configuration_is_wrong(
     assert (done.returncode, done.stdout) == (2, "")
 
 
-def test_stop_without_a_terminal_wants_yes(inv: Inv, config: Path) -> None:
+def test_stop_without_a_terminal_requires_yes(inv: Inv, config: Path) -> None:
     done = inv("stop", config=config, stdin="yes\n")
     assert (done.returncode, done.stdout) == (3, "")
     assert done.stderr.startswith("refused: ")
@@ -131,7 +132,7 @@ def test_stop_without_a_terminal_wants_yes(inv: Inv, config: Path) -> None:
 
 
 @pytest.mark.parametrize("words", ["status", "get /a", "deploy", "restart"])
-def test_ctrl_c_while_connecting_ends_at_once(
+def test_ctrl_c_while_connecting_exits_promptly(
     start: Start, silent: tuple[socket.socket, Path], words: str
 ) -> None:
     server, config = silent
@@ -158,7 +159,7 @@ def test_ctrl_c_while_connecting_ends_at_once(
         ["health"],
     ],
 )
-def test_a_reader_that_goes_away_is_no_error(
+def test_closed_stdout_pipe_is_not_an_error(
     start: Start, config: Path, words: list[str]
 ) -> None:
     read, write = os.pipe()
@@ -174,7 +175,7 @@ def test_a_reader_that_goes_away_is_no_error(
     assert process.returncode == 0
 
 
-def test_head_takes_the_first_line(environment: dict[str, str]) -> None:
+def test_piping_into_head_succeeds(environment: dict[str, str]) -> None:
     shell = ["bash", "-o", "pipefail", "-c", f"'{ROOT}/inv' --list | head -1"]
     done = subprocess.run(
         shell, env=environment, capture_output=True, text=True, timeout=30
@@ -186,7 +187,7 @@ def test_head_takes_the_first_line(environment: dict[str, str]) -> None:
     )
 
 
-def test_any_folder_will_do(inv: Inv, config: Path) -> None:
+def test_inv_works_from_any_directory(inv: Inv, config: Path) -> None:
     for directory in (ROOT, ROOT / "tests", Path("/")):
         assert inv("--list", cwd=directory).returncode == 0
     removed = config.parent / "removed"
@@ -206,7 +207,7 @@ def test_any_folder_will_do(inv: Inv, config: Path) -> None:
         (["--"], ["--config", "--list"], ["--pty"]),
     ],
 )
-def test_completion(
+def test_completion_offers_tasks_and_their_flags(
     inv: Inv,
     nowhere: Path,
     typed: list[str],
@@ -220,7 +221,7 @@ def test_completion(
     assert not set(not_offered) & set(completions)
 
 
-def test_bash_completes(environment: dict[str, str]) -> None:
+def test_bash_completes_task_names(environment: dict[str, str]) -> None:
     script = """
         source <(inv --print-completion-script bash)
         COMP_WORDS=(inv gen) COMP_CWORD=1
@@ -234,8 +235,8 @@ def test_bash_completes(environment: dict[str, str]) -> None:
     assert (done.stdout, done.stderr) == ("gen-ca gen-server-cert\n", "")
 
 
-def test_etcdctl_words_are_not_ours(inv: Inv, config: Path) -> None:
-    """--help after the two dashes is for etcdctl: it goes as far as the host."""
+def test_arguments_after_dashes_go_to_etcdctl(inv: Inv, config: Path) -> None:
+    """Exit code 4 shows that the task ran instead of printing its help."""
     assert inv("etcdctl", "--", "--help", config=config).returncode == 4
 
 
@@ -243,7 +244,9 @@ def port(config: Path) -> str:
     return config.read_text().partition("port: ")[2].partition("}")[0]
 
 
-def test_a_damaged_certificate_is_named(inv: Inv, tmp_path: Path) -> None:
+def test_damaged_certificate_is_reported_with_its_path(
+    inv: Inv, tmp_path: Path
+) -> None:
     config = tmp_path / "config.yaml"
     config.write_text(
         "cluster: {name: a, version: 3.6.14}\n"

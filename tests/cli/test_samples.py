@@ -1,7 +1,7 @@
-"""What later releases have stored is read by the tasks of today, without any host.
+"""The current tasks read data stored by earlier versions, without any host.
 
-tests/compatibility/README.md describes the samples. The expected keys are those that
-etcdctl has read from the running cluster.
+tests/compatibility/README.md describes the samples. The expected keys were read from
+the running cluster with etcdctl.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Inv = Callable[..., subprocess.CompletedProcess[str]]
 
 @dataclass
 class Desk:
-    """The folder of a sample, after all hosts were lost."""
+    """The project directory of a sample, after all hosts have been lost."""
 
     directory: Path
     run: Inv
@@ -55,7 +55,9 @@ def desk(sample: Path, inv: Inv, tmp_path: Path) -> Iterator[Desk]:
 
 
 @each_sample("store")
-def test_each_moment_of_both_histories_comes_back(desk: Desk, sample: Path) -> None:
+def test_every_moment_of_both_timelines_is_recoverable(
+    desk: Desk, sample: Path
+) -> None:
     moments = moments_of(sample)
     read = {name: desk.keys_at(moment["time"]) for name, moment in moments.items()}
     assert read == {name: moment["keys"] for name, moment in moments.items()}
@@ -76,7 +78,7 @@ def test_the_whole_store_is_listed_and_verified(desk: Desk, sample: Path) -> Non
 
 
 @each_sample("store")
-def test_the_latest_is_of_the_second_history(desk: Desk, sample: Path) -> None:
+def test_latest_backup_is_on_the_second_timeline(desk: Desk, sample: Path) -> None:
     moments = moments_of(sample)
     latest = desk.inv("snapshot.verify", "latest")["manifest"]
     assert latest["cluster_id"] == moments["last"]["cluster_id"]
@@ -87,7 +89,9 @@ def test_the_latest_is_of_the_second_history(desk: Desk, sample: Path) -> None:
 
 
 @each_sample("folder")
-def test_the_store_gives_the_folder_back(desk: Desk, tmp_path: Path) -> None:
+def test_init_restores_the_project_directory_from_the_store(
+    desk: Desk, tmp_path: Path
+) -> None:
     new = tmp_path / "laptop"
     new.mkdir()
     flags = f"--from={desk.directory}/backups", f"--identity={desk.directory}/age.txt"
@@ -96,7 +100,7 @@ def test_the_store_gives_the_folder_back(desk: Desk, tmp_path: Path) -> None:
 
 
 @each_sample("folder")
-def test_an_old_copy_of_the_folder_is_found_out(desk: Desk) -> None:
+def test_stale_project_directory_is_detected(desk: Desk) -> None:
     shutil.rmtree(desk.directory / "pki")
     (desk.directory / "old").rename(desk.directory / "pki")
     warnings = str(desk.inv("status", code=4)["warnings"])
@@ -105,14 +109,14 @@ def test_an_old_copy_of_the_folder_is_found_out(desk: Desk) -> None:
 
 
 def files_in(directory: Path) -> dict[Path, bytes]:
-    """Without the file that says where a folder comes from."""
+    """Return the files' contents, except for stored.json, which records the origin."""
     paths = {path for path in directory.rglob("[!.]*") if path.is_file()}
     paths.remove(directory / "stored.json")
     return {path.relative_to(directory): path.read_bytes() for path in paths}
 
 
 @each_sample("applications")
-def test_applications_are_known(desk: Desk) -> None:
+def test_stored_applications_are_listed(desk: Desk) -> None:
     clients = desk.inv("client.list", code=4)["clients"]
     assert [(one["name"], one["prefix"], one["renew"]) for one in clients] == [
         ("patroni", "/service/", ""),
@@ -127,7 +131,7 @@ def test_the_times_in_a_manifest_are_read(desk: Desk, sample: Path) -> None:
 
 
 @each_sample("records")
-def test_the_last_upkeep_is_known(desk: Desk) -> None:
+def test_status_reports_the_stored_upkeep_record(desk: Desk) -> None:
     record = json.loads((desk.directory / ".etcdops/upkeep-prod.json").read_text())
     ended = desk.inv("status", code=4)["upkeep"]["ended"]
     assert ended == record["ended"].replace("Z", "+00:00")

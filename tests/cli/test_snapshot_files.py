@@ -45,14 +45,16 @@ def widget(spec: bytes = b"{}", more: bytes = b"") -> bytes:
 
 @pytest.fixture
 def read(inv, tmp_path: Path, nowhere: Path):
-    """Runs a command on a.db, which is from Kubernetes, without a config.yaml."""
+    """A function that runs a task on the Kubernetes snapshot a.db, with no config."""
     snapshots.put(tmp_path / "a.db", registry.content())
     return lambda words: inv(*shlex.split(words), "--snapshot=a.db", config=nowhere)
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress, zipped, tarred])
 @pytest.mark.parametrize("has_digest", [True, False])
-def test_files_as_people_have_them(read, tmp_path, pack, has_digest) -> None:
+def test_snapshot_is_read_in_every_format_with_or_without_digest(
+    read, tmp_path, pack, has_digest
+) -> None:
     snapshots.put(tmp_path / "a.db", pack(SMALL if has_digest else SMALL[:-32]))
     before = {*tmp_path.rglob("*")}
     done = read("keys --count")
@@ -98,7 +100,7 @@ def test_a_missing_file_is_not_blamed_on_the_configuration(read, tmp_path) -> No
     assert re.match("error: a.db: .*No such file", read("keys").stderr)
 
 
-def test_a_backup_by_its_name_and_the_latest(inv, config: Path) -> None:
+def test_backup_is_selected_by_name_or_as_latest(inv, config: Path) -> None:
     manifest = snapshots.manifest(SMALL, cluster="test")
     store = config.with_name("backups")
     store.mkdir()
@@ -127,13 +129,13 @@ def test_keys_and_values_at_a_revision(read) -> None:
         "/registry/example.com/widgets/blog/till",
     ],
 )
-def test_what_was_deleted_is_at_the_named_revision(read, what) -> None:
+def test_deleted_object_hint_gives_a_revision_that_has_it(read, what) -> None:
     flag = re.findall(r"--revision=\d+", read(f"get {what} --revision=605").stderr)
     assert flag == ["--revision=598"]
     assert YAML().load(read(f"get {what} {flag[0]}").stdout)["kind"] == "Widget"
 
 
-def test_an_encrypted_secret_with_an_owner(read) -> None:
+def test_encrypted_secret_is_printed_without_its_owner(read) -> None:
     assert "secret/till-key" in read("keys --namespace=blog").stdout.split()
     done = read(
         f"get --namespace=blog --object=secret/till-key --encryption-config={ENCRYPTION}"
@@ -161,11 +163,11 @@ def test_get_of_a_key_names_the_command_for_its_object(
     assert YAML().load(done.stdout)["kind"] == kind
 
 
-def test_a_key_of_another_program_is_taken_for_no_object(read) -> None:
+def test_non_kubernetes_key_gets_no_object_hint(read) -> None:
     assert "--object" not in read("get school/name").stderr
 
 
-def test_verify_writes_a_plain_private_file_and_replaces_none(read, tmp_path) -> None:
+def test_verify_writes_a_private_file_and_never_overwrites(read, tmp_path) -> None:
     snapshots.put(tmp_path / "a.db", gzip.compress(SMALL))
     before = {*tmp_path.rglob("*")}
     plain = tmp_path / "plain.db"
@@ -178,7 +180,7 @@ def test_verify_writes_a_plain_private_file_and_replaces_none(read, tmp_path) ->
     assert {*tmp_path.rglob("*")} == {*before, plain}
 
 
-def test_another_kind_gets_the_command_for_auger(read, start, nowhere) -> None:
+def test_undecodable_kind_gets_a_command_for_auger(read, start, nowhere) -> None:
     said = read("get --namespace=blog --object=deployment.apps/web").stderr
     (command,) = re.findall(r"inv (get .*) \| auger decode", said)
     stored, _ = start(*command.split(), config=nowhere, text=False).communicate(b"", 60)
@@ -199,13 +201,13 @@ def test_another_kind_gets_the_command_for_auger(read, start, nowhere) -> None:
         ("keys --namespace=shoe", 0, "no objects in the namespace shoe"),
     ],
 )
-def test_what_cannot_be_read(read, words, code, said) -> None:
+def test_unreadable_request_is_explained(read, words, code, said) -> None:
     done = read(words)
     assert said in done.stderr
     assert (done.returncode, done.stdout) == (code, "")
 
 
-def test_flags_for_snapshots_are_not_ignored_with_a_cluster(inv, nowhere) -> None:
+def test_snapshot_flags_are_rejected_without_a_snapshot(inv, nowhere) -> None:
     assert "needs --snapshot" in inv("keys", "--namespace=a", config=nowhere).stderr
 
 
@@ -220,7 +222,7 @@ def test_each_task_takes_a_file_without_a_configuration(read, tmp_path, task) ->
 
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-def test_one_wrong_bit_leaves_the_other_keys_readable(read, tmp_path, pack) -> None:
+def test_corrupt_value_leaves_the_other_keys_readable(read, tmp_path, pack) -> None:
     whole = made_up.snapshot({b"/price": b"100 EUR", b"/wanted": b"intact"})
     snapshots.put(tmp_path / "a.db", pack(whole.replace(b"100", b"900")))
     (flag,) = re.findall(r"--[a-z-]+", read("get /wanted").stderr)
@@ -234,7 +236,7 @@ def test_one_wrong_bit_leaves_the_other_keys_readable(read, tmp_path, pack) -> N
     ("damage", "lost", "said"),
     [
         (lambda data: data[:12288] + bytes(4096) + data[16384:], 3, "2 and 4"),
-        # the position of the key in the page
+        # Corrupt the key's offset within the page.
         (lambda data: data[:12310] + b"\1" + data[12311:], 3, "2 and 4"),
         (
             lambda data: data.replace(b"/4\x10\x04\x18\x04", b"/4\x10\x04\x18\x05"),
@@ -243,7 +245,9 @@ def test_one_wrong_bit_leaves_the_other_keys_readable(read, tmp_path, pack) -> N
         ),
     ],
 )
-def test_what_is_not_readable_is_named(read, tmp_path, damage, lost, said) -> None:
+def test_allow_damage_reports_the_lost_revisions(
+    read, tmp_path, damage, lost, said
+) -> None:
     keys = {b"/%d" % revision: b"x" for revision in range(2, 7)}
     snapshots.put(tmp_path / "a.db", damage(made_up.snapshot(keys)))
     done = read("keys --allow-damage")
@@ -251,7 +255,7 @@ def test_what_is_not_readable_is_named(read, tmp_path, damage, lost, said) -> No
     assert f"is missing changes between revisions {said};" in done.stderr
 
 
-def test_keys_are_found_without_the_page_above_them(read, tmp_path) -> None:
+def test_keys_are_found_despite_a_damaged_branch_page(read, tmp_path) -> None:
     whole = made_up.snapshot({b"/2": b"x", b"/3": b"x"})
     snapshots.put(tmp_path / "a.db", whole[:16384] + bytes(4096) + whole[20480:])
     done = read("keys --allow-damage")
@@ -263,7 +267,7 @@ def test_keys_are_found_without_the_page_above_them(read, tmp_path) -> None:
     assert "none of its keys can be read" in done.stderr
 
 
-def test_a_whole_namespace(read) -> None:
+def test_get_namespace_prints_or_lists_every_object(read) -> None:
     flags = f"--namespace=blog --encryption-config={ENCRYPTION}"
     done = read(f"get {flags}")
     printed = [
@@ -316,7 +320,9 @@ OWNER = rb',"ownerReferences":[{"kind":"A","name":"b\nerror: c","uid":"2"}]'
         ({WIDGET: widget(more=OWNER)}, f"get {WIDGET.decode()}", 0, r"b\nerror: c"),
     ],
 )
-def test_unusual_clusters(read, tmp_path, keys, words, code, said) -> None:
+def test_unusual_kubernetes_data_is_handled(
+    read, tmp_path, keys, words, code, said
+) -> None:
     snapshots.put(tmp_path / "a.db", made_up.snapshot(keys))
     done = read(words.format(encryption=f"--encryption-config={ENCRYPTION}"))
     assert said in done.stdout + done.stderr

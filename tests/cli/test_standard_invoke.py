@@ -17,7 +17,7 @@ from tests.standard_invoke import ROOT, documented_tasks_file, invoke
 from tests.unit.only_parses import OnlyParses
 
 NAMES = sorted(tasks.ns.task_names)
-# One process for all tasks: a start of Python for each would take half a minute.
+# Use one process for all tasks. Starting Python for each would take half a minute.
 RUN_EACH = """
 import json, sys
 from contextlib import redirect_stderr, redirect_stdout
@@ -103,7 +103,7 @@ def test_chain_keeps_tasks_that_share_a_short_name():
     ("words", "code"),
     [("deplyo", 2), ("keys --limit=many", 2), ("remove-member", 2), ("health", 4)],
 )
-def test_exit_codes_are_ours(standard, words, code):
+def test_standard_inv_uses_the_etcdops_exit_codes(standard, words, code):
     standard(*words.split()).failed(code, "error: ")
 
 

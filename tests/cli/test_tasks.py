@@ -1,5 +1,4 @@
-"""Every task of tasks.py, whichever there are: what it says of itself, and how its
-words reach it."""
+"""Help text and argument parsing for every task in tasks.py."""
 
 from __future__ import annotations
 
@@ -30,7 +29,7 @@ CHAPTERS = [
 ]
 NAMES = sorted(tasks.ns.task_names)
 BARE = [name for name in NAMES if tasks.ns[name].positional]
-# tasks that cannot run without an argument
+# Tasks with a required argument.
 NEEDY = [
     name
     for name in BARE
@@ -53,8 +52,7 @@ HELP = [
 
 
 class Recorder:
-    """Stands in for the code behind the tasks: any attribute, any call, and nothing
-    happens."""
+    """A fake for the code behind the tasks, which accepts and records any call."""
 
     def __init__(self, calls: list[Any], path: str) -> None:
         self._calls = calls
@@ -77,7 +75,7 @@ class Recorder:
 
 
 class Line:
-    """A command line, run in this process."""
+    """A runner for command lines in this process."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self._monkeypatch = monkeypatch
@@ -85,8 +83,7 @@ class Line:
         real_import = builtins.__import__
 
         def import_(name: str, scope: Any = None, *words: Any, **more: Any) -> Any:
-            """A task imports what it calls when it runs: what it gets here only notes
-            the call."""
+            """Give a Recorder to a task that imports its implementation."""
             by_a_task = scope is not None and scope["__name__"] in {
                 chapter.__name__ for chapter in CHAPTERS
             }
@@ -99,7 +96,7 @@ class Line:
         monkeypatch.setattr(builtins, "__import__", import_)
 
     def __call__(self, *words: str) -> int:
-        """The exit code; what was called is in ``calls``."""
+        """Return the exit code, and leave the recorded calls in ``calls``."""
         self.calls.clear()
         self._monkeypatch.setattr(sys, "argv", ["inv", *words])
         try:
@@ -115,14 +112,16 @@ def line(monkeypatch: pytest.MonkeyPatch) -> Line:
 
 
 def values(task: Task[Any]) -> list[str]:
-    """One for each bare argument; none is a task's name by chance."""
+    """Return a value for each positional argument that cannot be a task name."""
     return [f"/{argument}-1" for argument in task.positional]
 
 
 @pytest.fixture(scope="module")
 def fresh() -> Any:
-    """tasks.py and its chapters, loaded anew: Invoke takes the help texts out of a task
-    when it first reads them."""
+    """A freshly imported task collection.
+
+    Invoke removes the help texts from a task when it first reads them.
+    """
     kept = {
         name: sys.modules.pop(name)
         for name in (
@@ -138,7 +137,7 @@ def fresh() -> Any:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_task_explains_itself(fresh: Any, name: str) -> None:
+def test_task_has_a_summary_and_help_for_every_flag(fresh: Any, name: str) -> None:
     task = fresh[name]
     lines = (task.__doc__ or "").splitlines()
     assert lines, "no docstring"
@@ -168,7 +167,7 @@ def test_help_shows_help_and_runs_nothing(
 
 
 @pytest.mark.parametrize("name", BARE)
-def test_bare_and_flag_forms_are_one(line: Line, name: str) -> None:
+def test_positional_and_flag_forms_are_equivalent(line: Line, name: str) -> None:
     task = tasks.ns[name]
     given = values(task)
     forms = [
@@ -202,7 +201,9 @@ def test_bare_and_flag_forms_are_one(line: Line, name: str) -> None:
 @pytest.mark.parametrize(
     "word", ["--help", "-h", "-x", "--force", "-x1", "--", "--dry-run"]
 )
-def test_a_dash_is_never_a_bare_argument(line: Line, name: str, word: str) -> None:
+def test_flag_is_never_taken_as_a_positional_argument(
+    line: Line, name: str, word: str
+) -> None:
     given = values(tasks.ns[name])
     for index in range(len(given)):
         assert line(name, *given[:index], word, *given[index + 1 :]) in {0, 2}
@@ -210,7 +211,7 @@ def test_a_dash_is_never_a_bare_argument(line: Line, name: str, word: str) -> No
 
 
 @pytest.mark.parametrize("name", BARE)
-def test_who_asks_for_help_owes_no_arguments(line: Line, name: str) -> None:
+def test_help_does_not_need_the_required_arguments(line: Line, name: str) -> None:
     given = values(tasks.ns[name])
     for index in range(len(given) + 1):
         assert line(name, *given[:index], "--help") == 0
@@ -246,14 +247,14 @@ def test_a_value_may_be_the_name_of_a_task(line: Line) -> None:
     ]
 
 
-def test_a_bare_argument_may_be_the_name_of_a_task(line: Line) -> None:
+def test_positional_argument_may_be_the_name_of_a_task(line: Line) -> None:
     assert line("get", "deploy") == 0
     assert line.calls == [
         ("etcdops.tasks.keys.key_tasks.get", ["deploy", 0], {"in_hex": False})
     ]
 
 
-def test_flags_of_the_program_may_stand_among_bare_arguments(line: Line) -> None:
+def test_global_flags_may_appear_among_positional_arguments(line: Line) -> None:
     assert line("put", "-f", "a.yaml", "/key", "--json", "value") == 0
     assert line.calls == [
         ("etcdops.tasks.keys.key_tasks.put", ["/key", "value", None], {"in_hex": False})
@@ -271,7 +272,7 @@ def test_flags_of_the_program_may_stand_among_bare_arguments(line: Line) -> None
         (["/n", "--value=--hex"], "/n", "--hex"),
     ],
 )
-def test_a_key_or_value_may_begin_with_a_dash(
+def test_key_or_value_may_start_with_a_dash(
     line: Line, words: list[str], key: str, value: str
 ) -> None:
     assert line("put", *words) == 0
@@ -290,7 +291,7 @@ def test_a_key_or_value_may_begin_with_a_dash(
         ("keys restore -- latest", "restore accepts nothing after --"),
     ],
 )
-def test_a_word_with_a_dash_that_has_no_place(
+def test_misplaced_dash_argument_is_rejected(
     line: Line, capsys: pytest.CaptureFixture[str], words: str, said: str
 ) -> None:
     assert line(*words.split()) == 2
@@ -319,7 +320,7 @@ def test_a_time_needs_no_quotes(quoted: str) -> None:
     assert prepare(quoted.replace("'", "").split(), []) == shlex.split(quoted)
 
 
-def test_the_task_gets_the_whole_time(line: Line) -> None:
+def test_unquoted_time_reaches_the_task_as_one_value(line: Line) -> None:
     assert line("who", "--since", "2026-12-26", "04:49") == 0
     assert line.calls == [
         ("etcdops.tasks.status.who.who", ["", "2026-12-26 04:49"], {"in_hex": False})
@@ -342,11 +343,11 @@ NOT_GIVEN = {
         (["latest"], "latest", {}),
         (["--at=14:31"], None, {"at": "14:31"}),
         (["--revision", "5", "a.db"], "a.db", {"revision": "5"}),
-        # is refused later: it does not mean the latest backup
+        # The task rejects this later. It must not select the latest backup.
         (["latest", "--at="], "latest", {"at": ""}),
     ],
 )
-def test_restore_takes_a_backup_or_a_moment(
+def test_restore_takes_a_backup_or_a_recovery_target(
     line: Line, words: list[str], snapshot: str | None, flags: dict[str, str]
 ) -> None:
     assert line("restore", *words) == 0
@@ -381,12 +382,12 @@ def test_the_whole_line_is_read_before_the_first_task_runs(
     "heavy",
     ["cryptography", "fabric", "jinja2", "paramiko", "pydantic", "rich", "ruamel"],
 )
-def test_the_list_waits_for_nothing_heavy(heavy: str) -> None:
+def test_task_list_imports_no_slow_library(heavy: str) -> None:
     code = f"import sys, tasks; sys.exit('{heavy}' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
 
 
-def test_status_does_not_wait_for_the_library_of_protobuf() -> None:
+def test_status_does_not_import_protobuf() -> None:
     code = "import sys, etcdops.tasks.status.status; sys.exit('google.protobuf' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
 
@@ -400,7 +401,7 @@ print(MockContext(run={"true": Result("it works")}).run("true").stdout)
 """
 
 
-def test_invoke_is_loaded_without_what_only_its_class_for_tests_needs() -> None:
+def test_invoke_is_imported_without_asyncio_and_can_still_mock() -> None:
     done = subprocess.run(
         [sys.executable, "-c", LIGHT],
         cwd=ROOT,
@@ -431,7 +432,7 @@ main()
 """
 
 
-def test_modules_are_not_taken_for_garbage_and_that_of_a_task_is() -> None:
+def test_garbage_collection_starts_only_with_the_task() -> None:
     done = subprocess.run(
         [sys.executable, "-c", COLLECTS],
         cwd=ROOT,
@@ -460,14 +461,14 @@ main()
     [signal.SIGINT, signal.SIGTERM, signal.SIGHUP],
     ids=lambda number: number.name,
 )
-def test_a_signal_that_comes_too_late_changes_nothing(number: signal.Signals) -> None:
+def test_signal_during_interpreter_shutdown_is_ignored(number: signal.Signals) -> None:
     words = [sys.executable, "-c", LATE, "--version", str(int(number))]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("etcdops ")
 
 
-# Rust code calls back into Python, as it does all through a key exchange.
+# Rust code calls back into Python here, as it does throughout a key exchange.
 STILL_CONNECTING = """
 import sys, threading, time
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -494,7 +495,7 @@ main()
 
 
 @pytest.mark.parametrize(("word", "code"), [("--version", 0), ("no-such-task", 2)])
-def test_a_thread_that_still_runs_does_not_spoil_the_end(word: str, code: int) -> None:
+def test_running_thread_does_not_abort_the_exit(word: str, code: int) -> None:
     words = [sys.executable, "-c", STILL_CONNECTING, word]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=120)
     assert "FATAL" not in done.stderr
@@ -502,7 +503,9 @@ def test_a_thread_that_still_runs_does_not_spoil_the_end(word: str, code: int) -
     assert done.stderr if code else done.stdout
 
 
-def test_ctrl_c_before_a_task_runs(line: Line, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_before_a_task_runs_exits_with_130(
+    line: Line, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def interrupted(_: Inv) -> None:
         raise KeyboardInterrupt
 
@@ -517,7 +520,7 @@ def test_a_system_exit_keeps_its_code(end: SystemExit) -> None:
     assert raised.value is end
 
 
-def test_a_reader_that_has_gone_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_pipe_is_not_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     gone: list[object] = []
     monkeypatch.setattr("etcdops.cli.task.discard", gone.append)
     with pytest.raises(Exit) as raised, error_boundary(Run(Path("config.yaml"))):
@@ -544,14 +547,16 @@ def test_unsupported_global_flags_are_refused(line: Line, flag: str) -> None:
         (),
     ],
 )
-def test_words_keep_their_quoting(
+def test_arguments_after_dashes_are_passed_verbatim(
     monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["inv", "etcdctl", "--", *words])
     assert _arguments_after_dashes() == words
 
 
-def test_without_two_dashes_there_are_no_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_arguments_are_passed_on_without_dashes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(sys, "argv", ["inv", "get", "/a"])
     assert _arguments_after_dashes() == ()
 
@@ -568,7 +573,9 @@ def test_without_two_dashes_there_are_no_words(monkeypatch: pytest.MonkeyPatch) 
         ("monitoring --output /a", "monitoring /a"),
     ],
 )
-def test_flags_of_other_tools(line: Line, typed: str, same: str) -> None:
+def test_flags_of_other_tools_are_accepted_as_aliases(
+    line: Line, typed: str, same: str
+) -> None:
     assert line(*typed.split()) == 0
     calls = list(line.calls)
     assert line(*same.split()) == 0
@@ -584,6 +591,8 @@ def test_flags_of_other_tools(line: Line, typed: str, same: str) -> None:
         ("etcdctl -f a.yaml -- member list", "member list"),
     ],
 )
-def test_words_for_other_programs(line: Line, typed: str, words: str) -> None:
+def test_ssh_and_etcdctl_pass_their_arguments_on(
+    line: Line, typed: str, words: str
+) -> None:
     assert line(*typed.split()) == 0
     assert _arguments_after_dashes() == tuple(words.split())

@@ -29,7 +29,7 @@ def streams(terminal: Terminal) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("task", ["status", "check", "doctor", "who", "reboot --yes"])
-def test_a_wait_shows_the_time_until_ctrl_c(
+def test_spinner_is_shown_until_ctrl_c(
     start: Start, terminal: Terminal, silent: tuple[socket.socket, Path], task: str
 ) -> None:
     process = start(*task.split(), config=silent[1], **streams(terminal))
@@ -46,7 +46,7 @@ def test_a_wait_shows_the_time_until_ctrl_c(
     ("variables", "has_colours"),
     [({}, True), ({"NO_COLOR": "1"}, False), ({"TERM": "dumb"}, False)],
 )
-def test_colours_and_width(
+def test_output_respects_color_settings_and_terminal_width(
     start: Start,
     terminal: Terminal,
     environment: dict[str, str],

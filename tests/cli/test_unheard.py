@@ -1,5 +1,4 @@
-"""A run that changes something, and whose output cannot be written any more: it goes
-on, and ends as it would have."""
+"""A task that makes changes completes even if its output becomes unwritable."""
 
 from __future__ import annotations
 
@@ -15,8 +14,8 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# A task with a flag of those that change something, and all that it can do with its
-# output.
+# A task that counts as making changes, because it has --yes, and that uses every kind
+# of output.
 PROGRAM = """
 import sys, types
 from invoke import Collection
@@ -51,8 +50,10 @@ main()
     ]
 )
 def output(request: pytest.FixtureRequest) -> Iterator[tuple[int | None, int | None]]:
-    """Both streams in one, as after 2>&1, and who reads it: each None where there is
-    none."""
+    """The write and read descriptors for stdout and stderr combined, as with 2>&1.
+
+    Either is None if the case does not have it.
+    """
     match request.param:
         case "its reader goes":
             read, write = os.pipe()
@@ -68,7 +69,7 @@ def output(request: pytest.FixtureRequest) -> Iterator[tuple[int | None, int | N
 def run(
     directory: Path, environment: dict[str, str], write: int | None, read: int | None
 ) -> int:
-    """Its exit code; once it has begun, nobody reads any more."""
+    """Run the task, close the reader once it has started, and return the exit code."""
     told, tell = os.pipe()
     shell = (
         f"exec 3>&{tell}; " + ("exec >&- 2>&-; " if write is None else "") + 'exec "$@"'
@@ -104,7 +105,7 @@ def run(
         process.wait()
 
 
-def test_it_goes_on_to_its_end(
+def test_task_completes_when_its_output_is_unwritable(
     output: tuple[int | None, int | None], tmp_path: Path, environment: dict[str, str]
 ) -> None:
     assert run(tmp_path, environment, *output) == 3

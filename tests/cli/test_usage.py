@@ -1,5 +1,4 @@
-"""What is wrong with a command line or a configuration: exit 2, one line that says
-what, nothing done."""
+"""An invalid command line or config file gives a one-line error and exit code 2."""
 
 from __future__ import annotations
 
@@ -36,7 +35,7 @@ BROKEN = (
         (["--bogus"], "'--bogus'"),
         (["keys", "--limit=many"], "'many'"),
         (["keys", "/a", "/b"], "'/b'"),
-        # two tasks, and not the prefix "status"
+        # "status" is a second task here, not a prefix.
         (["keys", "status", "--limit=1"], "'--limit'"),
         (["keys", "--limit"], "--limit"),
         (["--help", "bogus"], "'bogus'"),
@@ -63,7 +62,7 @@ BROKEN = (
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )
-def test_a_wrong_command_line_is_one_line(
+def test_invalid_command_line_gets_a_one_line_error(
     inv: Inv, nowhere: Path, words: list[str], says: str
 ) -> None:
     done = inv(*words, config=nowhere)
@@ -74,7 +73,7 @@ def test_a_wrong_command_line_is_one_line(
     assert str(nowhere) not in done.stderr
 
 
-def test_no_task_at_all_shows_them(inv: Inv, nowhere: Path) -> None:
+def test_no_task_lists_the_tasks(inv: Inv, nowhere: Path) -> None:
     done = inv(config=nowhere)
     assert (done.returncode, done.stderr) == (0, "")
     assert "  deploy  " in done.stdout
@@ -97,14 +96,14 @@ def test_no_task_at_all_shows_them(inv: Inv, nowhere: Path) -> None:
         (["--versin"], "--version"),
         (["stop", "--json"], ""),
         (["xyzzy"], ""),
-        # stop may harm, and more than one letter differs
+        # stop is destructive, and more than one letter differs.
         (["stopp-all"], ""),
         (["lab.off", "etcd01", "etcd03"], ""),
         (["deploy", "-x"], ""),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )
-def test_what_is_misspelt_is_guessed(
+def test_misspelled_task_or_flag_gets_a_suggestion(
     inv: Inv, nowhere: Path, words: list[str], meant: str
 ) -> None:
     done = inv(*words, config=nowhere)
@@ -119,7 +118,7 @@ def test_what_is_misspelt_is_guessed(
     "how",
     ["environment", "-f", "-fPATH", "-f=PATH", "--config", "--config=PATH", "after"],
 )
-def test_a_mistake_in_the_configuration_is_told_with_its_line(
+def test_config_error_is_reported_with_its_line(
     inv: Inv, tmp_path: Path, how: str, name: str
 ) -> None:
     path = tmp_path / name
@@ -131,7 +130,7 @@ def test_a_mistake_in_the_configuration_is_told_with_its_line(
 
 
 @pytest.mark.parametrize("how", ["environment", "-f", "--config=PATH"])
-def test_what_is_not_yaml_is_told_with_its_line(
+def test_yaml_syntax_error_is_reported_with_its_line(
     inv: Inv, tmp_path: Path, how: str
 ) -> None:
     path = tmp_path / "config.yaml"
@@ -142,7 +141,9 @@ def test_what_is_not_yaml_is_told_with_its_line(
 
 
 @pytest.mark.parametrize("how", ["environment", "-f", "--config=PATH"])
-def test_every_mistake_is_told_at_once(inv: Inv, tmp_path: Path, how: str) -> None:
+def test_all_config_errors_are_reported_together(
+    inv: Inv, tmp_path: Path, how: str
+) -> None:
     path = tmp_path / "config.yaml"
     path.write_text(BROKEN + "  - {name: m1, address: no where}\n")
     done = with_config(inv, path, how)
@@ -152,7 +153,7 @@ def test_every_mistake_is_told_at_once(inv: Inv, tmp_path: Path, how: str) -> No
 
 @pytest.mark.parametrize("how", ["environment", "-f", "--config=PATH"])
 @pytest.mark.parametrize("what", ["missing", "folder"])
-def test_a_configuration_that_cannot_be_read(
+def test_unreadable_config_file_is_reported(
     inv: Inv, tmp_path: Path, how: str, what: str
 ) -> None:
     path = tmp_path / "x.yaml"
@@ -165,7 +166,7 @@ def test_a_configuration_that_cannot_be_read(
     assert len(done.stderr.splitlines()) == 1
 
 
-def test_an_empty_name_after_dash_f_is_no_default(inv: Inv, config: Path) -> None:
+def test_empty_config_flag_does_not_select_the_default(inv: Inv, config: Path) -> None:
     assert inv("-f", "", "gen-ca", config=config).returncode == 2
 
 
@@ -191,7 +192,7 @@ def test_dash_f_wins_over_the_environment(
 
 
 @pytest.mark.parametrize("how", ["environment", "-f"])
-def test_relative_paths_are_those_of_the_configuration(
+def test_paths_are_relative_to_the_config_file(
     inv: Inv, config: Path, tmp_path: Path, how: str
 ) -> None:
     there = tmp_path / "elsewhere"
@@ -212,14 +213,14 @@ GOOD = (
 )
 
 
-def test_the_config_of_this_folder_counts_or_the_nearest_above(
+def test_nearest_etcdops_config_is_found_in_parent_directories(
     inv: Inv, tmp_path: Path
 ) -> None:
     project = tmp_path / "project"
     deep = project / "a/b"
     deep.mkdir(parents=True)
     (project / "config.yaml").write_text(GOOD)
-    # of another program
+    # This one belongs to a different program.
     (deep / "config.yaml").write_text("theme: dark\n")
     done = inv("gen-ca", cwd=deep)
     assert done.returncode == 0, done.stderr
@@ -229,7 +230,7 @@ def test_the_config_of_this_folder_counts_or_the_nearest_above(
 @pytest.mark.parametrize(
     "content", [b"cluster: {name: b}\nmember: []\n", GOOD.encode("utf-16"), None]
 )
-def test_a_faulty_config_of_this_folder_is_not_replaced_by_another_cluster(
+def test_invalid_local_config_does_not_fall_back_to_a_parent(
     tmp_path: Path, content: bytes | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "config.yaml").write_text(GOOD)
@@ -244,7 +245,7 @@ def test_a_faulty_config_of_this_folder_is_not_replaced_by_another_cluster(
     assert config_path(None) == path
 
 
-def test_init_writes_into_this_folder_and_over_the_config_for_practice(
+def test_init_overwrites_only_the_unmodified_practice_config(
     inv: Inv, tmp_path: Path
 ) -> None:
     practice = (ROOT / "config.yaml").read_bytes()
@@ -263,7 +264,7 @@ def test_init_writes_into_this_folder_and_over_the_config_for_practice(
     assert "10.0.0.15" in (below / "config.yaml").read_text()
 
 
-def test_a_word_that_need_not_be_given(inv: Inv, config: Path) -> None:
+def test_optional_positional_argument_is_parsed(inv: Inv, config: Path) -> None:
     assert inv("history", config=config).returncode == 0
     for words in (
         ["latest"],
@@ -285,7 +286,7 @@ def test_a_word_that_need_not_be_given(inv: Inv, config: Path) -> None:
 def test_a_plain_http_cluster_has_nothing_to_rotate(
     inv: Inv, config: Path, task: str
 ) -> None:
-    """No host is asked: in this configuration none would answer, which is exit 4."""
+    """Exit code 2 shows that no host was contacted, which would give 4 here."""
     config.write_text(
         config.read_text().replace("version: 3.6.14", "version: 3.6.14, tls: false")
     )
@@ -297,12 +298,12 @@ def test_a_plain_http_cluster_has_nothing_to_rotate(
     )
 
 
-def test_commands_in_the_text_of_an_option_can_be_typed(inv: Inv, config: Path) -> None:
+def test_commands_in_flag_help_include_the_config_flag(inv: Inv, config: Path) -> None:
     done = inv("-f", str(config), "deploy", "--help")
     assert "Run inv -f " in " ".join(done.stdout.split())
 
 
-def test_two_words_of_etcdctl_are_answered_with_our_task(
+def test_etcdctl_subcommand_suggests_the_equivalent_task(
     inv: Inv, nowhere: Path
 ) -> None:
     said = inv("member", "remove", "etcd03", config=nowhere).stderr

@@ -1,8 +1,8 @@
-"""What a user's scripts and files depend on, read from this checkout: tasks and flags,
-config.yaml, documents, codes.
+"""Extract the public interface of this checkout.
 
-``record.py`` writes it down for a release; tests/cli/test_compatibility.py compares it
-with what was written down.
+The interface is what users' scripts and files depend on: tasks, flags, config keys,
+JSON fields and exit codes. ``record.py`` records it for a release, and
+tests/cli/test_compatibility.py compares the current code with the recordings.
 """
 
 from __future__ import annotations
@@ -25,8 +25,7 @@ KINDS = {
 
 
 def interface() -> dict[str, Any]:
-    """All but the fields of the JSON documents, which only a run on a cluster can
-    show."""
+    """Return the interface, except for the JSON fields that need a running cluster."""
     return {
         "options": options(),
         "tasks": tasks(),
@@ -39,15 +38,14 @@ def interface() -> dict[str, Any]:
 
 
 def options() -> list[str]:
-    """Those of ``./inv`` itself, such as ``-f``."""
+    """Return the global flags of ``./inv``, such as ``-f``."""
     from etcdops.cli.program import Inv
 
     return sorted(Inv().initial_context.flag_names())
 
 
 def tasks() -> dict[str, Any]:
-    """Each task of ``./inv --list``: its arguments, and those that may stand without
-    their flags, in their order."""
+    """Return each task's arguments, and the order of its positional arguments."""
     import tasks
 
     by_name = {}
@@ -66,8 +64,7 @@ def tasks() -> dict[str, Any]:
 
 
 def config_keys() -> dict[str, Any]:
-    """Each key of config.yaml as ``section.key``: the types that it takes, its default,
-    its limits."""
+    """Return the types, default and limits of each config key, by dotted name."""
     from etcdops.config.settings import Config
 
     schema = Config.model_json_schema()
@@ -103,7 +100,7 @@ def _keys(
 
 
 def config_examples() -> list[str]:
-    """Those of README.md and docs/config.md, made whole where they are a part."""
+    """Return the examples in README.md and docs/config.md as complete files."""
     examples = []
     for page in ("README.md", "docs/config.md"):
         for text in re.findall(
@@ -124,7 +121,7 @@ def config_examples() -> list[str]:
 
 
 def exit_codes() -> dict[str, str]:
-    """The table of docs/commands.md."""
+    """Return the table of exit codes in docs/commands.md."""
     table = (
         (ROOT / "docs/commands.md")
         .read_text()
@@ -135,8 +132,7 @@ def exit_codes() -> dict[str, str]:
 
 
 def environment() -> list[str]:
-    """The variables that docs/config.md names, and those of the lab of virtual
-    machines."""
+    """Return the environment variables in docs/config.md and the Vagrantfile."""
     table = (
         (ROOT / "docs/config.md")
         .read_text()
@@ -153,8 +149,7 @@ def environment() -> list[str]:
 
 
 def documented_fields() -> dict[str, list[str]]:
-    """What docs/json.md names in the section of each task: fields, and words that stand
-    in them."""
+    """Return the fields and values that docs/json.md documents for each task."""
     sections = (ROOT / "docs/json.md").read_text().split("\n## ")[1:]
     by_task = {}
     for section in sections:
@@ -165,7 +160,7 @@ def documented_fields() -> dict[str, list[str]]:
 
 
 def fields(document: Any, path: str = "") -> dict[str, str]:
-    """Each field of a JSON document with its kinds, as in ``members[].role``: text."""
+    """Map each field of a JSON document, such as ``members[].role``, to its types."""
     by_name: dict[str, set[str]] = {}
     below = (
         [(f"{path}[]", value) for value in document]
@@ -184,11 +179,10 @@ def fields(document: Any, path: str = "") -> dict[str, str]:
 
 
 def missing(then: dict[str, str], now: dict[str, str]) -> list[str]:
-    """The fields that a document of then had and one of now has not, or has as
-    something else.
+    """Return the recorded fields that are missing now or have a different type.
 
-    A list may be empty now, and a number, a text or a truth may be null: what was
-    looked at differs.
+    A list may now be empty and a scalar may be null, because the cluster's state
+    differs between runs.
     """
     broken = []
     for name, kinds in then.items():

@@ -1,9 +1,10 @@
-"""Record a release: python -m tests.compatibility.record NAME, as root, from the top
-folder of a checkout of it.
+"""Record the interface and stored data of a release.
 
-Writes interface-NAME.json and stored-NAME/ beside this file; README.md says what they
-are. A release that has no such file yet gets this folder first. Takes a minute, on
-hosts of its own as the tests have them.
+Run `python -m tests.compatibility.record NAME` as root, from the root of a checkout of
+the release. If the release does not have this directory, copy it there first.
+
+This writes interface-NAME.json and stored-NAME/ next to this file; see README.md. It
+takes a minute, and creates its own hosts as the tests do.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from tests.compatibility.stored import HERE, furnish, keep
 from tests.hosts import VERSION, Hosts, Project, members, real
 
 CLONE_NEWUTS = 0x04000000
-# records name the folder, the user and the machine: none of this machine's
+# Run records include the directory, user and host name, so use fixed ones.
 FOLDER = Path("/srv/etcd")
-# Each with --json, in this order. The tests run them again, so none may take long.
+# Each runs with --json, in this order. The tests repeat them, so all must be fast.
 DOCUMENTS = (
     "status",
     "health",
@@ -50,13 +51,14 @@ DOCUMENTS = (
 
 @contextmanager
 def hosts_of_desk() -> Iterator[Hosts]:
-    """Bare hosts. Meanwhile this machine is called desk, and ``FOLDER`` is empty."""
+    """Yield bare hosts, with the host name set to desk and ``FOLDER`` empty."""
     ctypes.CDLL(None).unshare(CLONE_NEWUTS)
     socket.sethostname("desk")
     with tempfile.TemporaryDirectory() as directory, real(Path(directory)) as hosts:
-        # out where the mirrors are, before there is a folder that is only in here
+        # Fetch the archive first: that happens outside the namespace, where ``FOLDER``
+        # does not exist.
         hosts.archive(VERSION)
-        # in the hosts' namespace alone
+        # The mount is visible only in the hosts' namespace.
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", FOLDER.parent], check=True)
         FOLDER.mkdir()
         hosts.bare()
@@ -78,7 +80,7 @@ def main(name: str) -> None:
 
 
 def used(hosts: Hosts) -> Project:
-    """A cluster with backups, whose keys have changed since."""
+    """Deploy a cluster, take backups, and change keys between them."""
     project = Project(hosts, FOLDER)
     project.env["SUDO_USER"] = "alice"
     (FOLDER / "config.yaml").write_text(config())
@@ -96,8 +98,7 @@ def used(hosts: Hosts) -> Project:
 
 
 def config(*names: str) -> str:
-    """config.yaml as a person writes it, with certificates that last, for the samples
-    must not run out."""
+    """Return a typical config.yaml, with certificates that never expire in practice."""
     lines = "\n".join(
         f"  - {{name: {member['name']}, address: {member['address']}}}"
         for member in members(*names)
@@ -134,16 +135,14 @@ backup:
 
 
 def document(project: Project, words: str) -> dict[str, str]:
-    """The fields of what a task prints; 5: what it looked at is not well, and it says
-    so."""
+    """Return the fields of a task's JSON output. Exit code 5 (unhealthy) is fine."""
     done = project.inv(*words.split(), "--json")
     assert done.code in {0, 5}, done
     return fields(done.json())
 
 
 def written(sections: dict[str, Any]) -> str:
-    """JSON with a line for each task, key and document, so that git shows what
-    changed."""
+    """Format JSON with one line per task, key and document, for readable diffs."""
     parts = []
     for name, section in sections.items():
         rows = section.items() if isinstance(section, dict) else ()

@@ -1,7 +1,8 @@
-"""Record what a release stores: python -m tests.compatibility.record_sample KIND COMMIT
+"""Record the data that a commit stores.
 
-Run it as root, from the top folder. The code of COMMIT works on real hosts, and what it
-leaves behind goes to samples/KIND-COMMIT/. README.md says what each kind has.
+Run `python -m tests.compatibility.record_sample KIND COMMIT` as root, from the root of
+the checkout. It runs the code of COMMIT on real hosts, and saves the resulting files in
+samples/KIND-COMMIT/. README.md describes each kind.
 """
 
 from __future__ import annotations
@@ -38,21 +39,21 @@ from tests.process import Launcher
 HOST = "etcd01"
 DATA = "/var/lib/etcd/default.etcd"
 HOUR = 3600  # seconds
-# Only the pieces of an hour that is over go into a bundle.
+# Shift the host's clock, because only files from a completed hour are bundled.
 SHIFTED_DATE = """#!/bin/sh
 case " $* " in *" -d "*) exec /usr/bin/date "$@" ;; esac
 exec /usr/bin/date -d '{ahead} seconds' "$@"
 """
-# 1.5 MB that xz packs into nearly nothing
+# 1.5 MB that xz compresses to almost nothing.
 LARGE_PUT = "put /large <<END\n$(head -c 1500000 /dev/zero | tr '\\0' x)\nEND"
 
 
 def store(project: Project, sample: Path) -> None:
-    """Two histories with their logs. The second forks from the middle of the first."""
+    """Record two timelines with their WAL. The second forks from within the first."""
     moments: dict[str, Any] = {}
     settings = FOLDER / "config.yaml"
     store = FOLDER / "backups"
-    # five minutes after a full hour
+    # Start five minutes past the hour.
     begin = 300 - int(time.time()) % HOUR - 4 * HOUR
 
     def note(name: str, archiver: ArchiverProcess, *commands: str) -> None:
@@ -104,7 +105,7 @@ def store(project: Project, sample: Path) -> None:
 
 
 def applications(project: Project, sample: Path) -> None:
-    """One that is known by its certificate, and one with a password."""
+    """Record one application with a certificate and one with a password."""
     project.inv("deploy").ok()
     project.inv("auth-enable", "--yes").ok()
     project.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
@@ -113,7 +114,7 @@ def applications(project: Project, sample: Path) -> None:
 
 
 def records(project: Project, sample: Path) -> None:
-    """A revoked certificate, recorded times, and the record of upkeep."""
+    """Record a revoked certificate, revision times and an upkeep run."""
     project.inv("deploy").ok()
     project.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
     for name in (*FILES, "etcd.env"):
@@ -132,8 +133,11 @@ def records(project: Project, sample: Path) -> None:
 
 
 def folder(project: Project, sample: Path) -> None:
-    """The store has the folder. After the backup, a password was changed and a
-    certificate revoked; old/ is a copy from before that."""
+    """Record a store that includes the project directory.
+
+    After the backup, a password is changed and a certificate is revoked. old/ is a copy
+    of pki/ from before these changes.
+    """
     encrypt_backups()
     append(FOLDER / "config.yaml", "  include_folder: true")
     project.inv("deploy").ok()
@@ -151,7 +155,7 @@ def folder(project: Project, sample: Path) -> None:
 
 
 def kept_log(project: Project, sample: Path) -> None:
-    """A value that only a file of the log has, which etcd itself has deleted."""
+    """Record a value that exists only in a kept WAL file that etcd has deleted."""
     for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
         project.inv("config", f"cluster.settings.{name}", value).ok()
     project.inv("deploy").ok()
@@ -169,7 +173,10 @@ def kept_log(project: Project, sample: Path) -> None:
 
 
 def missing_writes(project: Project, sample: Path) -> None:
-    """An old disk has come back, and new writes hide that from all but the record."""
+    """Record a rollback to an old disk, which later writes hide.
+
+    Only the stored record still shows that writes are missing.
+    """
     stop = "systemctl stop etcd"
     start = "systemctl start etcd"
     project.inv("deploy").ok()
@@ -185,7 +192,7 @@ def missing_writes(project: Project, sample: Path) -> None:
 
 
 def container(project: Project, sample: Path) -> None:
-    """An adopted etcd that Podman runs, with scheduled backups."""
+    """Record an adopted etcd that runs in Podman, with scheduled backups."""
     hosts = project.hosts
     settings = FOLDER / "config.yaml"
     settings.write_text(re.sub(r"(?s)\A.*?\n(?=ssh:)", "", settings.read_text()))
@@ -221,7 +228,7 @@ def shift_clocks(project: Project, ahead: int) -> None:
 
 
 def live_state(project: Project, when: str) -> dict[str, Any]:
-    """What etcdctl reads from the running cluster."""
+    """Return the state of the running cluster, as read by etcdctl."""
     return {
         "time": when,
         "cluster_id": f"{kept.cluster_id(project):x}",
@@ -231,7 +238,7 @@ def live_state(project: Project, when: str) -> dict[str, Any]:
 
 
 def recorded_put(project: Project, value: str) -> dict[str, Any]:
-    """Write a key, let the host record the time, and wait until that time is over."""
+    """Write a key, have the host record the time, and wait for that second to pass."""
     hosts = project.hosts
     project.etcdctl(HOST, f"put /shop/name {value}")
     hosts.sh(HOST, "systemctl reset-failed; systemctl start etcdops-times.service")

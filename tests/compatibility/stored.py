@@ -1,5 +1,4 @@
-"""What a release has stored: the project's folder here, and the files of each host, as
-archives of tar."""
+"""Save and restore tar archives of a release's project directory and host files."""
 
 from __future__ import annotations
 
@@ -17,15 +16,15 @@ from tests.hosts import NAMES, Hosts, Project
 
 HERE = Path(__file__).resolve().parent
 SAMPLES = HERE / "samples"
-# What deploy, snapshot.schedule and etcd leave on a host. The programs of etcd are not
-# in it, for their size.
+# The files that deploy, snapshot.schedule and etcd create on a host. The etcd binaries
+# are omitted because of their size.
 ON_HOSTS = (
     "/etc/etcd /etc/systemd/system/etcd* /etc/systemd/system/*.wants/etcd*"
     " /opt/etcd/current /usr/local/bin /usr/local/lib/etcdops /var/lib/etcd"
     " /var/lib/etcdops /var/backups/etcd"
 )
-# The account and the programs as 353b953 made them: a later release must take what it
-# finds. $1 is the version.
+# Create the account and binaries as commit 353b953 did, since later releases must
+# accept them. $1 is the version.
 RELEASE = r"""
 useradd --system --user-group --no-create-home --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
 install -d -m 755 /opt/etcd "/opt/etcd/$1"
@@ -39,7 +38,7 @@ rm archive
 
 
 def each_sample(kind: str) -> pytest.MarkDecorator:
-    """Runs a test with each ``sample`` of this kind."""
+    """Parametrize a test with each ``sample`` of this kind."""
     directories = sorted(SAMPLES.glob(f"{kind}-*"))
     assert directories, kind
     commits = [directory.name.partition("-")[2] for directory in directories]
@@ -47,13 +46,12 @@ def each_sample(kind: str) -> pytest.MarkDecorator:
 
 
 def moments_of(sample: Path) -> dict[str, Any]:
-    """By name, each with ``time``, ``cluster_id``, ``revision`` and ``keys``."""
+    """Return moments by name, each with time, cluster_id, revision and keys."""
     return dict(json.loads((sample / "moments.json").read_text()))
 
 
 def keep(hosts: Hosts, project: Project, directory: Path) -> None:
-    """Write what is in the project and on its hosts, where etcd must not run, into
-    ``directory``."""
+    """Archive the project and its hosts in ``directory``. etcd must be stopped."""
     directory.mkdir(exist_ok=True)
     for name in NAMES:
         keep_host(hosts, name, directory)
@@ -61,7 +59,7 @@ def keep(hosts: Hosts, project: Project, directory: Path) -> None:
 
 
 def keep_host(hosts: Hosts, name: str, directory: Path, paths: str = ON_HOSTS) -> None:
-    # the log of etcd is 64 MB, and nearly all of it zeros
+    # A WAL file is 64 MB, almost all of it zeros.
     options = "--sparse --hole-detection=raw --absolute-names --ignore-failed-read"
     tar = run(hosts, name, f"tar {options} -cf - {paths}")
     (directory / f"{name}.tar.xz").write_bytes(lzma.compress(tar))
@@ -87,7 +85,7 @@ def keep_project(project: Project, directory: Path) -> None:
 
 
 def put_project(stored: Path, directory: Path) -> None:
-    """The project's folder as it was, with the modes of its files."""
+    """Extract the stored project directory, preserving file modes."""
     tar = lzma.decompress((stored / "project.tar.xz").read_bytes())
     subprocess.run(
         ["tar", "--no-same-owner", "-xpf", "-", "-C", directory], input=tar, check=True
@@ -95,7 +93,7 @@ def put_project(stored: Path, directory: Path) -> None:
 
 
 def put_hosts(stored: Path, project: Project) -> None:
-    """The files of each host where they were, on bare ones; nothing runs yet."""
+    """Extract each host's files onto a bare host, without starting anything."""
     archive = project.hosts.archive(version(project)).read_bytes()
 
     def put(name: str) -> None:
@@ -113,13 +111,13 @@ def put_host(stored: Path, hosts: Hosts, name: str) -> None:
 
 
 def furnish(project: Project) -> None:
-    """Put beside config.yaml what it names and what each machine has of its own."""
+    """Link the machine-specific files that config.yaml refers to into the project."""
     for name, path in beside(project).items():
         (project.directory / name).symlink_to(path)
 
 
 def beside(project: Project) -> dict[str, Path]:
-    """The key and the host keys of the tests' hosts, and the archive of etcd."""
+    """Return the paths of the SSH key, known_hosts and the etcd release archive."""
     archive, lab = (
         project.hosts.archive(version(project)),
         project.hosts.directory / "lab",
@@ -132,7 +130,7 @@ def beside(project: Project) -> dict[str, Path]:
 
 
 def version(project: Project) -> str:
-    """The release of etcd that config.yaml names."""
+    """Return the etcd version in config.yaml."""
     return re.findall(
         r"^  version: (\S+)$",
         (project.directory / "config.yaml").read_text(),
@@ -141,7 +139,7 @@ def version(project: Project) -> str:
 
 
 def run(hosts: Hosts, name: str, script: str, *words: str, stdin: bytes = b"") -> bytes:
-    """A script on a host as root, which takes and gives bytes."""
+    """Run a script as root on a host, with binary input and output."""
     path = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
     argv = [
         "nsenter",

@@ -1,5 +1,4 @@
-"""The code as a whole: style, types and the direction of imports, each by the tool that
-knows."""
+"""Run the linters, the type checker and the import checks on the entire code base."""
 
 from __future__ import annotations
 
@@ -16,7 +15,7 @@ CHECKS = {
     "ruff-check": ["ruff", "check", "--quiet", "--output-format=concise", "."],
     "ruff-format": ["ruff", "format", "--check", "."],
     "mypy": ["mypy"],
-    "mypy-macos": [  # which functions of Python are missing there
+    "mypy-macos": [  # finds Python functions that macOS does not have
         *(
             "mypy",
             "--platform=darwin",
@@ -26,13 +25,13 @@ CHECKS = {
         *("--follow-imports=silent", "etcdops"),
     ],
     "import-linter": ["lint-imports", "--no-cache"],
-    # nothing resolves it when it is installed
+    # The lock file is installed without dependency resolution.
     "complete-lock": ["python", "-m", "pip", "check"],
 }
 
 
 @pytest.mark.parametrize("argv", CHECKS.values(), ids=CHECKS)
-def test_the_code_passes(argv: list[str]) -> None:
+def test_code_passes_the_check(argv: list[str]) -> None:
     done = subprocess.run(
         [str(BIN / argv[0]), *argv[1:]],
         cwd=ROOT,
@@ -45,7 +44,7 @@ def test_the_code_passes(argv: list[str]) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(path.name for path in ROOT.glob("*.lock")))
-def test_a_lock_names_no_registry(name: str) -> None:
+def test_lock_file_mentions_no_registry(name: str) -> None:
     text = (ROOT / name).read_text()
     assert "://" not in text
     assert "--find-links" not in text

@@ -1,4 +1,4 @@
-"""One name for one thing, and names that say what a thing is."""
+"""Naming rules for the code in etcdops/."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import Counter
 from pathlib import Path
 
 SOURCES = sorted((Path(__file__).parents[2] / "etcdops").rglob("*.py"))
-# they fit anything, or are cut short
+# Names that are too vague or abbreviated.
 EMPTY = {"each", "found", "cert", "tmp", "obj", "res", "val"}
 
 
@@ -22,7 +22,7 @@ def test_no_two_classes_have_the_same_name() -> None:
     assert [name for name, number in classes.items() if number > 1] == []
 
 
-def test_variables_say_what_they_hold() -> None:
+def test_no_variable_has_a_vague_name() -> None:
     for source in SOURCES:
         names = {
             node.id
@@ -32,8 +32,8 @@ def test_variables_say_what_they_hold() -> None:
         assert not names & EMPTY, source
 
 
-def test_one_assignment_on_a_line() -> None:
-    """No ``a, b = x, y``."""
+def test_no_parallel_assignment() -> None:
+    """Reject ``a, b = x, y``."""
     places = [
         f"{source}:{node.lineno}"
         for source in SOURCES

@@ -1,4 +1,4 @@
-"""What several test files share stands once, in a module named by its subject."""
+"""Code shared by test files is defined once, in a module named after its subject."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ TESTS = Path(__file__).parents[1]
 
 
 def statements() -> Iterator[tuple[str, ast.stmt]]:
-    """Every statement below tests/, with its file and line."""
+    """Yield every statement under tests/, with its file and line."""
     for source in sorted(TESTS.rglob("*.py")):
         for node in ast.walk(ast.parse(source.read_text())):
             if isinstance(node, ast.stmt):
@@ -19,7 +19,7 @@ def statements() -> Iterator[tuple[str, ast.stmt]]:
 
 
 def imported(node: ast.stmt) -> list[str]:
-    """Such as ``["tests.lab.kept.fill"]``."""
+    """Return the imported names, such as ``["tests.lab.kept.fill"]``."""
     if isinstance(node, ast.ImportFrom):
         return [f"{node.module}.{alias.name}" for alias in node.names]
     if isinstance(node, ast.Import):
@@ -28,7 +28,7 @@ def imported(node: ast.stmt) -> list[str]:
 
 
 def fixture_body(node: ast.stmt) -> list[str]:
-    """Its statements without the docstring; none if ``node`` is no fixture."""
+    """Return a fixture's statements without the docstring, or [] for other nodes."""
     if not isinstance(node, ast.FunctionDef):
         return []
     if not any("fixture" in ast.unparse(mark) for mark in node.decorator_list):
@@ -48,7 +48,7 @@ def test_nothing_is_imported_from_a_test_file() -> None:
 
 
 def test_no_fixture_is_a_copy_of_another() -> None:
-    """One of a single statement may be: it is no longer than an import."""
+    """A single statement may be duplicated, since it is no longer than an import."""
     places = defaultdict(list)
     for place, node in statements():
         body = fixture_body(node)

@@ -1,4 +1,4 @@
-"""Each shell script passes ShellCheck and has 88 columns, unless it is in ``OLDER``."""
+"""Shell scripts pass ShellCheck and fit in 88 columns, unless listed in ``OLDER``."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ SCRIPTS = {
     for directory in FOLDERS
     for path in (ROOT / directory).rglob("*.sh")
 }
-# Written before this check. Take a script out of that list when you write it anew, and
-# add none.
+# Scripts that predate this check. Remove a script from the list when you rewrite it,
+# and never add one.
 OLDER = set(Path(__file__).with_name("older_scripts.txt").read_text().split())
 
 
 @pytest.mark.parametrize("script", sorted(SCRIPTS - OLDER))
 def test_shellcheck_finds_nothing(script: str) -> None:
-    # Hosts may have any POSIX shell. A script that starts by itself names its own.
+    # Hosts may have any POSIX shell. A standalone script specifies one in its shebang.
     shell = [] if (ROOT / script).read_text().startswith("#!") else ["--shell=sh"]
     done = subprocess.run(
         [SHELLCHECK, "--norc", "--format=gcc", *shell, script],
@@ -42,5 +42,5 @@ def test_no_line_has_more_than_88_columns(script: str) -> None:
 
 
 def test_the_older_scripts_exist() -> None:
-    """Otherwise a new script could get the name of one, and would not be checked."""
+    """A stale entry would exempt a new script with the same name."""
     assert OLDER <= SCRIPTS

@@ -1,11 +1,11 @@
-"""A real sshd of our own on 127.0.0.1, with its own host key, authorized key, log and
-users, where a test wants one.
+"""Fixtures that run a real sshd on 127.0.0.1, with its own keys, log and users.
 
-It runs in a mount namespace in which /etc/passwd is ours: so there are users to log in
-as, and no shell start-up file of this machine has a say.
+sshd runs in a mount namespace with a private /etc/passwd. This provides users to log in
+as, and keeps this machine's shell startup files from affecting the tests.
 
-Without root, that takes a user namespace, and sshd cannot change its user. So all users
-have our uid, and the shell of root and toor enters a namespace in which that is 0.
+Without root, that requires a user namespace, in which sshd cannot switch users. All
+users then share the current uid, and the login shell of root and toor enters a
+namespace that maps it to 0.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ import pytest
 from etcdops.config.settings import Member, SshSection
 from etcdops.remote.ssh import Fleet
 
-# name, uid, shell: root; root by another name; somebody with sudo; somebody without a
-# shell
+# The name, uid and shell of root, an alias of root, a user with sudo, and a user
+# without a shell.
 USERS = (
     ("root", 0, "/bin/sh"),
     ("toor", 0, "/bin/sh"),
@@ -42,7 +42,8 @@ USERS = (
     ("ghost", 64002, "/bin/false"),
 )
 IS_ROOT = os.geteuid() == 0
-# ssh refuses what its ssh_config includes if that is not root's, as in a user namespace
+# Hide ssh_config: ssh rejects included files that root does not own, and in a user
+# namespace root owns none of them.
 BIND = """
 mount --bind "$1" /etc/passwd && mount --bind "$2" /etc/shadow &&
     mount --bind /dev/null /etc/ssh/ssh_config && shift 2 && exec "$@"
@@ -50,15 +51,15 @@ mount --bind "$1" /etc/passwd && mount --bind "$2" /etc/shadow &&
 
 
 def with_passwd(file: Path) -> list[str]:
-    """The words before a command that runs as root, with ``file`` as /etc/passwd."""
-    shadow = file.with_name("shadow")  # on this machine, root may be locked
+    """Return an argv prefix that runs a command as root, with ``file`` as passwd."""
+    shadow = file.with_name("shadow")  # root may be locked on this machine
     shadow.write_text("root:*:::::::\n")
     user = [] if IS_ROOT else ["--map-root-user"]
     return ["unshare", *user, "--mount", "sh", "-c", BIND, "sh", str(file), str(shadow)]
 
 
 def passwd(home: Path, shell: str) -> str:
-    """The text of /etc/passwd with ``USERS``, who have ``shell`` for /bin/sh."""
+    """Return an /etc/passwd for ``USERS``, with ``shell`` in place of /bin/sh."""
     lines = []
     for name, uid, usual in USERS:
         login = usual.replace("/bin/sh", shell)
@@ -71,7 +72,7 @@ def passwd(home: Path, shell: str) -> str:
 
 
 def as_root(shell: str, directory: Path) -> str:
-    """Write a program of the same name that runs ``shell`` with the uid 0."""
+    """Write a wrapper of the same name that runs ``shell`` with uid 0."""
     program = directory / Path(shell).name
     unshare = shutil.which("unshare")
     program.write_text(f'#!/bin/sh\nexec {unshare} --map-root-user {shell} "$@"\n')
@@ -97,8 +98,10 @@ def keygen(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
 
 
 def free_port() -> int:
-    """One below those that outgoing connections get: none of them takes it before a
-    server does."""
+    """Return a free port below the ephemeral range.
+
+    An outgoing connection therefore cannot take it before the server binds it.
+    """
     for port in random.sample(range(10_000, 32_000), 100):
         with contextlib.suppress(OSError), socket.socket() as sock:
             sock.bind(("127.0.0.1", port))
@@ -108,7 +111,7 @@ def free_port() -> int:
 
 @dataclass
 class Sshd:
-    """One running sshd; its files are in ``directory``."""
+    """A running sshd, with its files in ``directory``."""
 
     directory: Path
     port: int
@@ -117,7 +120,7 @@ class Sshd:
 
     @property
     def public(self) -> str:
-        """Its host key, as `TYPE BASE64`."""
+        """The public host key, as `TYPE BASE64`."""
         return " ".join(Path(f"{self.host_key}.pub").read_text().split()[:2])
 
     @property
@@ -131,8 +134,10 @@ class Sshd:
 
 @dataclass
 class Ground:
-    """Where a test plays: a home folder of its own, the key that every sshd accepts,
-    and sshds on demand."""
+    """A test's sandbox: a home directory, a client key, and sshds on demand.
+
+    Every sshd that it starts accepts ``key``.
+    """
 
     directory: Path
     key: Path
@@ -153,10 +158,10 @@ class Ground:
         shell: str = "/bin/sh",
         rc: str = "",
     ) -> Sshd:
-        """Start one with ``options`` (lines of sshd_config), and wait until it answers.
+        """Start an sshd and wait until it responds.
 
-        ``shell`` is the login shell of all users but ghost, and ``rc`` what its
-        start-up file says.
+        ``options`` are lines for sshd_config. ``shell`` is the login shell of every
+        user except ghost, and ``rc`` is the content of its startup file.
         """
         directory = Path(tempfile.mkdtemp(dir=self.directory))
         directory.chmod(0o755)
@@ -186,7 +191,7 @@ class Ground:
         command = with_passwd(directory / "passwd")
         if IS_ROOT:
             Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
-        else:  # as root, it would try to change its user
+        else:  # as root, sshd would try to switch users
             command += ["unshare", f"--map-user={os.geteuid()}", "--map-group=0"]
         command += ["/usr/sbin/sshd", "-D", "-f", str(directory / "config")]
         command += ["-E", str(directory / "log")]
@@ -206,8 +211,7 @@ class Ground:
         raise AssertionError(server.log)
 
     def ssh(self, **settings: Any) -> SshSection:
-        """The ssh section of a config.yaml: our key, our known_hosts, and
-        ``settings``."""
+        """Return ssh settings for this key and known_hosts, plus ``settings``."""
         start = {
             "user": "root",
             "key": str(self.key),
@@ -219,7 +223,7 @@ class Ground:
     def fleet(
         self, *ports: int, ask: Callable[[str], str] | None = None, **settings: Any
     ) -> Fleet:
-        """Members m1, m2, ... at 127.0.0.1 and ``ports``."""
+        """Return a fleet of members m1, m2, ... on these ports of 127.0.0.1."""
         members = [
             Member(name=f"m{n}", address="192.0.2.1", ssh="127.0.0.1", port=port)
             for n, port in enumerate(ports, 1)
@@ -231,9 +235,10 @@ class Ground:
 def ground(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Ground]:
-    # before LOGNAME changes, or all users of this machine would share one such folder
+    # Create the base directory before LOGNAME changes, or all users of this machine
+    # would share it.
     tmp_path_factory.getbasetemp()
-    # Not tmp_path: that is closed to the users which some tests log in as.
+    # tmp_path is not accessible to the users that some tests log in as.
     directory = Path(tempfile.mkdtemp(prefix="etcdops-ssh-"))
     directory.chmod(0o755)
     (directory / "home").mkdir()
@@ -252,10 +257,12 @@ def ground(
 def user_config(
     request: pytest.FixtureRequest, ground: Ground, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[str], None]:
-    """Write ~/.ssh/config; KEY stands for the key that every sshd takes. Once `ssh -G`
-    reads it, and once paramiko."""
+    """A function that writes ~/.ssh/config, replacing KEY with the client key.
+
+    Each test runs twice: once with `ssh -G` parsing the file, and once with paramiko.
+    """
     home = ground.directory / "home"
-    if request.param == "ssh":  # which looks for the home folder in /etc/passwd only
+    if request.param == "ssh":  # ssh reads the home directory only from /etc/passwd
         users = ground.directory / "home-passwd"
         users.write_text(f"root:x:0:0::{home}:/bin/sh\n")
         program = ground.directory / "bin" / "ssh"
@@ -281,11 +288,11 @@ def user_config(
 def agent(
     monkeypatch: pytest.MonkeyPatch, ground: Ground
 ) -> Iterator[Callable[..., None]]:
-    """An ssh-agent of our own, empty; call it with a key to add (passphrase: "secret"),
-    and options of ssh-add.
+    """Start an empty ssh-agent, and yield a function that adds a key to it.
 
-    Before it signs with a key that was added with -c, it runs the file `confirm`, and
-    notes the question in `asked`.
+    The function takes the key and options for ssh-add. The passphrase is "secret".
+    Before signing with a key added with -c, the agent appends its prompt to the file
+    `asked` and runs the file `confirm`.
     """
     sock = ground.directory / "agent"
     helper = ground.directory / "askpass"
@@ -334,8 +341,7 @@ def fleet(ground: Ground, sshd: Sshd) -> Iterator[Fleet]:
 
 @pytest.fixture
 def silent_port() -> Iterator[int]:
-    """A port that answers nothing at all, not even to a connection: its queue is
-    full."""
+    """A port on which connection attempts hang, because its backlog is full."""
     with contextlib.ExitStack() as stack:
         listener = stack.enter_context(socket.socket())
         listener.bind(("127.0.0.1", 0))
@@ -349,8 +355,10 @@ def silent_port() -> Iterator[int]:
 
 @pytest.fixture
 def speak() -> Iterator[Callable[[bytes, bool], int]]:
-    """Start a server that says these words to whoever connects, and then nothing more,
-    or hangs up."""
+    """A function that starts a server with a fixed greeting and returns its port.
+
+    After the greeting, the server either stays silent or closes the connection.
+    """
     servers = []
 
     def start(words: bytes, hang_up: bool) -> int:

@@ -1,4 +1,4 @@
-"""A script that plays sudo, and somebody who types its password."""
+"""A fake sudo script, and a fake user who types the password."""
 
 from __future__ import annotations
 
@@ -51,8 +51,7 @@ exec "$@"
 
 
 class Sudo:
-    """An sshd where the user `operator` finds our sudo; ``mode`` says how it
-    behaves."""
+    """An sshd with the fake sudo on its PATH. ``mode`` selects how sudo behaves."""
 
     def __init__(self, ground: Ground, **login: str) -> None:
         self.ground = ground
@@ -79,7 +78,7 @@ class Sudo:
 
 
 class Ask:
-    """Somebody at the keyboard."""
+    """A fake password prompt that records its calls."""
 
     def __init__(self, answer: str) -> None:
         self.answer = answer
@@ -89,6 +88,6 @@ class Ask:
     def __call__(self, prompt: str) -> str:
         self.prompts.append(prompt)
         self.threads.append(threading.current_thread())
-        # people are slow: meanwhile the other hosts want it, too
+        # Respond slowly, so that the other hosts also need the password meanwhile.
         threading.Event().wait(0.3)
         return self.answer

@@ -1,5 +1,4 @@
-"""The way to a host: settings, keys, jump hosts, and what is said when it does not lead
-there."""
+"""Connecting to a host: settings, keys, jump hosts and error messages."""
 
 from __future__ import annotations
 
@@ -45,10 +44,10 @@ def refused(fleet: Fleet, name: str = "m1") -> HostError:
     return caught.value
 
 
-# Nobody there, or nobody we know how to talk to.
+# Unreachable hosts and incompatible servers.
 
 
-def test_nobody_listens(ground: Ground) -> None:
+def test_refused_connection_is_reported(ground: Ground) -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         port = sock.getsockname()[1]
@@ -59,17 +58,17 @@ def test_nobody_listens(ground: Ground) -> None:
 
 def test_parallel_connections_share_no_settings(ground: Ground) -> None:
     interval = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)  # seconds: a thread is interrupted wherever it may be
+    sys.setswitchinterval(1e-6)  # seconds; switch threads as often as possible
     try:
         for _ in range(25):
-            with ground.fleet(*[1] * 9) as fleet:  # nobody listens there
+            with ground.fleet(*[1] * 9) as fleet:  # nothing listens on port 1
                 errors = fleet.try_all(lambda host: host.run("true")).errors
                 assert [type(error) for error in errors.values()] == [Unreachable] * 9
     finally:
         sys.setswitchinterval(interval)
 
 
-def test_nobody_answers(ground: Ground, silent_port: int) -> None:
+def test_connection_timeout_is_reported(ground: Ground, silent_port: int) -> None:
     start = time.monotonic()
     error = refused(ground.fleet(silent_port, connect_timeout=0.4))
     assert error.message == f"127.0.0.1:{silent_port}: no answer within 0.4 s"
@@ -91,7 +90,7 @@ def test_nobody_answers(ground: Ground, silent_port: int) -> None:
         (b"SSH-2.0-gone\r\n", True, "the host closed the connection"),
     ],
 )
-def test_not_an_ssh_server(
+def test_failed_handshake_is_explained(
     ground: Ground,
     speak: Callable[[bytes, bool], int],
     words: bytes,
@@ -107,9 +106,9 @@ def test_not_an_ssh_server(
     assert time.monotonic() - start < 2
 
 
-def test_a_host_with_too_many_logins_is_tried_again(ground: Ground) -> None:
+def test_host_with_too_many_logins_is_retried(ground: Ground) -> None:
     server = ground.sshd("MaxStartups 1")
-    time.sleep(0.2)  # until it has forgotten the fixture's connection
+    time.sleep(0.2)  # let sshd release the fixture's connection
     with socket.create_connection(("127.0.0.1", server.port)) as other:
         assert other.recv(4) == b"SSH-"
         error = refused(ground.fleet(server.port, connect_timeout=0.5))
@@ -123,7 +122,7 @@ def test_a_host_with_too_many_logins_is_tried_again(ground: Ground) -> None:
             assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
-def test_a_name_that_does_not_resolve(ground: Ground) -> None:
+def test_unresolvable_name_is_reported(ground: Ground) -> None:
     members = [Member(name="m1", address="192.0.2.1", ssh="no-such-host.invalid")]
     error = refused(Fleet(members, ground.ssh(), Path, ask=None))
     assert error.message.startswith(
@@ -131,7 +130,7 @@ def test_a_name_that_does_not_resolve(ground: Ground) -> None:
     )
 
 
-def test_nothing_in_common(ground: Ground) -> None:
+def test_incompatible_key_exchange_is_reported(ground: Ground) -> None:
     server = ground.sshd("KexAlgorithms sntrup761x25519-sha512@openssh.com")
     assert "Incompatible ssh peer" in refused(ground.fleet(server.port)).message
 
@@ -139,14 +138,14 @@ def test_nothing_in_common(ground: Ground) -> None:
 # Logging in.
 
 
-def test_a_key_that_is_not_there(ground: Ground, sshd: Sshd) -> None:
+def test_missing_key_file_is_reported(ground: Ground, sshd: Sshd) -> None:
     error = refused(ground.fleet(sshd.port, key="/nowhere/key"))
     tried = "tried /nowhere/key (does not exist); there is no SSH agent"
     assert error.message == f"login as root refused, {tried}"
     assert "ssh.key" in error.hint
 
 
-def test_file_that_is_no_key(ground: Ground, sshd: Sshd) -> None:
+def test_invalid_key_file_is_reported(ground: Ground, sshd: Sshd) -> None:
     (ground.directory / "junk").write_text("junk")
     error = refused(ground.fleet(sshd.port, key=str(ground.directory / "junk")))
     tried = f"{ground.directory}/junk (is not a valid private key)"
@@ -155,7 +154,7 @@ def test_file_that_is_no_key(ground: Ground, sshd: Sshd) -> None:
     )
 
 
-def test_key_that_the_host_refuses(ground: Ground, sshd: Sshd) -> None:
+def test_rejected_key_is_reported(ground: Ground, sshd: Sshd) -> None:
     key = ground.keygen("home/other")
     error = refused(ground.fleet(sshd.port, key=str(key), user="nobody"))
     assert (
@@ -164,7 +163,7 @@ def test_key_that_the_host_refuses(ground: Ground, sshd: Sshd) -> None:
     assert "ssh-copy-id" in error.hint
 
 
-def test_host_with_the_algorithms_of_fips(ground: Ground) -> None:
+def test_fips_host_gets_a_hint_about_ed25519(ground: Ground) -> None:
     host_key = ground.directory / "ecdsa_host_key"
     argv = ["ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", host_key]
     subprocess.run(argv, check=True, timeout=60)
@@ -176,13 +175,15 @@ def test_host_with_the_algorithms_of_fips(ground: Ground) -> None:
     assert "does not offer Ed25519" in refused(ground.fleet(sshd.port)).hint
 
 
-def test_no_key_at_all(ground: Ground, sshd: Sshd) -> None:
+def test_absence_of_any_key_is_reported(ground: Ground, sshd: Sshd) -> None:
     error = refused(Fleet(one(sshd), no_key(ground), Path, ask=None))
     reason = "tried no key, because there is none in ~/.ssh; there is no SSH agent"
     assert error.message == f"login as root refused, {reason}"
 
 
-def test_too_many_keys(ground: Ground, agent: Callable[[Path], None]) -> None:
+def test_too_many_agent_keys_get_a_max_auth_tries_hint(
+    ground: Ground, agent: Callable[[Path], None]
+) -> None:
     server = ground.sshd("MaxAuthTries 2")
     for name in ("a", "b", "c"):
         agent(ground.keygen(name))
@@ -195,16 +196,16 @@ def test_too_many_keys(ground: Ground, agent: Callable[[Path], None]) -> None:
     assert "MaxAuthTries" in error.hint
 
 
-def test_a_login_that_hangs(ground: Ground) -> None:
+def test_hanging_login_times_out(ground: Ground) -> None:
     banner = ground.directory / "banner"
-    os.mkfifo(banner)  # sshd waits to read it, until its grace time is over
+    os.mkfifo(banner)  # sshd blocks on it until LoginGraceTime expires
     server = ground.sshd(f"Banner {banner}", "LoginGraceTime 20")
     error = refused(ground.fleet(server.port, connect_timeout=0.8))
     assert error.message == f"login as root with {ground.key}: no answer within 0.8 s"
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
-def test_a_key_with_a_passphrase_is_for_the_agent(
+def test_key_with_a_passphrase_requires_the_agent(
     ground: Ground, agent: Callable[[Path], None], kind: str
 ) -> None:
     ground.key = ground.keygen("locked", kind, passphrase="secret")
@@ -222,7 +223,9 @@ def test_a_key_with_a_passphrase_is_for_the_agent(
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
-def test_keys_of_every_kind(ground: Ground, kind: str) -> None:
+def test_every_key_type_works_explicitly_and_by_default(
+    ground: Ground, kind: str
+) -> None:
     ground.key = ground.keygen("home/mine", kind)
     server = ground.sshd()
     with ground.fleet(server.port) as fleet:
@@ -270,14 +273,14 @@ def test_a_certificate_does_not_hide_its_key(
 
 
 @pytest.mark.parametrize("held", [True, False])
-def test_a_certificate_that_ssh_config_names(
+def test_certificate_file_from_ssh_config_is_used(
     ground: Ground,
     agent: Callable[[Path], None],
     user_config: Callable[[str], None],
     held: bool,
 ) -> None:
     authority = ground.keygen("authority")
-    # enough for two keys and a certificate, which is offered with its own key only
+    # Enough for two keys and the certificate, which is offered only with its own key.
     server = ground.sshd(f"TrustedUserCAKeys {authority}.pub", "MaxAuthTries 3")
     (server.directory / "authorized_keys").write_text("")
     sign = ["ssh-keygen", "-q", "-s", authority, "-I", "me", "-n", "root", ground.key]
@@ -295,7 +298,7 @@ def test_a_certificate_that_ssh_config_names(
 
 
 @pytest.mark.parametrize("suffix", ["", ".pub"])
-def test_identities_only_keeps_the_agents_other_keys_back(
+def test_identities_only_withholds_other_agent_keys(
     ground: Ground,
     sshd: Sshd,
     agent: Callable[[Path], None],
@@ -305,14 +308,14 @@ def test_identities_only_keeps_the_agents_other_keys_back(
     agent(ground.keygen("stranger"))
     agent(ground.key)
     user_config(f"IdentitiesOnly yes\nIdentityFile KEY{suffix}\n")
-    # leaves KEY.pub, which says which of the agent's keys is meant
+    # KEY.pub remains, and identifies which of the agent's keys to use.
     ground.key.rename(ground.directory / "moved")
     with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
         fleet["m1"].run("true")
     assert sshd.log.count("publickey test") == 1
 
 
-def test_an_agent_that_only_ssh_config_names(
+def test_identity_agent_from_ssh_config_is_used(
     ground: Ground,
     sshd: Sshd,
     agent: Callable[..., None],
@@ -337,7 +340,7 @@ def test_an_agent_that_only_ssh_config_names(
     )
 
 
-def test_an_agent_that_asks_has_time_and_asks_only_for_the_right_key(
+def test_agent_may_confirm_slowly_and_only_the_accepted_key(
     ground: Ground, sshd: Sshd, agent: Callable[..., None]
 ) -> None:
     agent(ground.keygen("stranger"), "-c")
@@ -348,7 +351,7 @@ def test_an_agent_that_asks_has_time_and_asks_only_for_the_right_key(
     assert (ground.directory / "asked").read_text().count("Allow use of key") == 1
 
 
-def test_an_agent_that_does_not_sign_is_named(
+def test_agent_that_does_not_sign_is_reported(
     ground: Ground,
     sshd: Sshd,
     agent: Callable[..., None],
@@ -372,7 +375,7 @@ def test_an_agent_that_does_not_sign_is_named(
     )
 
 
-# Which settings count.
+# Precedence of settings.
 
 
 def one(server: Sshd, **settings: Any) -> list[Member]:
@@ -428,7 +431,7 @@ ALIAS = "Host box\n  HostName 127.0.0.1\n  Port PORT\n  User toor\n  IdentityFil
         ),
     ],
 )
-def test_config_yaml_goes_before_ssh_config_where_it_says_something(
+def test_config_yaml_overrides_ssh_config_where_set(
     ground: Ground,
     sshd: Sshd,
     user_config: Callable[[str], None],
@@ -457,7 +460,7 @@ def test_config_yaml_goes_before_ssh_config_where_it_says_something(
 
 
 @pytest.mark.parametrize("alias", ["cluster-host", "Cluster-Host"])
-def test_host_key_alias(
+def test_host_key_alias_is_used_in_known_hosts(
     ground: Ground, sshd: Sshd, user_config: Callable[[str], None], alias: str
 ) -> None:
     user_config(f"HostKeyAlias {alias}")
@@ -471,7 +474,7 @@ def test_host_key_alias(
     )
 
 
-def test_four_keys_with_names_like_the_usual_ones(
+def test_four_identity_files_are_not_mistaken_for_defaults(
     ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     names = ("id_home", "id_github", "id_work", "id_prod")
@@ -481,7 +484,7 @@ def test_four_keys_with_names_like_the_usual_ones(
         fleet["m1"].run("true")
 
 
-def test_tokens_in_the_name_of_a_key(
+def test_tokens_in_identity_file_are_expanded(
     ground: Ground, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(
@@ -539,7 +542,7 @@ def test_connection_has_the_socket_options(ground: Ground, sshd: Sshd) -> None:
         assert transport.packetizer._Packetizer__keepalive_interval == 15
 
 
-def test_connection_without_what_macos_lacks(
+def test_connection_works_without_linux_only_features(
     ground: Ground, sshd: Sshd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     remove_what_is_missing(monkeypatch)
@@ -594,7 +597,7 @@ def test_a_jump_host_is_opened_once_and_checked(
 
 
 @pytest.mark.parametrize("hops", [1, 2])
-def test_proxy_jump_of_ssh_config(
+def test_proxy_jump_from_ssh_config_is_used(
     ground: Ground,
     sshd: Sshd,
     gateway: Sshd,
@@ -638,7 +641,7 @@ def test_a_jump_host_may_be_an_address_and_have_tokens(
     assert f"Accepted publickey for {user} " in gateway.log
 
 
-def test_a_jump_host_for_all_hosts_is_not_its_own(
+def test_wildcard_jump_host_does_not_jump_through_itself(
     ground: Ground, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(
@@ -649,7 +652,7 @@ def test_a_jump_host_for_all_hosts_is_not_its_own(
     assert "Accepted publickey" in gateway.log
 
 
-def test_jump_hosts_are_passed_in_the_order_of_ssh(
+def test_jump_hosts_are_traversed_in_openssh_order(
     ground: Ground, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
 ) -> None:
     second = ground.sshd(f"PermitOpen 127.0.0.1:{sshd.port}")
@@ -661,7 +664,7 @@ def test_jump_hosts_are_passed_in_the_order_of_ssh(
         fleet["m1"].run("true")
 
 
-def test_jump_hosts_that_lead_to_each_other(
+def test_jump_host_loop_is_rejected(
     ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(
@@ -682,7 +685,7 @@ def test_gateway_none_overrides_ssh_config(
         assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
-def test_proxy_command_of_ssh_config(
+def test_proxy_command_is_used_and_survives_terminal_signals(
     ground: Ground, sshd: Sshd, user_config: Callable[[str], None], tmp_path: Path
 ) -> None:
     script = tmp_path / "pipe.py"
@@ -701,21 +704,21 @@ def test_proxy_command_of_ssh_config(
     )
     with ground.fleet(sshd.port) as fleet:
         assert fleet["m1"].run("wc -c", stdin=b"x" * 100_000).stdout == "100000\n"
-        assert (tmp_path / "log").exists()  # like ssh, we let a shell start it
-        # which the terminal sends to it as well
+        assert (tmp_path / "log").exists()  # it runs in a shell, as with ssh
+        # The terminal also sends these signals to the proxy command.
         for number in (signal.SIGINT, signal.SIGHUP):
             os.kill(int((tmp_path / "pid").read_text()), number)
         assert fleet["m1"].run("wc -c", stdin=b"x" * 100_000).stdout == "100000\n"
 
 
-def test_text_for_the_shell_of_a_proxy_command_is_checked() -> None:
+def test_shell_metacharacters_in_proxy_tokens_are_rejected() -> None:
     good = {"h": "db1.example.net", "n": "db1", "r": "me", "p": "22"}
     assert proxy_command("/nowhere/nc %h %p", good) == "/nowhere/nc db1.example.net 22"
     with pytest.raises(UsageError, match=r"^a;b: .* unsafe in ProxyCommand"):
         proxy_command("nc %h %p", {**good, "r": "a;b"})
 
 
-def test_a_proxy_command_in_the_home_folder_ignores_ctrl_c(
+def test_proxy_command_in_the_home_directory_ignores_ctrl_c(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -726,7 +729,7 @@ def test_a_proxy_command_in_the_home_folder_ignores_ctrl_c(
     )
 
 
-def test_proxy_command_that_fails(
+def test_failed_proxy_command_is_reported(
     ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(f"Host *\n Port {sshd.port}\n ProxyCommand /nowhere/nc %h %p\n")
@@ -762,7 +765,7 @@ def test_a_jump_host_that_fails_is_named_and_tried_once(
     assert seconds < 1.4
 
 
-def test_the_host_key_of_a_jump_host_counts(
+def test_host_key_of_a_jump_host_is_verified(
     ground: Ground, sshd: Sshd, gateway: Sshd
 ) -> None:
     other = Path(f"{ground.keygen('other')}.pub").read_text()
@@ -774,7 +777,9 @@ def test_the_host_key_of_a_jump_host_counts(
     assert "userauth" not in gateway.log
 
 
-def test_jump_host_that_cannot_reach_the_member(ground: Ground, gateway: Sshd) -> None:
+def test_refused_connection_behind_a_jump_host_is_reported(
+    ground: Ground, gateway: Sshd
+) -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         port = sock.getsockname()[1]
@@ -785,7 +790,7 @@ def test_jump_host_that_cannot_reach_the_member(ground: Ground, gateway: Sshd) -
     )
 
 
-def test_jump_host_that_gets_no_answer(
+def test_timeout_behind_a_jump_host_is_reported(
     ground: Ground, gateway: Sshd, silent_port: int
 ) -> None:
     start = time.monotonic()
@@ -810,7 +815,7 @@ def test_a_jump_host_that_was_lost_is_opened_again(
         host_transport.sock.transport.close()
         try:
             fleet["m1"].run("true")
-        except HostError as error:  # else it had noticed already, and opened another
+        except HostError as error:  # no error if it has already reconnected
             assert "lost" in error.message
         assert fleet["m1"].run("echo again").stdout == "again\n"
     assert gateway.log.count("Accepted publickey") == 2

@@ -1,4 +1,4 @@
-"""Fleet: side by side, in order, every error, and gone at once on Ctrl-C."""
+"""Fleet runs work in parallel, orders results, collects errors and stops on Ctrl-C."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ pytestmark = pytest.mark.sshd
 
 @pytest.fixture
 def idle(ground: Ground) -> Fleet:
-    """Five members; nothing of this connects."""
+    """A fleet of five members that are not connected."""
     return ground.fleet(1, 2, 3, 4, 5)
 
 
-def test_hosts_work_at_the_same_time_and_answer_in_order(idle: Fleet) -> None:
+def test_work_runs_in_parallel_and_results_are_ordered(idle: Fleet) -> None:
     barrier = threading.Barrier(5, timeout=10)
     turn = [threading.Event() for _ in range(6)]
     turn[5].set()
@@ -38,14 +38,14 @@ def test_hosts_work_at_the_same_time_and_answer_in_order(idle: Fleet) -> None:
     def work(host: Host) -> str:
         barrier.wait()
         number = int(host.name[1:])
-        assert turn[number].wait(10)  # the last one ends first
+        assert turn[number].wait(10)  # the last host finishes first
         turn[number - 1].set()
         return host.name.upper()
 
     assert list(idle.try_all(work).items()) == [(f"m{n}", f"M{n}") for n in range(1, 6)]
 
 
-def test_names_choose_and_the_configuration_orders(idle: Fleet) -> None:
+def test_selected_hosts_keep_the_config_order(idle: Fleet) -> None:
     assert idle.try_all(lambda host: host.name, ["m4", "m2"]) == {
         "m2": "m2",
         "m4": "m4",
@@ -78,7 +78,7 @@ def test_expected_errors_are_results(idle: Fleet) -> None:
     ]
 
 
-def test_answers_and_errors_are_apart(idle: Fleet) -> None:
+def test_results_and_errors_are_kept_separate(idle: Fleet) -> None:
     def work(host: Host) -> int:
         if host.name == "m2":
             raise HostError("no space left")
@@ -98,14 +98,14 @@ def test_answers_and_errors_are_apart(idle: Fleet) -> None:
     )
 
 
-def test_work_on_one_host(idle: Fleet) -> None:
+def test_on_runs_work_on_one_host(idle: Fleet) -> None:
     assert idle.on("m4", lambda host: host.name) == "m4"
     with pytest.raises(HostsFailed) as caught:
         idle.on("m4", lambda host: host.connect("127.0.0.1", 1, 1.0))
     assert [error.host for error in caught.value.reasons] == ["m4"]
 
 
-def test_a_bug_is_no_result(idle: Fleet) -> None:
+def test_unexpected_exception_is_raised_with_its_host(idle: Fleet) -> None:
     ended = []
 
     def work(host: Host) -> None:
@@ -120,7 +120,7 @@ def test_a_bug_is_no_result(idle: Fleet) -> None:
     assert len(ended) == 5
 
 
-def test_nothing_connects_before_it_must(ground: Ground, sshd: Sshd) -> None:
+def test_hosts_connect_lazily(ground: Ground, sshd: Sshd) -> None:
     before = sshd.log.count("Connection from")
     with ground.fleet(sshd.port, 1) as fleet:
         fleet.try_all(lambda host: host.name)
@@ -161,7 +161,7 @@ def test_three_hosts_connect_in_parallel_even_if_one_fails(
     assert all(results[name] - start < 2 for name in ("m1", "m3"))
 
 
-def test_a_connection_that_opens_after_the_end_is_not_used(
+def test_connection_that_opens_after_close_is_not_used(
     ground: Ground, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listener = socket.socket()
@@ -190,7 +190,7 @@ def test_a_connection_that_opens_after_the_end_is_not_used(
     fleet.close()
     assert thread.is_alive()
     listener.settimeout(10)
-    # makes room: the next attempt gets through
+    # Drain the backlog so that the next attempt succeeds.
     accepted = [listener.accept()[0] for _ in range(2)]
     thread.join(10)
     assert errors == ["m1: the run has ended"]
@@ -230,11 +230,14 @@ except KeyboardInterrupt:
 """
 
 
-def test_ctrl_c_ends_everything_at_once(
+def test_ctrl_c_stops_all_hosts_promptly(
     ground: Ground, sshd: Sshd, silent_port: int, speak: Callable[[bytes, bool], int]
 ) -> None:
-    """Two hosts in the middle of a command that takes no stdin, one that never
-    connects, two in a handshake."""
+    """Interrupt hosts in different states.
+
+    Two run a command that does not read stdin, one is connecting, and two are in the
+    SSH handshake.
+    """
     ports = [
         sshd.port,
         sshd.port,
@@ -258,7 +261,7 @@ def test_ctrl_c_ends_everything_at_once(
     ) as process:
         try:
             deadline = time.monotonic() + 20
-            # 5 began, 2 sleep
+            # Wait until five threads have started and two commands are sleeping.
             while not started.exists() or len(started.read_text()) < 5 + 2 * 2:
                 assert process.poll() is None, process.stderr and process.stderr.read()
                 assert time.monotonic() < deadline

@@ -1,4 +1,4 @@
-"""Host keys: what known_hosts says, what is written to it, and who is refused."""
+"""Reading and writing known_hosts, and verifying host keys."""
 
 from __future__ import annotations
 
@@ -55,12 +55,14 @@ host1
         ("host.", "hosta", False),
     ],
 )
-def test_names(names: str, name: str, covered: bool) -> None:
+def test_host_patterns_match_as_in_openssh(
+    names: str, name: str, covered: bool
+) -> None:
     [entry] = parse(f"{names} {LINE_A}", Path())
     assert entry.covers(name) is covered
 
 
-def test_the_file_of_the_system_counts_too(
+def test_system_known_hosts_is_consulted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     system, own = tmp_path / "ssh_known_hosts", tmp_path / "own"
@@ -75,21 +77,21 @@ def test_the_file_of_the_system_counts_too(
     assert not own.exists()
 
 
-def test_the_file_of_the_system_need_not_be_readable(
+def test_unreadable_system_known_hosts_is_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # a folder, because root can read every file
+    # Use a directory, because root can read any file.
     monkeypatch.setattr(known_hosts, "SYSTEM", tmp_path)
     KnownHosts(tmp_path / "own", accept_new=True).check("host1", A)
 
 
-def test_a_wrong_path_is_named(tmp_path: Path) -> None:
+def test_unknown_host_error_includes_the_path(tmp_path: Path) -> None:
     with pytest.raises(HostError, match=r"is not in .*/wrong$") as caught:
         KnownHosts(tmp_path / "wrong", accept_new=False).check("host1", A)
     assert "ssh.known_hosts" in caught.value.hint
 
 
-def test_names_hashed_by_openssh(tmp_path: Path) -> None:
+def test_names_hashed_by_openssh_are_matched(tmp_path: Path) -> None:
     file = tmp_path / "known_hosts"
     (tmp_path / "key").unlink(missing_ok=True)
     subprocess.run(
@@ -121,7 +123,9 @@ def test_names_hashed_by_openssh(tmp_path: Path) -> None:
     ("host", "port", "name"),
     [("Host1", 22, "host1"), ("fd00::1", 2222, "[fd00::1]:2222")],
 )
-def test_known_name(host: str, port: int, name: str) -> None:
+def test_known_hosts_name_is_lowercase_with_a_nondefault_port(
+    host: str, port: int, name: str
+) -> None:
     assert known_hosts_name(host, port) == name
 
 
@@ -147,7 +151,9 @@ def test_known_name(host: str, port: int, name: str) -> None:
         (None, A, "is not in FILE"),
     ],
 )
-def test_strict(tmp_path: Path, text: str | None, key: HostKey, refusal: str) -> None:
+def test_strict_mode_accepts_only_known_unrevoked_keys(
+    tmp_path: Path, text: str | None, key: HostKey, refusal: str
+) -> None:
     file = tmp_path / "known_hosts"
     if text is not None:
         file.write_text(text, encoding="latin-1")
@@ -186,7 +192,7 @@ def test_a_line_without_a_port_counts_for_another_port(
         hosts.check("[host1]:2222", A)
 
 
-def test_what_is_accepted_is_remembered(tmp_path: Path) -> None:
+def test_accepted_key_is_recorded(tmp_path: Path) -> None:
     file = tmp_path / "deep" / "er" / "known_hosts"
     known = KnownHosts(file, accept_new=True)
     known.check("host1", A)
@@ -208,8 +214,8 @@ def test_new_key_gets_its_own_line_after_an_unfinished_one(tmp_path: Path) -> No
     assert file.read_text() == f"host1 ssh-ed255\nhost2 {LINE_A}\n"
 
 
-def test_a_disk_that_is_full_leaves_no_part_of_a_key(tmp_path: Path) -> None:
-    """It would be taken for another key, as if somebody pretended to be the host."""
+def test_full_disk_leaves_no_partial_key(tmp_path: Path) -> None:
+    """A partial key would look like a changed key, which suggests impersonation."""
     file = tmp_path / "known_hosts"
     file.write_text(f"host1 {LINE_A}\n")
     code = (
@@ -233,9 +239,7 @@ def test_a_disk_that_is_full_leaves_no_part_of_a_key(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("accept_new", [True, False])
-def test_a_file_that_cannot_be_read_or_written_is_told(
-    tmp_path: Path, accept_new: bool
-) -> None:
+def test_inaccessible_known_hosts_is_reported(tmp_path: Path, accept_new: bool) -> None:
     with pytest.raises(HostError, match="Is a directory") as caught:
         KnownHosts(tmp_path, accept_new=accept_new).check("host1", A)
     assert "ssh.known_hosts" in caught.value.hint
@@ -269,7 +273,7 @@ def test_parallel_writers_add_whole_lines(tmp_path: Path) -> None:
     assert sorted(lines) == sorted(f"host{n} {LINE_A}" for n in range(40))
 
 
-def test_a_writer_waits_for_the_other_and_looks_again(tmp_path: Path) -> None:
+def test_writer_waits_for_the_lock_and_rereads_the_file(tmp_path: Path) -> None:
     file = tmp_path / "known_hosts"
     with file.open("a") as held:
         fcntl.flock(held, fcntl.LOCK_EX)
@@ -338,9 +342,7 @@ def test_a_revoked_key_is_refused(ground: Ground, sshd: Sshd) -> None:
 
 
 @pytest.mark.parametrize("kind", ["rsa", "ecdsa", "ed25519"])
-def test_a_host_with_several_keys_is_asked_for_the_one_on_file(
-    ground: Ground, kind: str
-) -> None:
+def test_known_key_type_is_requested_from_the_host(ground: Ground, kind: str) -> None:
     keys = {
         kind: ground.keygen(f"host_{kind}", kind)
         for kind in ("rsa", "ecdsa", "ed25519")

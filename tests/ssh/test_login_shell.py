@@ -1,5 +1,4 @@
-"""Login shells as people have them: their start-up files print something, they are no
-sh, or they run nothing."""
+"""Login shells that print at startup, are not POSIX shells, or run no commands."""
 
 from __future__ import annotations
 
@@ -20,8 +19,8 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.sshd
 
-# A greeting, the title of a terminal (without a new line at its end), a common
-# complaint, and the commands themselves.
+# A greeting, a common error message, and output without a trailing newline, such as a
+# terminal title. One test also enables command tracing.
 NOISY = """\
 echo Welcome to this host
 echo 'stdin: is not a tty; not in the sudoers file' >&2
@@ -58,14 +57,14 @@ def cases(shells: list[str]) -> list[object]:
 
 def path_of(shell: str) -> str:
     if not shutil.which(shell):
-        install(SHELLS)  # all at once: apt takes seconds each time
+        install(SHELLS)  # install all, since each apt call takes seconds
     path = shutil.which(shell)
     assert path
     return path
 
 
 @pytest.mark.parametrize("shell", cases(SHELLS[:3]))
-def test_only_the_script_is_heard(ground: Ground, shell: str) -> None:
+def test_startup_file_output_is_discarded(ground: Ground, shell: str) -> None:
     rc = NOISY if shell == "fish" else f"{NOISY}set -x\n"
     server = ground.sshd(shell=path_of(shell), rc=rc)
     payload = random.Random(0).randbytes(3_000_000)
@@ -88,7 +87,9 @@ def test_only_the_script_is_heard(ground: Ground, shell: str) -> None:
 
 @pytest.mark.parametrize("shell", cases(SHELLS))
 @pytest.mark.parametrize("mode", ["free", "asks"])
-def test_sudo_is_not_confused(ground: Ground, shell: str, mode: str) -> None:
+def test_sudo_works_with_a_noisy_login_shell(
+    ground: Ground, shell: str, mode: str
+) -> None:
     sudo = Sudo(
         ground,
         shell=path_of(shell),
@@ -104,7 +105,7 @@ def test_sudo_is_not_confused(ground: Ground, shell: str, mode: str) -> None:
     assert (done.stdout, done.stderr) == ("\0".join([*ODD, "payload"]), "err\n")
 
 
-def test_refusal_of_sudo_is_told_without_the_noise(ground: Ground) -> None:
+def test_sudo_error_omits_startup_file_output(ground: Ground) -> None:
     sudo = Sudo(ground, shell=path_of("bash"), rc=NOISY)
     with (
         sudo.mode("asks") as fleet,
@@ -114,7 +115,7 @@ def test_refusal_of_sudo_is_told_without_the_noise(ground: Ground) -> None:
 
 
 @pytest.mark.parametrize("user", ["root", "operator"])
-def test_a_login_that_runs_no_commands(ground: Ground, user: str) -> None:
+def test_nologin_shell_is_reported(ground: Ground, user: str) -> None:
     server = ground.sshd(shell="/usr/sbin/nologin")
     with (
         ground.fleet(server.port, user=user) as fleet,
@@ -129,7 +130,7 @@ def test_a_login_that_runs_no_commands(ground: Ground, user: str) -> None:
     assert "shell" in caught.value.hint
 
 
-def test_quotes_that_every_shell_reads_the_same_way() -> None:
+def test_command_line_quoting_is_portable_across_shells() -> None:
     words = ["=a", "it's", "a\\b", "x\ny!"]
     start = "exec '=a' 'it'\"'\"'s' 'a'\\\\'b' "
     assert command_line(words) == f"{start}'x\ny!'"

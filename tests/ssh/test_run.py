@@ -1,4 +1,4 @@
-"""Host.run: scripts, arguments, stdin, output, time and errors, through a real sshd."""
+"""Host.run through a real sshd: arguments, streams, timeouts and errors."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.sshd
 
 MB = 1_000_000
-# the sshd above: its child `timeout` is our parent
+# Find the PID of the sshd session, which is the parent of the script's parent,
+# `timeout`.
 SESSION = 'session=$(cut -d" " -f4 "/proc/$PPID/stat")'
 
 arguments = st.lists(
@@ -59,7 +60,7 @@ arguments = st.lists(
 
 
 def assert_gone(pid: str) -> None:
-    """That it is no more, or but a zombie that waits for its parent."""
+    """Assert that the process exits, even if it remains as a zombie."""
     deadline = time.monotonic() + 2
     stat = Path(f"/proc/{pid}/stat")
     while time.monotonic() < deadline:
@@ -76,7 +77,7 @@ def host(fleet: Fleet) -> Host:
 
 @given(args=arguments)
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_arguments_arrive_unharmed(host: Host, args: list[str]) -> None:
+def test_arguments_arrive_intact(host: Host, args: list[str]) -> None:
     out = host.run('printf "%s\\0" "$#" "$@"', *args).stdout
     assert out.split("\0")[:-1] == [str(len(args)), *args]
 
@@ -129,7 +130,7 @@ def test_error_has_the_last_lines_of_the_script(
     assert (caught.value.host, caught.value.exit_code) == ("m1", 4)
 
 
-def test_unchecked_an_exit_status_is_an_answer(host: Host) -> None:
+def test_unchecked_run_returns_the_exit_status(host: Host) -> None:
     assert host.run("echo x; exit 3", check=False).rc == 3
 
 
@@ -143,7 +144,7 @@ def test_unchecked_an_exit_status_is_an_answer(host: Host) -> None:
     ],
     ids=["empty", "line", "large", "chunks"],
 )
-def test_stdin_arrives_whole(host: Host, stdin: bytes | list[bytes]) -> None:
+def test_stdin_arrives_intact(host: Host, stdin: bytes | list[bytes]) -> None:
     whole = stdin if isinstance(stdin, bytes) else b"".join(stdin)
     assert (
         host.run("sha256sum", stdin=stdin).stdout.split()[0]
@@ -151,7 +152,7 @@ def test_stdin_arrives_whole(host: Host, stdin: bytes | list[bytes]) -> None:
     )
 
 
-def test_nothing_blocks_when_all_three_streams_are_larger_than_any_window(
+def test_streams_larger_than_the_window_do_not_deadlock(
     host: Host,
 ) -> None:
     def chunks() -> Iterator[bytes]:
@@ -170,20 +171,20 @@ def test_nothing_blocks_when_all_three_streams_are_larger_than_any_window(
 def test_large_output_takes_no_quadratic_time(host: Host) -> None:
     start = time.monotonic()
     assert len(host.run("head -c 30000000 /dev/zero").stdout) == 30 * MB
-    assert time.monotonic() - start < 10  # Connection.run: more than a minute
+    assert time.monotonic() - start < 10  # Fabric's run() takes over a minute
 
 
-def test_a_connection_outlives_the_point_where_paramiko_wants_new_keys(
+def test_paramiko_does_not_initiate_rekeying(
     host: Host, sshd: Sshd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # in truth 512 MiB
+    # The real limit is 512 MiB.
     monkeypatch.setattr("paramiko.packet.Packetizer.REKEY_BYTES", 1 * MB)
     for _ in range(4):
         assert len(host.run("head -c 5000000 /dev/zero").stdout) == 5 * MB
     assert sshd.log.count("SSH2_MSG_KEXINIT received") == 1
 
 
-def test_new_keys_that_the_host_asks_for(ground: Ground) -> None:
+def test_rekeying_by_the_server_works(ground: Ground) -> None:
     server = ground.sshd("RekeyLimit 3M")
     with ground.fleet(server.port) as fleet:
         for _ in range(4):
@@ -194,7 +195,7 @@ def test_new_keys_that_the_host_asks_for(ground: Ground) -> None:
     assert server.log.count("SSH2_MSG_KEXINIT received") > 5
 
 
-def test_command_may_end_before_it_reads_all_of_stdin(host: Host) -> None:
+def test_command_may_exit_before_it_reads_all_of_stdin(host: Host) -> None:
     def endless() -> Iterator[bytes]:
         while True:
             yield b"x" * MB
@@ -219,14 +220,14 @@ def test_error_in_the_source_of_stdin_is_raised(host: Host) -> None:
     assert host.run("echo again").stdout == "again\n"
 
 
-def test_what_an_argument_cannot_carry_is_a_bug_of_ours(host: Host) -> None:
+def test_nul_or_oversized_argument_raises_value_error(host: Host) -> None:
     for bad in ("a\0b", "x" * 131_000, "'" * 30_000):
         with pytest.raises(ValueError, match=r"stdin"):
             host.run("true", bad)
     assert host.run('echo "${#1}"', "x" * 130_000).stdout == "130000\n"
 
 
-def test_time_is_up_on_the_host_as_well(host: Host, tmp_path: Path) -> None:
+def test_timeout_kills_the_processes_on_the_host(host: Host, tmp_path: Path) -> None:
     script = 'echo $$ > "$1"; sleep 60 & echo $! >> "$1"; echo at work >&2; wait'
     start = time.monotonic()
     with pytest.raises(
@@ -234,7 +235,7 @@ def test_time_is_up_on_the_host_as_well(host: Host, tmp_path: Path) -> None:
     ) as caught:
         host.run(script, str(tmp_path / "pids"), timeout=0.5, check=False)
     assert time.monotonic() - start < 2
-    assert "command_timeout" not in caught.value.hint  # it would have no effect
+    assert "command_timeout" not in caught.value.hint  # it does not apply here
     for pid in (tmp_path / "pids").read_text().split():
         assert_gone(pid)
 
@@ -247,7 +248,7 @@ def test_script_that_ignores_sigterm_is_killed(
         host.run("trap '' TERM; while :; do sleep 1; done", timeout=0.3)
 
 
-def test_a_host_that_hangs_is_given_up(
+def test_hung_host_times_out_and_is_reconnected(
     host: Host, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(sudo, "GRACE", 0.2)
@@ -261,7 +262,7 @@ def test_a_host_that_hangs_is_given_up(
                 timeout=0.4,
             )
         assert time.monotonic() - start < 2
-        assert "command_timeout" not in caught.value.hint  # it would have no effect
+        assert "command_timeout" not in caught.value.hint  # it does not apply here
         with pytest.raises(HostError, match=r"^m1: no answer within 0.6 s$"):
             endless = (b"x" * MB for _ in range(1000))
             host.run(
@@ -270,7 +271,7 @@ def test_a_host_that_hangs_is_given_up(
                 timeout=0.4,
                 stdin=endless,
             )
-        # the first connection was not used again
+        # The first connection was not reused.
         assert len(set(frozen.read_text().split())) == 2
     finally:
         for pid in frozen.read_text().split():
@@ -287,8 +288,8 @@ def impatient(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]
         yield fleet["m1"]
 
 
-# Each takes more than twice the limit. The input fits into SSH's window, so it is all
-# sent at once, and only the host's acknowledgements show that it moves.
+# Each takes more than twice the timeout. The input fits into the SSH window and is sent
+# at once, so only the host's acknowledgments show progress.
 SLOW = {
     "down": ("for _ in $(seq 12); do head -c 150000 /dev/zero; sleep 0.2; done", 0),
     "up": ("for _ in $(seq 12); do head -c 150000 >/dev/null; sleep 0.2; done", 12),
@@ -296,7 +297,7 @@ SLOW = {
 
 
 @pytest.mark.parametrize(("script", "pieces"), SLOW.values(), ids=SLOW.keys())
-def test_a_transfer_goes_on_while_bytes_move(
+def test_slow_transfer_continues_while_it_makes_progress(
     impatient: Host, script: str, pieces: int
 ) -> None:
     data = bytes(150_000 * pieces)
@@ -306,8 +307,8 @@ def test_a_transfer_goes_on_while_bytes_move(
     )
 
 
-def test_a_transfer_ends_when_no_byte_moves(impatient: Host) -> None:
-    """The time for the host's work is given only once all input is sent."""
+def test_stalled_transfer_times_out(impatient: Host) -> None:
+    """The extra time for work on the host applies only after all input is sent."""
     with_work = TimeoutPolicy(extra=20, is_transfer=True)
     for stdin, limit in (
         (b"", TimeoutPolicy.for_transfer()),
@@ -322,7 +323,7 @@ def test_a_transfer_ends_when_no_byte_moves(impatient: Host) -> None:
     assert done.stdout == "1000000\n"
 
 
-def test_the_usual_limit_names_its_setting(impatient: Host) -> None:
+def test_default_timeout_hint_mentions_its_setting(impatient: Host) -> None:
     with pytest.raises(HostError, match=" 1 s") as caught:
         impatient.run("sleep 5")
     assert "ssh.command_timeout" in caught.value.hint
@@ -336,7 +337,7 @@ def test_output_of_a_background_process_is_read_to_its_end(
         host.run("sleep 3 & echo ended", timeout=0.3)
 
 
-def test_output_that_cannot_be_read_is_not_cut_short() -> None:
+def test_read_error_is_raised_instead_of_truncating_output() -> None:
     from etcdops.remote.ssh.connection import OutputReader
 
     def broken(size: int) -> bytes:
@@ -347,7 +348,7 @@ def test_output_that_cannot_be_read_is_not_cut_short() -> None:
 
 
 @pytest.mark.parametrize("sessions", [1, 2])
-def test_more_sessions_than_sshd_allows_on_one_connection(
+def test_exceeding_max_sessions_opens_more_connections(
     ground: Ground, sessions: int
 ) -> None:
     server = ground.sshd(f"MaxSessions {sessions}")
@@ -355,8 +356,7 @@ def test_more_sessions_than_sshd_allows_on_one_connection(
         host = fleet["m1"]
 
         def nested(depth: int) -> Iterator[bytes]:
-            """The input of a command, which comes from another command on the same
-            host."""
+            """Yield input that is produced by a second command on the same host."""
             yield (
                 host.run("cat", stdin=nested(depth - 1)).stdout.encode()
                 if depth
@@ -374,7 +374,7 @@ def test_more_sessions_than_sshd_allows_on_one_connection(
         assert not any(transport.is_active() for transport in transports)
 
 
-def test_no_session_at_all(ground: Ground) -> None:
+def test_refused_session_is_reported(ground: Ground) -> None:
     with (
         ground.fleet(ground.sshd("MaxSessions 0").port) as fleet,
         pytest.raises(HostError, match="refused to open a session"),
@@ -382,7 +382,7 @@ def test_no_session_at_all(ground: Ground) -> None:
         fleet["m1"].run("true")
 
 
-def test_a_connection_that_breaks_right_after_a_command(
+def test_disconnect_after_a_command_keeps_its_result(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def cannot_send(channel: Channel) -> None:
@@ -411,7 +411,7 @@ def test_many_commands_leave_no_files_open(host: Host) -> None:
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-def test_importing_costs_nothing_until_a_host_is_used() -> None:
+def test_import_does_not_load_the_ssh_libraries() -> None:
     code = (
         "import etcdops.remote.ssh, sys; assert not {'fabric', 'paramiko', 'invoke'} &"
         " set(sys.modules)"
@@ -421,16 +421,16 @@ def test_importing_costs_nothing_until_a_host_is_used() -> None:
     )
 
 
-def test_an_end_of_input_that_is_late_does_not_end_the_connection(
+def test_late_eof_does_not_break_the_connection(
     host: Host, sshd: Sshd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As on a busy machine, its thread stands still between making and sending it."""
+    """Under load, a thread can stall between building and sending the EOF message."""
 
     def shutdown_write(channel: Channel) -> None:
         with channel.lock:
             message = channel._send_eof()
         channel.status_event.wait(10)
-        time.sleep(0.3)  # for sshd to forget the channel
+        time.sleep(0.3)  # let sshd release the channel
         if message:
             channel.transport._send_user_message(message)
 

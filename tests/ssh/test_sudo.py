@@ -1,8 +1,6 @@
-"""Becoming root: by name, by number, by sudo without and with a password, and not at
-all.
+"""Becoming root: as uid 0, through sudo with or without a password, or failing to.
 
-A script plays sudo here: it stands first on the PATH of the login. The lab has the real
-one.
+These tests put a fake sudo first on the user's PATH. The lab tests use the real one.
 """
 
 from __future__ import annotations
@@ -53,7 +51,7 @@ def test_root_needs_no_sudo_under_any_name(sudo: Sudo, user: str) -> None:
     assert "--" not in sudo.calls.replace("-n -- env true", "")
 
 
-def test_sudo_without_a_password(sudo: Sudo) -> None:
+def test_passwordless_sudo_is_probed_once(sudo: Sudo) -> None:
     with sudo.mode("free") as fleet:
         done = fleet["m1"].run('echo "$HOME $1"; cat', "it's; $(id)", stdin=b"payload")
         fleet["m1"].run("true")
@@ -94,7 +92,7 @@ def test_input_waits_until_sudo_has_read_the_password(sudo: Sudo) -> None:
         assert fleet["m1"].run("cat").stdout == ""
 
 
-def test_a_password_is_asked_for_without_map_too(sudo: Sudo) -> None:
+def test_password_prompt_works_outside_a_parallel_call(sudo: Sudo) -> None:
     sudo.mode("asks")
     ask = Ask(PASSWORD)
     with sudo.fleet(ask) as fleet:
@@ -102,7 +100,7 @@ def test_a_password_is_asked_for_without_map_too(sudo: Sudo) -> None:
     assert len(ask.prompts) == 1
 
 
-def test_the_environment_goes_before_the_prompt(
+def test_password_variable_takes_precedence_over_the_prompt(
     sudo: Sudo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sudo.mode("asks")
@@ -133,7 +131,7 @@ def test_a_wrong_password_is_tried_once_for_each_host(
 
 
 @pytest.mark.parametrize("ask", [None, Ask("")])
-def test_nobody_to_ask(sudo: Sudo, ask: Ask | None) -> None:
+def test_missing_password_is_reported(sudo: Sudo, ask: Ask | None) -> None:
     sudo.mode("asks")
     [error, *_] = failures(sudo.fleet(ask))
     assert error.message == "sudo requires a password for operator"
@@ -186,7 +184,9 @@ def test_connection_is_closed_if_root_is_refused(sudo: Sudo) -> None:
         ),
     ],
 )
-def test_refusals(sudo: Sudo, mode: str, message: str, hint: str) -> None:
+def test_sudo_refusal_is_explained(
+    sudo: Sudo, mode: str, message: str, hint: str
+) -> None:
     sudo.mode(mode)
     ask = Ask(PASSWORD)
     [error, *_] = failures(sudo.fleet(ask))
@@ -195,7 +195,7 @@ def test_refusals(sudo: Sudo, mode: str, message: str, hint: str) -> None:
     assert len(ask.prompts) == (mode in {"asks-in-vain", "sudo-rs-never"})
 
 
-def test_no_sudo_at_all(ground: Ground) -> None:
+def test_missing_sudo_is_reported(ground: Ground) -> None:
     (ground.directory / "bin").mkdir()
     for name in ("id", "sh", "env"):
         (ground.directory / "bin" / name).symlink_to(Path("/usr/bin") / name)
@@ -209,7 +209,7 @@ def test_no_sudo_at_all(ground: Ground) -> None:
     assert "install sudo" in caught.value.hint
 
 
-def test_a_user_without_a_shell(ground: Ground, sshd: Sshd) -> None:
+def test_user_without_a_shell_is_reported(ground: Ground, sshd: Sshd) -> None:
     with (
         ground.fleet(sshd.port, user="ghost") as fleet,
         pytest.raises(HostError) as caught,

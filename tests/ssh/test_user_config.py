@@ -1,4 +1,4 @@
-"""~/.ssh/config: Include, and what each setting of ours leaves to it."""
+"""Reading ~/.ssh/config, including its Include directives and proxy settings."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def write(directory: Path, files: dict[str, str]) -> tuple[Path, Path]:
             {"home/config": "User a\n", "etc/ssh_config": "User b\n"},
             ["User a", "Host *", "User b"],
         ),
-        # the user's relative names come from ~/.ssh, the system's from /etc/ssh; a glob
-        # is sorted, none is fine
+        # Relative paths start at ~/.ssh for the user's file and at /etc/ssh for the
+        # system's. A glob is sorted, and may match nothing.
         (
             {
                 "home/config": "Include conf.d/* missing/*\nUser z",
@@ -43,7 +43,7 @@ def write(directory: Path, files: dict[str, str]) -> tuple[Path, Path]:
             {"etc/ssh_config": "include=extra", "etc/extra": "User b"},
             ["Host *", "User b", "Host *"],
         ),
-        # what follows an Include belongs to the section that the Include stands in
+        # Lines after an Include belong to the section that contains the Include.
         (
             {
                 "home/config": 'Host a\n  Include "FOLDER/x y" # comment\n  User u',
@@ -61,18 +61,18 @@ def write(directory: Path, files: dict[str, str]) -> tuple[Path, Path]:
         ),
     ],
 )
-def test_includes_are_put_in_place(
+def test_includes_are_expanded_in_place(
     tmp_path: Path, files: dict[str, str], lines: list[str]
 ) -> None:
     assert read_user_config(*write(tmp_path, files)).splitlines() == lines
 
 
-def test_a_file_that_includes_itself_is_told(tmp_path: Path) -> None:
+def test_recursive_include_is_reported(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="more than 16 levels of Include"):
         read_user_config(*write(tmp_path, {"home/config": "Include config"}))
 
 
-def test_a_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
+def test_unreadable_config_is_reported(tmp_path: Path) -> None:
     (tmp_path / "config").mkdir()
     with pytest.raises(UsageError, match=r"config: Is a directory"):
         read_user_config(tmp_path / "config", tmp_path / "none")
@@ -90,7 +90,7 @@ def test_a_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
         ("ProxyJump gw", "gw", None),
     ],
 )
-def test_first_proxy_setting_counts(
+def test_first_proxy_setting_wins(
     settings: str, jump: str | None, command: str | None
 ) -> None:
     first, *rest = settings.split("\n")
@@ -100,8 +100,8 @@ def test_first_proxy_setting_counts(
     assert (options.get("proxyjump"), options.get("proxycommand")) == (jump, command)
 
 
-# What each system and program writes. Fedora's files begin with a Match that paramiko
-# refuses, and end in an Include.
+# Settings that operating systems and other programs write. Fedora's start with a Match
+# that paramiko rejects, and contain an Include.
 FEDORA = (
     "Match final all\n\tInclude FOLDER/crypto-policies\n\tGSSAPIAuthentication"
     " yes\n\tForwardX11Trusted yes\n"
@@ -142,7 +142,7 @@ HOST = (
         ),
     ],
 )
-def test_ssh_and_paramiko_find_the_same(
+def test_ssh_and_paramiko_resolve_the_same_settings(
     user_config: Callable[[str], None],
     tmp_path: Path,
     text: str,
@@ -164,7 +164,7 @@ def test_ssh_and_paramiko_find_the_same(
     assert (options.get("identityagent") or "").endswith(wanted["identityagent"] or "")
 
 
-def test_ssh_says_itself_why_it_refuses_its_files(
+def test_config_error_from_ssh_is_passed_on(
     user_config: Callable[[str], None], request: pytest.FixtureRequest
 ) -> None:
     user_config("Host db1\n Port 22 # a comment\n Nonsense yes\n")
@@ -172,7 +172,7 @@ def test_ssh_says_itself_why_it_refuses_its_files(
         assert query_ssh("db1") is None
         return
     config = UserConfig()
-    for _ in range(2):  # the second connection gets the same answer
+    for _ in range(2):  # the second connection gets the same error
         with pytest.raises(UsageError) as caught:
             config.lookup("db1")
         assert str(caught.value).startswith("ssh rejected its configuration: /")
@@ -193,11 +193,13 @@ def test_ssh_says_itself_why_it_refuses_its_files(
         ("ssh://ops@db1:23", ("ops", "db1", 23)),
     ],
 )
-def test_parts_of_an_address(address: str, parts: tuple[str, str, int]) -> None:
+def test_address_is_split_into_user_host_and_port(
+    address: str, parts: tuple[str, str, int]
+) -> None:
     assert split_address(address) == parts
 
 
-def test_another_program_called_ssh_is_not_asked(
+def test_ssh_that_is_not_openssh_is_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "ssh").write_text("#!/bin/sh\necho 'Unknown option -G' >&2\nexit 1\n")

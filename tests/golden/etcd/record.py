@@ -1,10 +1,11 @@
-"""Record what real etcd releases answer: python tests/golden/etcd/record.py FOLDER
-VERSION...
+"""Record the responses of real etcd releases.
 
-FOLDER/VERSION holds etcd and etcdctl. Writes beside this file VERSION.flags, the names
-of etcd's flags, and VERSION.json: for each situation the answers and errors that
-files/etcd-status.sh would give, as ``etcd.parse_view`` takes them. Runs on loopback
-addresses only.
+Usage: python tests/golden/etcd/record.py DIRECTORY VERSION...
+
+DIRECTORY/VERSION must contain etcd and etcdctl. Two files are written next to this
+script. VERSION.flags lists etcd's flags. VERSION.json holds, for each situation, the
+responses and errors that files/etcd-status.sh would return, in the form that
+``parse_view`` accepts. Only loopback addresses are used.
 """
 
 from __future__ import annotations
@@ -31,8 +32,7 @@ QUOTA = 1 << 20
 
 
 class Cluster:
-    """Members 1 to 4 of one cluster, each on an address of its own; 4 is the learner
-    that comes later."""
+    """Members 1 to 4, each on its own address. Member 4 joins later as a learner."""
 
     def __init__(self, programs: Path, directory: Path) -> None:
         self.programs, self.directory = programs, directory
@@ -108,8 +108,7 @@ class Cluster:
 
 
 def shortened(text: str) -> str:
-    """Without all but the last of the retries that etcdctl logs, of which there can be
-    80."""
+    """Drop all but the last of the retries that etcdctl logs, which can be 80."""
     return "".join(text.splitlines(keepends=True)[-2:])
 
 
@@ -146,7 +145,7 @@ def record(cluster: Cluster) -> dict[str, dict[str, dict[str, str]]]:
     follower = next(number for number in (1, 2, 3) if number != leader)
     seen["leader"], seen["follower"] = cluster.ask(leader), cluster.ask(follower)
     add = ("member", "add", "etcd04", "--learner", f"--peer-urls=http://{NET}.4:2380")
-    # refused until all have been connected for 5 s
+    # etcd refuses this until all members have been connected for 5 s.
     wait(lambda: cluster.ctl(leader, *add).returncode == 0)
     seen["member added"] = cluster.ask(leader)
     cluster.start(4, members=(1, 2, 3, 4), state="existing")
@@ -167,7 +166,7 @@ def log(cluster: Cluster, number: int) -> bytes:
 
 
 def flags(program: Path) -> str:
-    """The names of the flags, as files/apply.sh finds them in the help."""
+    """Return the flag names from --help, parsed as files/apply.sh parses them."""
     done = subprocess.run([program, "--help"], capture_output=True, text=True, env=ENV)
     names = re.findall(r"^\s+--([a-z0-9-]+)", done.stdout + done.stderr, re.MULTILINE)
     return "".join(f"{name}\n" for name in sorted(set(names)))

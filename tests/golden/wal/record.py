@@ -1,8 +1,9 @@
-"""Makes the write-ahead logs of this folder anew: record.py FOLDER, where
-FOLDER/VERSION holds a release's programs.
+"""Regenerate the WAL files in this directory.
 
-Beside each log, which is without the zeros at its end: what `endpoint status` said of
-its member before it was killed.
+Usage: record.py DIRECTORY, where DIRECTORY/VERSION contains a release's binaries.
+
+Each WAL is stored without its trailing zeros. The JSON file next to it holds what
+`endpoint status` reported before the member was killed.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ URLS = {
 
 
 class Members:
-    """Members of one cluster, each of which can be killed and started again."""
+    """The members of a cluster, each of which can be killed and restarted."""
 
     def __init__(self, programs: Path, work: Path, names: str, *flags: str) -> None:
         self._programs, self._work, self._flags = programs, work, flags
@@ -68,7 +69,7 @@ class Members:
             self._running.pop(name).wait()
 
     def ctl(self, name: str, *words: str, stdin: bytes = b"") -> str:
-        """etcdctl through one member; '' when it failed."""
+        """Run etcdctl against one member and return its output, or '' on failure."""
         argv: list[str | Path] = [
             self._programs / "etcdctl",
             "--endpoints",
@@ -87,14 +88,13 @@ class Members:
             self.ctl(name, "put", f"key{n}", stdin=value)
 
     def copy(self, name: str, file: str) -> None:
-        """A snapshot of the member."""
+        """Save a compressed snapshot of the member."""
         path = self._work / file
         self.ctl(name, "--user=root:secret", "snapshot", "save", str(path))
         (HERE / f"{file}.db.xz").write_bytes(lzma.compress(path.read_bytes()))
 
     def save(self, file: str, name: str, **more: Any) -> None:
-        """The log of ``name``, once it has all that it was sent, and what it said of
-        itself."""
+        """Kill the member, and save its WAL and its last reported status."""
         status = json.loads(
             self._until(name, "endpoint", "status", "--write-out=json")
         )[0]["Status"]
@@ -145,10 +145,10 @@ def main(directory: Path) -> None:
         with members(directory / version, "a") as one:
             requests_of_clients(one, f"clients-{version.rpartition('.')[0]}")
     newest = directory / "3.6.16"
-    with members(newest, "a") as one:  # 64 MB and a little
+    with members(newest, "a") as one:  # just over 64 MB
         one.fill("a", 55, b"x" * 1_300_000)
         one.save("segments", "a")
-    # a leader's entries that nobody else got, and that the next one's replace
+    # The leader's unreplicated entries are overwritten by the next leader.
     with members(newest, "abc") as three:
         three.fill("a", 3)
         leader = next(name for name in "abc" if _leads(three, name))
@@ -161,7 +161,7 @@ def main(directory: Path) -> None:
         three.start(leader)
         three.save("overwritten", leader)
     few = ("--snapshot-count=10", "--snapshot-catchup-entries=5")
-    # a member that was away so long that it was sent a snapshot
+    # A member falls so far behind that it is sent a snapshot.
     with members(newest, "abc", *few) as three:
         three.kill("c")
         three.fill("a", 60)
@@ -181,9 +181,9 @@ put /never here
 
 
 def requests_of_clients(one: Members, file: str) -> None:
-    """One request of each kind that clients send, by two users; some change nothing.
+    """Send one client request of each kind, as two users. Some change nothing.
 
-    The file says what each was, in order, with the revision that the cluster had then.
+    The JSON file lists the requests in order, with the revision after each.
     """
     for words in (
         "user add root:secret",

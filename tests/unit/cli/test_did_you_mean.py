@@ -1,4 +1,4 @@
-"""What is answered to words that are no task or flag: the one command that does it."""
+"""Suggestions for unknown tasks, flags and arguments."""
 
 from __future__ import annotations
 
@@ -41,15 +41,13 @@ HARMFUL = {name for name in TASKS if is_destructive(tasks.ns[name])}
         ("xyzzy", ""),
     ],
 )
-def test_a_word_that_people_know_is_answered_with_the_command(
-    typed: str, command: str
-) -> None:
+def test_task_synonym_suggests_the_command(typed: str, command: str) -> None:
     answer = did_you_mean.hint_for_task(typed)
     assert command in answer
     assert bool(command) == bool(answer)
 
 
-def test_the_table_names_real_tasks_and_no_word_twice() -> None:
+def test_synonyms_are_unique_and_refer_to_real_tasks() -> None:
     commands = " ".join(did_you_mean.TASK_SYNONYMS)
     named = set(re.findall(r"\binv ([a-z][\w.-]*)", commands))
     assert named <= TASKS
@@ -74,7 +72,7 @@ def test_the_table_names_real_tasks_and_no_word_twice() -> None:
         ("remove-all-members", []),
     ],
 )
-def test_a_task_that_may_harm_is_only_guessed_if_one_letter_is_wrong(
+def test_destructive_task_is_suggested_only_for_a_typo(
     typed: str, similar: list[str]
 ) -> None:
     assert did_you_mean.similar(typed, sorted(TASKS), HARMFUL) == similar
@@ -93,7 +91,7 @@ def test_a_task_that_may_harm_is_only_guessed_if_one_letter_is_wrong(
         ("", False),
     ],
 )
-def test_a_slip_is_one_letter(typed: str, is_typo: bool) -> None:
+def test_typo_is_a_single_edit(typed: str, is_typo: bool) -> None:
     assert did_you_mean.is_typo(typed, "restore") == is_typo
 
 
@@ -109,7 +107,7 @@ def test_a_slip_is_one_letter(typed: str, is_typo: bool) -> None:
         (["export", "/app/"], "inv get /app/ --prefix --json"),
     ],
 )
-def test_words_of_etcdctl_are_answered_with_our_task_and_its_own(
+def test_etcdctl_command_suggests_a_task_or_the_passthrough(
     typed: list[str], answer: str
 ) -> None:
     assert answer in did_you_mean.hint_for_task(*typed)
@@ -119,7 +117,7 @@ def test_words_of_etcdctl_are_answered_with_our_task_and_its_own(
     "typed",
     ["alarm disarm", "auth disable", "member remove etcd03", "compaction 5"],
 )
-def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
+def test_suggestion_never_bypasses_the_safety_checks(typed: str) -> None:
     assert "inv etcdctl" not in did_you_mean.hint_for_task(*typed.split())
 
 
@@ -147,8 +145,8 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
         ("init", "--cluster-name", "b", "inv init ADDRESS ... --name=b"),
         ("restore-keys", "--key", "/a", "inv restore-keys /a"),
         ("restore", "--from", "a.db", "inv restore a.db"),
-        ("watch", "--key", "/a", ""),  # not that of ssh
-        ("deploy", "--limit", "etcd02", ""),  # as Ansible has it
+        ("watch", "--key", "/a", ""),  # not the SSH key
+        ("deploy", "--limit", "etcd02", ""),  # Ansible's flag
         ("get", "--user", "root:secret", "inv config auth.user root; you will then be"),
         ("deploy", "--bogus", "", ""),
         (
@@ -166,7 +164,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
         ("logs", "--grep", "it's", "grep 'it'\\''s'"),
     ],
 )
-def test_a_flag_that_people_know_is_answered(
+def test_familiar_flag_gets_a_suggestion(
     task: str, flag: str, value: str, answer: str
 ) -> None:
     given = plain(did_you_mean.hint_for_flag(task, flag, value))
@@ -185,7 +183,7 @@ def test_a_flag_that_people_know_is_answered(
         ("members", "xyzzy", ""),
     ],
 )
-def test_a_word_that_a_task_does_not_take_is_answered(
+def test_unexpected_argument_gets_a_suggestion(
     task: str, word: str, answer: str
 ) -> None:
     given = did_you_mean.hint_for_argument(task, word)
@@ -213,7 +211,7 @@ def test_a_word_that_a_task_does_not_take_is_answered(
         ("deploy", "--bogus", "1", ""),
     ],
 )
-def test_a_flag_for_what_config_yaml_says_is_answered_with_the_setting(
+def test_flag_for_a_config_key_suggests_the_setting(
     task: str, flag: str, value: str, setting: str
 ) -> None:
     assert did_you_mean.setting_for(task, flag, value) == setting
@@ -234,7 +232,9 @@ NUMBERS = {"keep", "last", "daily", "port", "command_timeout"}
 
 
 @pytest.mark.parametrize("setting", SETTINGS)
-def test_inv_config_takes_each_setting(tmp_path: Path, setting: str) -> None:
+def test_inv_config_accepts_every_suggested_setting(
+    tmp_path: Path, setting: str
+) -> None:
     path = tmp_path / "config.yaml"
     members = "members: [{name: a, address: 192.0.2.1}]\n"
     path.write_text(f"cluster: {{name: a, version: 3.6.14}}\n{members}")
@@ -247,7 +247,7 @@ def test_inv_config_takes_each_setting(tmp_path: Path, setting: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["90d", "5m", "a b", "-1"])
-def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
+def test_suggestion_never_has_a_value_that_config_rejects(
     tmp_path: Path, value: str
 ) -> None:
     path = tmp_path / "config.yaml"
@@ -262,12 +262,12 @@ def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
     assert len(commands) > 15
     for command in commands:
         _, _, key, *_, typed = shlex.split(command)
-        if not re.search("[A-Z]", typed):  # else it is a placeholder
+        if not re.search("[A-Z]", typed):  # uppercase marks a placeholder
             assert value in typed
             assert Draft.read(path).with_typed(key, typed).config
 
 
-def test_a_word_in_the_explanation_of_a_task() -> None:
+def test_tasks_are_found_by_a_rare_word_in_their_help() -> None:
     texts = {"a": "Copies it to Patroni.", "b": "Patronis.", "c": "", "d": "a word"}
     assert did_you_mean.tasks_mentioning("patroni", texts) == ["a", "b"]
     assert (

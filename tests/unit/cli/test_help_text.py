@@ -1,4 +1,4 @@
-"""What --help prints for a task."""
+"""The --help output of tasks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.unit.only_parses import OnlyParses
         ("lab.up", "[--hosts=N]"),
     ],
 )
-def test_usage_says_what_stands_for_each_value(
+def test_usage_shows_a_placeholder_for_each_value(
     task: str,
     shown: str,
     monkeypatch: pytest.MonkeyPatch,
@@ -56,7 +56,7 @@ def test_each_flag_has_one_name_and_the_kind_of_its_value(
 
 
 @pytest.mark.parametrize("task", sorted(tasks.ns.task_names))
-def test_a_task_has_an_example_and_the_parser_takes_each(
+def test_every_task_has_examples_that_parse(
     task: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def tasks_in(words: list[str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""A link to the manual is short, and leads to its text."""
+"""Links to the manual are short and resolve to the right section."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ end
 """
 
 
-def test_an_installed_program_names_a_command_that_prints_the_section(
+def test_installed_program_links_through_the_help_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     installed = shutil.copytree(program_name.MANUAL_DIR, tmp_path / PIPX)
@@ -38,7 +38,7 @@ def test_an_installed_program_names_a_command_that_prints_the_section(
     monkeypatch.chdir(tmp_path)
     shown = with_typed_name("docs/night.md#check-data")
     assert shown == "etcdops help docs/night.md#check-data"
-    assert with_typed_name(shown) == shown  # as for the last errors of upkeep
+    assert with_typed_name(shown) == shown  # upkeep's errors are rendered twice
     with pytest.raises(SystemExit) as end:
         Inv().run(shlex.split(shown))
     printed = capsys.readouterr().out
@@ -47,7 +47,7 @@ def test_an_installed_program_names_a_command_that_prints_the_section(
     assert printed in (installed / "night.md").read_text()
 
 
-def test_a_short_path_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_short_manual_path_is_shown_as_a_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(paths.ROOT / "tests")
     assert with_typed_name("see docs/night.md") == "see ../docs/night.md"
 
@@ -70,7 +70,7 @@ def test_a_section_has_its_subsections(anchor: str, first: int, last: int) -> No
 @pytest.mark.parametrize(
     ("link", "way"), [("nite.md", "night.md"), ("night.md#no", "inv help night.md")]
 )
-def test_a_wrong_link_names_the_way(link: str, way: str) -> None:
+def test_invalid_link_gets_a_hint(link: str, way: str) -> None:
     with pytest.raises(UsageError) as caught:
         manual.read(link)
     assert way in caught.value.hint

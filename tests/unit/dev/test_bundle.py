@@ -1,4 +1,4 @@
-"""The decisions of dev.bundle. tests/lab/test_single_file*.py run its result."""
+"""The logic of dev.bundle. tests/lab/test_single_file*.py run the built file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When dev.mutants fails."""
+"""The conditions under which dev.mutants fails."""
 
 from __future__ import annotations
 
@@ -18,5 +18,7 @@ from tests.mutants.verdict import complaints
         (0, [], [], "x", ["no function has a name that begins with 'x'"]),
     ],
 )
-def test_the_verdict(mutants, survivors, explained, only, expected):
+def test_verdict_reports_low_scores_and_mismatched_explanations(
+    mutants, survivors, explained, only, expected
+):
     assert list(complaints(mutants, survivors, explained, only)) == expected

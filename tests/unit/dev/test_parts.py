@@ -1,4 +1,4 @@
-"""The slow tests in parts: each is in one, and no part is too long."""
+"""Splitting the slow tests into parts of limited duration."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_no_part_is_too_long(packed: list[dict[str, int]]) -> None:
     assert longest <= MAX_PART_SECONDS, "raise PARTS in dev/parts.py"
 
 
-def test_every_part_has_kills(packed: list[dict[str, int]]) -> None:
+def test_every_part_includes_crash_matrix_cases(packed: list[dict[str, int]]) -> None:
     for part in packed:
         assert CRASH_MATRIX in parts.by_file(part)
 
@@ -95,6 +95,6 @@ def test_one_worker_runs_a_whole_file() -> None:
 
 
 @pytest.mark.parametrize("text", ["0/8", "9/8", "2", "2/0", "a/b", "2/8 ", "-1/8"])
-def test_there_is_no_such_part(text: str) -> None:
+def test_invalid_part_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="there is no part"):
         Part.parse(text)

@@ -1,5 +1,4 @@
-"""dev.releases: which releases are new, what it says of them, and the official sums
-that it adds."""
+"""dev.releases finds new etcd releases, compares them and adds their checksums."""
 
 from __future__ import annotations
 
@@ -37,11 +36,13 @@ PUBLISHED = {
         (["3.7.4", "3.8.1"], {"3.7.4": "3.7.3", "3.8.1": "3.7.3"}),
     ],
 )
-def test_what_is_new(published: list[str], new: dict[str, str]) -> None:
+def test_new_stable_releases_are_paired_with_a_baseline(
+    published: list[str], new: dict[str, str]
+) -> None:
     assert releases.newer_than(NEWEST, published) == new
 
 
-def test_the_differences_name_the_files_to_look_at() -> None:
+def test_differences_list_added_and_removed_items() -> None:
     before = {"flag": {"--a '1'", "--b"}, "metric": {"etcd_a"}, "message": {"damaged"}}
     after = {"flag": {"--a '2'", "--b"}, "metric": {"etcd_a"}, "message": set[str]()}
     assert [
@@ -59,7 +60,7 @@ def test_the_table_gets_the_new_releases() -> None:
     assert '"3.7": "3.7.99"' in releases.with_newest(table, {"3.7.99": old})
 
 
-def test_the_scripts_have_their_messages() -> None:
+def test_host_scripts_contain_the_listed_etcd_messages() -> None:
     for script, texts in messages.IN_SCRIPTS.items():
         code = paths.script(script).read_text()
         assert [text for text in texts if text not in code] == []
@@ -67,7 +68,7 @@ def test_the_scripts_have_their_messages() -> None:
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[str]:
-    """Release pages with SHA256SUMS."""
+    """The URL template of a local server with a SHA256SUMS for each release."""
     for version, architectures in PUBLISHED.items():
         (tmp_path / "site" / version).mkdir(parents=True)
         lines = [

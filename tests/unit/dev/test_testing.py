@@ -1,4 +1,4 @@
-"""inv test: which tests run on which machine, and what becomes of one that fails."""
+"""inv test: which tests it selects on each machine, and how it retries failures."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NOT_SLOW = f"not {IS_SLOW}"
 
 @dataclass
 class Pytest:
-    """Stands for pytest. ``fails`` says how often each test fails."""
+    """A fake pytest. ``fails`` maps each test to the number of times that it fails."""
 
     machine: Machine = DEBIAN
     fails: dict[str, int] = field(default_factory=dict)
@@ -62,13 +62,13 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> Pytest:
     return fake
 
 
-def test_every_folder_of_tests_is_a_tier() -> None:
+def test_every_test_directory_is_a_tier() -> None:
     files = (ROOT / "tests").rglob("test_*.py")
     directories = {file.relative_to(ROOT).parts[1] for file in files}
     assert directories == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}
 
 
-def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
+def test_default_run_reports_its_duration_and_the_other_tiers(
     run: Run, fake: Pytest, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert testing.test(run, "", "") == 0
@@ -107,7 +107,7 @@ def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
         ("chaos", ["tests/lab/test_a.py"], ["-m", IS_SLOW, "tests/lab/test_a.py"]),
     ],
 )
-def test_what_pytest_gets(
+def test_tier_and_extra_arguments_are_passed_to_pytest(
     run: Run, fake: Pytest, tier: str, words: list[str], arguments: list[str]
 ) -> None:
     run.words = tuple(words)
@@ -115,14 +115,16 @@ def test_what_pytest_gets(
     assert fake.calls == [arguments]
 
 
-def test_the_tier_lab_has_workers(run: Run, fake: Pytest) -> None:
+def test_lab_tier_runs_in_parallel(run: Run, fake: Pytest) -> None:
     testing.test(run, "lab", "")
     ((_, *arguments),) = fake.calls
     assert arguments == ["tests/lab", "-m", NOT_SLOW, *PARALLEL_OPTIONS]
 
 
 @pytest.mark.parametrize(("tier", "part"), [("fast", ""), ("", "9/8"), ("lab", "1/8")])
-def test_wrong_flags(run: Run, fake: Pytest, tier: str, part: str) -> None:
+def test_invalid_tier_or_part_is_rejected(
+    run: Run, fake: Pytest, tier: str, part: str
+) -> None:
     with pytest.raises(UsageError):
         testing.test(run, tier, part)
     assert fake.calls == []
@@ -142,11 +144,13 @@ def test_wrong_flags(run: Run, fake: Pytest, tier: str, part: str) -> None:
         ),
     ],
 )
-def test_what_is_left_out(machine: Machine, marks: list[str]) -> None:
+def test_skipped_marks_depend_on_the_machine(
+    machine: Machine, marks: list[str]
+) -> None:
     assert [tests.mark for tests in needs.skipped_tests(machine)] == marks
 
 
-def test_an_ordinary_user_is_told_what_is_left_out(
+def test_skipped_tests_are_reported_to_a_non_root_user(
     run: Run, fake: Pytest, capsys: pytest.CaptureFixture[str]
 ) -> None:
     fake.machine = USER
@@ -166,7 +170,7 @@ def test_a_run_of_only_real_hosts_is_refused_without_root(
     assert fake.calls == []
 
 
-def test_the_commit_chooses_the_part_and_the_kills(
+def test_commit_selects_the_part_and_the_crash_seed(
     run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(testing, "_commit", lambda: 5 * PARTS + 2)
@@ -197,7 +201,7 @@ def test_slow_tier_rotates_cases_and_seeds_by_commit(
     ids=["unsteady", "fails again", "too many"],
 )
 @pytest.mark.parametrize(("tier", "part"), [("", "1/8"), ("lab", "")])
-def test_a_test_with_faults_that_fails_runs_once_more_alone(
+def test_failed_host_test_is_retried_once_in_isolation(
     run: Run,
     fake: Pytest,
     capsys: pytest.CaptureFixture[str],
@@ -214,7 +218,7 @@ def test_a_test_with_faults_that_fails_runs_once_more_alone(
     assert named == (again if code == 0 else [])
 
 
-def test_a_part_that_may_have_stopped_early_is_not_tried_again(
+def test_part_that_may_have_stopped_early_is_not_retried(
     run: Run, fake: Pytest
 ) -> None:
     run.words = ("-x",)

@@ -1,4 +1,4 @@
-"""No run advises itself."""
+"""A run never suggests the command that is already running."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from etcdops.output.circular_hints import FALLBACK_HINT, remove_circular_hints
         ),
     ],
 )
-def test_a_hint_that_names_the_running_command_is_left_out(
+def test_hint_for_the_running_command_is_removed(
     monkeypatch: pytest.MonkeyPatch, typed: str, line: str, shown: str
 ) -> None:
     monkeypatch.setattr("sys.argv", ["inv", *typed.split()])
@@ -45,14 +45,14 @@ def test_a_hint_that_names_the_running_command_is_left_out(
         ("recover", "it is down; repeat: `inv recover`"),
     ],
 )
-def test_other_hints_stay(
+def test_other_hints_are_kept(
     monkeypatch: pytest.MonkeyPatch, typed: str, line: str
 ) -> None:
     monkeypatch.setattr("sys.argv", ["inv", *typed.split()])
     assert remove_circular_hints(line) == line
 
 
-def test_no_line_of_a_run_has_it_and_an_error_names_a_way_out(
+def test_reporter_removes_circular_hints_and_adds_a_fallback(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sys.argv", ["inv", "start"])

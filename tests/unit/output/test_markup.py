@@ -54,7 +54,7 @@ INV = re.compile(rf"(?<![\w/.-])inv [a-z{VALUE}-]")
         ("until `inv start` runs", [("until `inv start` runs", "")]),
     ],
 )
-def test_clauses(message, clauses):
+def test_message_is_split_into_clauses(message, clauses):
     assert list(markup.clauses(message)) == [Clause(*clause) for clause in clauses]
 
 
@@ -171,7 +171,7 @@ def test_marked_command_ends_its_clause(messages):
 
 
 def test_no_sentence_has_an_unmarked_command(messages):
-    """A string that begins with a command may be a part of a marked one."""
+    """A string that starts with a command is exempt, as it may be marked elsewhere."""
     unmarked = {
         text for text in messages if INV.search(re.sub(markup.MARKED, "", text), 1)
     }

@@ -1,4 +1,4 @@
-"""On a terminal, a command can be copied, and words are not broken."""
+"""Message layout on a terminal: commands can be copied, and words are not split."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_lay_out(text: str, lines: list[str]) -> None:
     assert lay_out(text, TerminalInfo(60)) == lines
 
 
-def test_a_command_has_the_typed_name_and_a_colour(
+def test_command_is_colored_and_uses_the_typed_name(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
@@ -78,7 +78,7 @@ def test_a_command_has_the_typed_name_and_a_colour(
     ]
 
 
-def test_a_typed_key_is_no_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_typed_key_is_not_treated_as_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr("sys.argv", ["etcdops", "get", "a; `inv stop`"])
     assert lay_out("no key a; `inv stop`", TerminalInfo(60)) == ["no key a; `inv stop`"]

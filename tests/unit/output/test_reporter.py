@@ -1,4 +1,4 @@
-"""What the operator sees: one line for each thing, with the hosts it is true of."""
+"""The Reporter's output: one line per item, with the hosts that it applies to."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ def test_json_is_the_only_thing_on_stdout(capsys: pytest.CaptureFixture[str]) ->
     assert json.loads(capsys.readouterr().out) == {"names": ["b", "a"], "text": "ü"}
 
 
-def test_a_long_transfer_is_told_in_lines(
+def test_long_transfer_is_reported_periodically(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seconds = iter((0, 9, 11, 12, 22))
@@ -188,7 +188,9 @@ def test_a_long_transfer_is_told_in_lines(
     ]
 
 
-def test_a_wait_is_told_only_if_it_is_long(capsys: pytest.CaptureFixture[str]) -> None:
+def test_wait_is_reported_only_if_it_is_long(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     ui, told = Reporter(), threading.Event()
     ui.on_line = lambda text: told.set()
     with ui.line_after(60, "too early"):
@@ -220,13 +222,13 @@ GONE = {
 @pytest.mark.linux
 @pytest.mark.parametrize("gone", GONE.values(), ids=GONE.keys())
 @pytest.mark.parametrize("name", ["stdout", "stderr"])
-def test_changing_run_goes_on_when_output_cannot_be_written(
+def test_mutating_run_continues_when_output_is_unwritable(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     name: str,
     gone: Callable[[], int],
 ) -> None:
-    """The other stream is heard as before, and so is the record."""
+    """The other stream and the run record still receive their output."""
     ui, heard = Reporter(), list[str]()
     ui.on_line = heard.append
     with open(gone(), "w", encoding="utf-8") as stream:
@@ -251,7 +253,7 @@ def test_changing_run_goes_on_when_output_cannot_be_written(
         assert seen.out.splitlines()[-2:] == ["{}", "done"] and not seen.err
 
 
-def test_a_stream_that_was_closed_from_the_beginning(
+def test_stream_closed_at_startup_is_tolerated(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("sys.stderr", None)
@@ -267,7 +269,7 @@ def test_a_stream_that_was_closed_from_the_beginning(
         ("etcdops", "down; etcdops start, or etcdops -f FILE start"),
     ],
 )
-def test_messages_name_the_program_that_was_typed_and_data_stays(
+def test_typed_program_name_is_used_in_messages_but_not_data(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     typed: str,
@@ -283,10 +285,10 @@ def test_messages_name_the_program_that_was_typed_and_data_stays(
     assert out == f"{shown}\n/docs/how to inv start\n"
 
 
-def test_messages_repeat_the_configuration_that_was_named(
+def test_commands_in_messages_repeat_the_config_flag(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Without -f, the command in a hint would change another cluster."""
+    """Without -f, the command in a hint would act on a different cluster."""
     monkeypatch.setattr(program_name, "NAME", "./inv")
     monkeypatch.setattr(program_name, "_options", [])
     program_name.remember_config("my clusters/b.yaml")
@@ -304,7 +306,7 @@ def test_messages_repeat_the_configuration_that_was_named(
 @pytest.mark.parametrize(
     "key", ["docs/nope.md", "docs/night.md", "ask inv about", "a; inv stop", "a\ninv b"]
 )
-def test_a_typed_key_stays_as_it_is(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
+def test_typed_key_is_not_rewritten(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr(program_name, "_shortest_manual_path", lambda: "/manual")
     monkeypatch.setattr("sys.argv", ["inv", "del", f"--key={key}"])
@@ -317,7 +319,7 @@ def test_a_typed_key_stays_as_it_is(monkeypatch: pytest.MonkeyPatch, key: str) -
     "words",
     ["get docs/night.md", "get 'ask inv about'", "keys --prefix=docs/night.md"],
 )
-def test_a_key_of_the_cluster_stays_as_it_is_in_a_hint(
+def test_key_in_a_hint_is_not_rewritten(
     monkeypatch: pytest.MonkeyPatch, words: str
 ) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
@@ -325,7 +327,7 @@ def test_a_key_of_the_cluster_stays_as_it_is_in_a_hint(
     assert program_name.with_typed_name(f"inv {words}") == f"etcdops {words}"
 
 
-def test_a_line_break_makes_a_new_line_only_in_a_value(
+def test_line_breaks_are_escaped_except_in_values(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     Reporter().data("by app\nline2")
@@ -333,7 +335,9 @@ def test_a_line_break_makes_a_new_line_only_in_a_value(
     assert capsys.readouterr().out.splitlines() == [r"by app\nline2", "a", "b"]
 
 
-def test_file_of_another_user_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_permission_error_is_reported_with_a_hint(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     with pytest.raises(Exit) as caught, error_boundary(Run(Path("config.yaml"))):
         raise PermissionError(13, "Permission denied", "pki/ca-key.pem")
     assert caught.value.code == 1

@@ -1,4 +1,4 @@
-"""While a task waits, a terminal shows the time, and nothing of that stays."""
+"""The spinner shows the elapsed time on a terminal, and leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from etcdops.output.terminal import TerminalInfo
 from etcdops.paths import ROOT
 from tests.terminal import SIGN_OF_LIFE, Terminal, visible_lines
 
-LONG_ENOUGH = 2 * QUIET_SECONDS  # for a sign of life to appear
+LONG_ENOUGH = 2 * QUIET_SECONDS  # for the spinner to appear
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[Terminal]:
 
 @contextmanager
 def running(terminal: Terminal) -> Iterator[None]:
-    """A task whose stderr is the terminal."""
+    """Simulate a running task whose stderr is the terminal."""
     with (
         open(terminal.device, "w", encoding="utf-8", closefd=False) as stream,
         redirect_stderr(stream),
@@ -37,7 +37,7 @@ def running(terminal: Terminal) -> Iterator[None]:
         yield
 
 
-def test_it_names_the_step_or_the_transfer_and_is_erased(terminal: Terminal) -> None:
+def test_spinner_shows_the_step_or_transfer_and_is_erased(terminal: Terminal) -> None:
     ui = Reporter()
     with running(terminal):
         terminal.wait_for(f"{SIGN_OF_LIFE}deploy")
@@ -51,7 +51,7 @@ def test_it_names_the_step_or_the_transfer_and_is_erased(terminal: Terminal) -> 
     assert visible_lines(terminal.received) == ["==> Look", ""]
 
 
-def test_a_question_is_left_alone(
+def test_spinner_pauses_during_a_prompt(
     terminal: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("builtins.input", lambda: terminal.read(LONG_ENOUGH))
@@ -61,7 +61,7 @@ def test_a_question_is_left_alone(
     assert str(seen_while_asking).endswith(" \rGo on? ")
 
 
-def test_another_program_that_asks_for_a_password_is_left_alone(
+def test_spinner_pauses_while_another_program_reads_a_password(
     terminal: Terminal,
 ) -> None:
     with running(terminal):
@@ -73,19 +73,19 @@ def test_another_program_that_asks_for_a_password_is_left_alone(
         assert terminal.read(LONG_ENOUGH) == ""
 
 
-def test_a_pipe_gets_none() -> None:
+def test_spinner_is_disabled_on_a_pipe() -> None:
     threads = threading.active_count()
     with spinner.during("deploy"):
         assert not spinner.is_active
         assert threading.active_count() <= threads
 
 
-def test_the_line_never_wraps() -> None:
+def test_spinner_line_never_wraps() -> None:
     screen = TerminalInfo(30, has_unicode=False)
     assert line(125, "Look at etcd01, etcd02", screen) == "| 2 min 5 s  Look at etcd01,"
 
 
-def test_whatever_takes_the_terminal_pauses_it() -> None:
+def test_code_that_uses_the_terminal_pauses_the_spinner() -> None:
     takes = re.compile(r"\b(input|getpass|os\.exec\w+)\(|sys\.std(in|out)\.buffer")
     for path in (ROOT / "etcdops").rglob("*.py"):
         text = path.read_text()

@@ -1,4 +1,4 @@
-"""Every table of the program shows all of each cell, at any width."""
+"""Every table in the program shows its cells in full, at any terminal width."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ COMMAND = "inv replace-member etcd03 --with=192.0.2.14"
 ADVICE = f"its data is damaged, and etcd does not start with it; `{COMMAND}`; then wait"
 
 
-FLAGS = {"by": "namespace"}  # those that name a column
+FLAGS = {"by": "namespace"}  # flag values that are used as column names
 
 
 def tables_in(path: Path) -> dict[str, list[str]]:
-    """The columns of each table in a file, by the place of its ``ui.table``.
+    """Return the columns of each ``ui.table`` call in a file, keyed by location.
 
-    It fails if it cannot tell them, so no table is left out.
+    This raises an error if it cannot determine the columns, so no table is skipped.
     """
     tree = ast.parse(path.read_text())
     nodes = list(ast.walk(tree))
@@ -66,8 +66,8 @@ def shown(columns: list[str], rows: list[list[str]], width: int) -> list[str]:
 
 @pytest.mark.parametrize("width", [60, 80, 120])
 @pytest.mark.parametrize("columns", TABLES.values(), ids=TABLES.keys())
-def test_no_cell_is_cut(columns: list[str], width: int) -> None:
-    """Each column in turn has long cells, and then all of them."""
+def test_no_cell_is_truncated(columns: list[str], width: int) -> None:
+    """Give long cells to each column in turn, and then to all columns."""
     for long in [*({column} for column in columns), set(columns)]:
         rows = [
             [
@@ -89,14 +89,14 @@ def test_no_cell_is_cut(columns: list[str], width: int) -> None:
             assert column in "\n".join(lines)
 
 
-def test_the_columns_with_a_meaning_are_those_of_the_tables() -> None:
+def test_special_column_names_match_the_real_tables() -> None:
     columns = {column for names in TABLES.values() for column in names}
     assert columns >= table.VERDICT_COLUMNS | table.COUNT_COLUMNS
     assert {names[-1] for names in TABLES.values()} >= table.ADVICE
     assert not table.ADVICE & {name for names in TABLES.values() for name in names[:-1]}
 
 
-def test_what_does_not_fit_stands_below_its_row() -> None:
+def test_overflowing_cells_move_below_their_row() -> None:
     columns = ["name", "age", "history", "revision", "keys"]
     assert shown(columns, [[NAME, "2 h", "", "1798261075501609", "10412"]], 60) == [
         "",
@@ -134,7 +134,7 @@ def test_a_table_without_a_header_is_broken_between_its_cells(width: int) -> Non
 STATES = [["ok", "a"], ["note", "b"], ["error", "c"], ["warning", "d"], ["error", "e"]]
 
 
-def test_a_terminal_shows_problems_first_and_in_colour() -> None:
+def test_terminal_shows_problems_first_and_in_color() -> None:
     lines = table.lay_out(["state", "check"], STATES, TerminalInfo(80, has_colors=True))
     assert [line.split() for line in lines[3:-1]] == [
         ["\x1b[1;31merror\x1b[0m", "c"],
@@ -158,7 +158,7 @@ def test_a_pipe_gets_each_row_on_one_line_and_in_its_order() -> None:
 
 
 @pytest.mark.parametrize("width", [0, 80])
-def test_the_text_of_users_stays_text(
+def test_user_text_is_escaped_and_not_rewritten(
     monkeypatch: pytest.MonkeyPatch, width: int
 ) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")

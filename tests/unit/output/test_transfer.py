@@ -1,4 +1,4 @@
-"""The words for the progress of transfers."""
+"""The text that describes the progress of transfers."""
 
 from __future__ import annotations
 
@@ -27,5 +27,5 @@ CASES = {
 
 
 @pytest.mark.parametrize("words", CASES)
-def test_amount_rate_and_time_left(words: str) -> None:
+def test_progress_shows_amount_rate_and_time_left(words: str) -> None:
     assert describe(CASES[words]) == words
