@@ -25,6 +25,7 @@ from ruamel.yaml import YAML
 import tasks
 from etcdops.cli.program import Inv
 from etcdops.config.settings import Config
+from etcdops.remote.cluster import cluster_etcdctl
 
 WORST = (
     "'\"; touch pwned; $(touch pwned) `touch pwned` %n{0}{{7*7}}",
@@ -72,10 +73,17 @@ def arguments() -> dict[str, tuple[str, str, dict[str, str]]]:
     return cases
 
 
+class FastInv(Inv):
+    """The program without the rewriting of help texts, which no run here prints."""
+
+    def load_collection(self) -> None:
+        self.collection = tasks.ns
+
+
 def run(words: list[str], monkeypatch: pytest.MonkeyPatch) -> int:
     monkeypatch.setattr(sys, "argv", ["inv", *words])
     with pytest.raises(SystemExit) as ended:
-        Inv(name="inv", binary="inv", binary_names=["inv"]).run(["inv", *words])
+        FastInv(name="inv", binary="inv", binary_names=["inv"]).run(["inv", *words])
         raise SystemExit(0)
     return int(ended.value.code or 0)
 
@@ -95,6 +103,8 @@ def test_hostile_argument_fails_cleanly(
     monkeypatch.setenv("ETCDOPS_CONFIG", str(config))
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
+    # Every host refuses the connection, so staggering the attempts only adds delay.
+    monkeypatch.setattr(cluster_etcdctl, "STAGGER_DELAY", 0)
     text = config.read_text()
     flags = [f"--{other.replace('_', '-')}={value}" for other, value in others.items()]
     for value in WORST:

@@ -378,13 +378,19 @@ def test_the_whole_line_is_read_before_the_first_task_runs(
     assert line.calls == []
 
 
-@pytest.mark.parametrize(
-    "heavy",
-    ["cryptography", "fabric", "jinja2", "paramiko", "pydantic", "rich", "ruamel"],
-)
-def test_task_list_imports_no_slow_library(heavy: str) -> None:
-    code = f"import sys, tasks; sys.exit('{heavy}' in sys.modules)"
-    assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
+def test_task_list_imports_no_slow_library() -> None:
+    slow = {
+        "cryptography",
+        "fabric",
+        "jinja2",
+        "paramiko",
+        "pydantic",
+        "rich",
+        "ruamel",
+    }
+    code = "import sys, tasks; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True)
+    assert slow & set(modules.split()) == set()
 
 
 def test_status_does_not_import_protobuf() -> None:

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import ast
 from collections import defaultdict
-from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 TESTS = Path(__file__).parents[1]
 
 
-def statements() -> Iterator[tuple[str, ast.stmt]]:
-    """Yield every statement under tests/, with its file and line."""
-    for source in sorted(TESTS.rglob("*.py")):
-        for node in ast.walk(ast.parse(source.read_text())):
-            if isinstance(node, ast.stmt):
-                yield f"{source.relative_to(TESTS)}:{node.lineno}", node
+@cache
+def imports_and_fixtures() -> list[tuple[str, ast.stmt]]:
+    """Return every import and fixture under tests/, with its file and line."""
+    return [
+        (f"{source.relative_to(TESTS)}:{node.lineno}", node)
+        for source in sorted(TESTS.rglob("*.py"))
+        for node in ast.walk(ast.parse(source.read_text()))
+        if isinstance(node, ast.stmt) and (imported(node) or fixture_body(node))
+    ]
 
 
 def imported(node: ast.stmt) -> list[str]:
@@ -40,7 +43,7 @@ def fixture_body(node: ast.stmt) -> list[str]:
 def test_nothing_is_imported_from_a_test_file() -> None:
     places = [
         f"{place}: {name}"
-        for place, node in statements()
+        for place, node in imports_and_fixtures()
         for name in imported(node)
         if name.startswith("tests.") and ".test_" in name
     ]
@@ -50,7 +53,7 @@ def test_nothing_is_imported_from_a_test_file() -> None:
 def test_no_fixture_is_a_copy_of_another() -> None:
     """A single statement may be duplicated, since it is no longer than an import."""
     places = defaultdict(list)
-    for place, node in statements():
+    for place, node in imports_and_fixtures():
         body = fixture_body(node)
         if len(body) > 1:
             places[tuple(body)].append(place)

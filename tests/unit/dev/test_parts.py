@@ -71,7 +71,8 @@ def test_rotation_covers_every_function_and_eventually_every_case() -> None:
 
 @given(
     st.dictionaries(
-        st.from_regex(r"[a-c]::[a-z]{2}", fullmatch=True), st.integers(1, 99)
+        st.builds("{}::{}".format, st.sampled_from("abc"), st.integers(0, 999)),
+        st.integers(1, 99),
     ),
     st.integers(1, 5),
 )
