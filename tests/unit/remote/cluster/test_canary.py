@@ -157,7 +157,7 @@ def test_check_counts_the_time_since_the_last_write(
     now[0] = 51.1
     with pytest.raises(Unhealthy) as caught:
         canary.check()
-    assert "writes waited 1.1 s" in str(caught.value)
+    assert "writes stalled for 1.1 s" in str(caught.value)
     assert caught.value.hint.endswith("then `inv restart --canary`")
 
 
@@ -182,14 +182,14 @@ def test_a_run_stops_before_locks_are_lost(
 def test_report_in_words() -> None:
     assert (
         str(CanaryReport(41, 0, 2, 0, 0.1234, 0.05))
-        == "41 writes, 0 failed, 2 tried again; longest gap 0.12 s, p99 0.05 s"
+        == "41 writes, 0 failed, 2 retried; longest gap 0.12 s, p99 0.05 s"
     )
     lost = CanaryReport(41, 1, 2, 3, 12.0, 0.05, 2.5, "no leader")
     assert (
         str(lost)
-        == "41 writes, 1 failed (no leader), 2 tried again, at least 3 LOST; longest"
-        " gap 12.00 s, p99 0.05 s; no writes for 2.5 s, because the canary's host"
-        " did not answer"
+        == "41 writes, 1 failed (no leader), 2 retried, at least 3 LOST; longest gap"
+        " 12.00 s, p99 0.05 s; no writes for 2.5 s, because the canary's host did"
+        " not respond"
     )
     gone = CanaryReport(
         41, 0, 0, 0, 0.1, 0.05, lock=LeaseRenewalFailure(30.0, "lease not found")
@@ -255,5 +255,5 @@ def test_running_canary_goes_on_from_the_next_host_and_prints_its_report() -> No
         run.check_canary()
     assert run.check_canary is no_check
     assert [line.partition(";")[0] for line in said] == [
-        "canary: 6 writes, 0 failed, 0 tried again"
+        "canary: 6 writes, 0 failed, 0 retried"
     ]

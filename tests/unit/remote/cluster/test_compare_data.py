@@ -87,17 +87,17 @@ def test_restored_members_with_the_same_data_are_accepted(of: Manifest | None) -
         (
             {"a": WHOLE, "b": MemberData()},
             manifest(),
-            "b: is at revision None, not at 36",
+            "b: at revision None, expected 36",
         ),
         (
             {"a": WHOLE, "b": MemberData(35, 20, 1234, 33)},
             manifest(),
-            "b: is at revision 35, not at 36",
+            "b: at revision 35, expected 36",
         ),
         (
             {"a": WHOLE, "b": MemberData(36, 19, 1234, 33)},
             manifest(),
-            "b: has 19 keys, but the manifest says 20",
+            "b: has 19 keys, but the manifest records 20",
         ),
         (
             {"a": WHOLE, "b": MemberData(36, 20, 99, 33)},

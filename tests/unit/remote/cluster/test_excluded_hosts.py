@@ -26,10 +26,10 @@ def run_of(names: tuple[str, ...], without: str | None = "") -> Run:
     [
         (FIVE, 1, True, "`inv deploy --without=etcd05`; "),
         (FIVE, 2, False, "`inv deploy --without=etcd04,etcd05`; "),
-        (FIVE, 2, True, "3 of 5 members must always run, so none can be restarted"),
-        (FIVE, 3, False, "too few hosts answer"),
+        (FIVE, 2, True, "3 of 5 members must stay up, so none can be restarted"),
+        (FIVE, 3, False, "too few hosts responded"),
         (FIVE[:3], 1, False, "`inv deploy --without=etcd03`; "),
-        (FIVE[:3], 1, True, "2 of 3 members must always run"),
+        (FIVE[:3], 1, True, "2 of 3 members must stay up"),
     ],
 )
 def test_error_says_how_to_go_on(
@@ -45,7 +45,7 @@ def test_error_says_how_to_go_on(
     assert way in caught.value.hint
     with pytest.raises(HostsFailed) as caught:
         excluded_hosts.require_others(run_of(names, without=None), answers)
-    assert "; this needs all hosts: bring it back, or" in caught.value.hint
+    assert "; this task needs every host: bring it back online or" in caught.value.hint
 
 
 def test_a_restart_needs_a_quorum_of_the_others() -> None:
@@ -55,7 +55,9 @@ def test_a_restart_needs_a_quorum_of_the_others() -> None:
         assert list(facts) == list(names[:-1])
         excluded_hosts.refuse_if_unsafe(run, facts, {})
         if refused:
-            with pytest.raises(Refused, match="without etcd03 only 2 of 3 members run"):
+            with pytest.raises(
+                Refused, match="without etcd03 only 2 of 3 members are running"
+            ):
                 excluded_hosts.refuse_if_unsafe(run, facts, {"etcd01": "its release"})
         else:
             excluded_hosts.refuse_if_unsafe(run, facts, {"etcd01": "its release"})
@@ -64,7 +66,7 @@ def test_a_restart_needs_a_quorum_of_the_others() -> None:
 def test_a_new_cluster_needs_all_hosts() -> None:
     run = run_of(FIVE[:3], "etcd03")
     with pytest.raises(
-        Refused, match="a new cluster needs all of its hosts, also etcd03"
+        Refused, match="a new cluster needs all of its hosts, including etcd03"
     ):
         excluded_hosts.refuse_if_unsafe(
             run, {name: fresh(name) for name in run.names}, {}

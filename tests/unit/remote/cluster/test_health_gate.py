@@ -74,18 +74,18 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         ["etcd01: no route", "etcd02: no route", "etcd03: no route"],
     ),
     "one down": (views(etcd03=DOWN), ["etcd03: context deadline exceeded"]),
-    "one without etcd": (views(etcd03=View()), ["etcd03: etcd does not answer"]),
+    "one without etcd": (views(etcd03=View()), ["etcd03: etcd is not responding"]),
     "none with etcd": (
         HostResults(dict.fromkeys(NAMES, View())),
-        [f"{name}: etcd does not answer" for name in NAMES],
+        [f"{name}: etcd is not responding" for name in NAMES],
     ),
     "healthy, and no word of its status": (
         views(etcd03=view("etcd03", status=None)),
-        ["etcd03: healthy, but does not show its status and member list"],
+        ["etcd03: healthy, but does not report its status and member list"],
     ),
     "healthy, and no word of the members": (
         views(etcd03=view("etcd03", members=None)),
-        ["etcd03: healthy, but does not show its status and member list"],
+        ["etcd03: healthy, but does not report its status and member list"],
     ),
     "healthy, with a complaint": (
         views(etcd03=view("etcd03", error="slow")),
@@ -104,11 +104,11 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     ),
     "two leaders": (
         views(etcd03=says("etcd03", leader="etcd03", term=3)),
-        ["the members do not agree who leads"],
+        ["the members disagree about who is the leader"],
     ),
     "one knows of no leader": (
         views(etcd03=says("etcd03", leader="")),
-        ["the members do not agree who leads"],
+        ["the members disagree about who is the leader"],
     ),
     "two clusters": (
         views(etcd03=says("etcd03", cluster_id=0xBAD)),
@@ -174,7 +174,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     ),
     "lists that differ": (
         views(etcd03=view("etcd03", members=(*map(member, NAMES), member("etcd04")))),
-        ["the members do not agree who is a member"],
+        ["the members disagree about the member list"],
     ),
     "the order of a list means nothing": (
         views(etcd03=view("etcd03", members=tuple(map(member, reversed(NAMES))))),
@@ -214,8 +214,8 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
         views(etcd03=DOWN),
         "etcd01",
         (
-            "2 of 3 members are healthy, and 2 are needed: without etcd01 the cluster"
-            " would stop"
+            "2 of 3 members are healthy, and 2 are needed: stopping etcd01 would lose"
+            " the quorum"
         ),
     ),
     "the one that is down already": (NAMES, views(etcd03=DOWN), "etcd03", ""),
@@ -231,8 +231,8 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
         views(etcd02=DOWN, etcd03=DOWN),
         "etcd01",
         (
-            "1 of 3 members are healthy, and 2 are needed: without etcd01 the cluster"
-            " would stop"
+            "1 of 3 members are healthy, and 2 are needed: stopping etcd01 would lose"
+            " the quorum"
         ),
     ),
     "a cluster of one": (NAMES[:1], {"etcd01": view()}, "etcd01", ""),
@@ -241,8 +241,8 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
         HostResults({name: view(name) for name in NAMES[:2]}),
         "etcd01",
         (
-            "2 of 2 members are healthy, and 2 are needed: without etcd01 the cluster"
-            " would stop"
+            "2 of 2 members are healthy, and 2 are needed: stopping etcd01 would lose"
+            " the quorum"
         ),
     ),
     "four of five": (
@@ -256,8 +256,8 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
         five(etcd04=DOWN, etcd05=DOWN),
         "etcd01",
         (
-            "3 of 5 members are healthy, and 3 are needed: without etcd01 the cluster"
-            " would stop"
+            "3 of 5 members are healthy, and 3 are needed: stopping etcd01 would lose"
+            " the quorum"
         ),
     ),
 }
@@ -288,7 +288,7 @@ class Fleet:
     [
         (
             silent(),
-            "etcd does not run; `inv start`; ",
+            "etcd is not running; `inv start`; ",
         ),
         (DOWN, "context deadline exceeded; `inv status`"),
     ],
@@ -467,8 +467,8 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
         NAMES, HostResults({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
     )
     assert str(verdict) == (
-        "etcd01: context deadline exceeded; etcd02, etcd03: etcd does not run;"
-        " `inv start`"
+        "etcd01: context deadline exceeded; etcd02, etcd03: etcd is not running; `inv"
+        " start`"
     )
     assert (
         join_reasons([Reason("no leader"), Reason("behind", host="etcd01")])
@@ -534,11 +534,11 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
         ({}, "`inv replace-member etcd02`"),
         (
             {"etcd01": DAMAGED, "etcd03": NO_QUORUM},
-            "`inv recover`; writes that only the lost copies had are gone",
+            "`inv recover`; any writes that only the lost members had are gone",
         ),
         (
             {"etcd01": DAMAGED, "etcd03": UNREACHABLE},
-            "`inv recover`; writes that only the lost copies had are gone",
+            "`inv recover`; any writes that only the lost members had are gone",
         ),
         (
             {"etcd01": silent(), "etcd03": NO_QUORUM},
@@ -557,7 +557,7 @@ def test_way_out_of_damaged_data(others: dict[str, View | OpsError], way: str) -
     assert f"etcd02: its data is damaged (invalid database); {way}" in map(str, reasons)
 
 
-EMPTY = "its data directory is empty or not mounted, so etcd does not start"
+EMPTY = "its data directory is empty or not mounted, so etcd cannot start"
 GONE = silent(lost_data=True)
 NEW = silent(is_new=True)
 
@@ -567,7 +567,7 @@ def test_way_out_of_lost_data() -> None:
     assert why("etcd02", views(etcd02=GONE)) == f"{disk}`inv replace-member etcd02`"
     assert (
         why("etcd02", views(etcd02=GONE, etcd01=DAMAGED, etcd03=NO_QUORUM))
-        == f"{disk}`inv recover`; writes that only the lost copies had are gone"
+        == f"{disk}`inv recover`; any writes that only the lost members had are gone"
     )
     assert (
         why("etcd02", views(etcd02=NEW))
@@ -590,14 +590,14 @@ def test_way_out_of_lost_data() -> None:
 
 def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
     lost = (
-        f"{EMPTY}; mount its disk; if the data is lost: `inv recover`; writes that"
-        " only the lost copies had are gone"
+        f"{EMPTY}; mount its disk; if the data is lost: `inv recover`; any writes that"
+        " only the lost members had are gone"
     )
     both = views(etcd01=NO_QUORUM, etcd02=GONE, etcd03=NEW)
     assert why("etcd02", both) == lost
     assert why("etcd03", both) == (
-        "nothing is deployed here; `inv recover`; writes that only the lost copies"
-        " had are gone"
+        "nothing is deployed here; `inv recover`; any writes that only the lost"
+        " members had are gone"
     )
     assert (
         why("etcd03", views(etcd01=NO_QUORUM, etcd02=NEW, etcd03=NEW))
@@ -608,7 +608,7 @@ def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
 def test_a_member_that_cannot_be_asked_without_etcdctl() -> None:
     gone = silent(runs=True, active="active", missing=("/usr/local/bin/etcdctl",))
     assert why("etcd02", views(etcd02=gone)) == (
-        "etcd runs, but /usr/local/bin/etcdctl is missing; `inv deploy`"
+        "etcd is running, but /usr/local/bin/etcdctl is missing; `inv deploy`"
     )
 
 
@@ -617,17 +617,18 @@ def test_one_command_for_members_that_are_down() -> None:
     stopped = silent()
     lacks_files = silent(missing=("/usr/local/bin/etcd",))
     assert [*map(str, unhealthy_members(views(etcd01=stopped)))] == [
-        "etcd01: etcd does not run; `inv start`"
+        "etcd01: etcd is not running; `inv start`"
     ]
     first, _ = unhealthy_members(views(etcd01=stopped, etcd02=lacks_files))
-    assert str(first) == "etcd01: etcd does not run; `inv deploy`"
+    assert str(first) == "etcd01: etcd is not running; `inv deploy`"
 
 
 def test_a_start_that_fails_for_another_reason_names_it() -> None:
     full = silent(result="exit-code", failure="no space left on device")
     (reason,) = check_health(NAMES, views(etcd02=full)).reasons
     assert str(reason).startswith(
-        "etcd02: etcd does not start: no space left on device; free some space for"
+        "etcd02: etcd fails to start: no space left on device; free up space or"
+        " inodes (df -i) for"
     )
 
 
@@ -669,7 +670,8 @@ def test_check_same_names_the_member_that_differs() -> None:
     with pytest.raises(
         Unhealthy,
         match=(
-            "etcd03 holds other data than etcd01, etcd02, the majority, at revision 41"
+            "etcd03 holds different data from the majority \\(etcd01, etcd02\\) at"
+            " revision 41"
         ),
     ):
         compare_data.require_same_data(run, views())

@@ -107,7 +107,7 @@ def test_it_gives_up() -> None:
         hand_over(cluster)
     assert (
         failed.value.reasons[0].message
-        == "did not hand over to etcd03: context deadline exceeded"
+        == "could not transfer the leadership to etcd03: context deadline exceeded"
     )
     assert cluster.outcomes == []
 

@@ -77,8 +77,9 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     revoke_member.revoke(run, "etcd03")
     assert len(revocation.read(pki)) == 1
     words = (
-        "etcd03 had a certificate that others use, too, so it still gives access; only"
-        " new CAs end that, and every client then needs new files: `inv rotate-ca`"
+        "etcd03 had a certificate that is shared with others, so it still grants"
+        " access; only new CAs can revoke that access, and every client will then"
+        " need new files: `inv rotate-ca`"
     )
     assert run.said == [words]
 
@@ -86,7 +87,7 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
 def test_a_member_whose_certificates_are_not_here(run: Any) -> None:
     revoke_member.revoke(run, "etcd09")
     (said,) = run.said
-    assert said.startswith("pki/members/etcd09 is not here") and "inv rotate-ca" in said
+    assert said.startswith("pki/members/etcd09 is missing") and "inv rotate-ca" in said
     assert not (run.keystore.directory / "revoked.crl").exists()
 
 
@@ -96,9 +97,9 @@ def test_a_member_whose_certificates_are_not_here(run: Any) -> None:
         (LISTS, ""),
         (
             {"ETCD_CLIENT_CRL_FILE": "x"},
-            "the certificates of etcd03 still give access to etcd01",
+            "the certificates of etcd03 still grant access to etcd01",
         ),
-        ({}, "the certificates of etcd03 still give access to etcd01"),
+        ({}, "the certificates of etcd03 still grant access to etcd01"),
     ],
 )
 def test_members_that_read_the_list_after_a_restart_are_named(
@@ -126,8 +127,8 @@ def test_a_release_that_ignores_the_list_is_named(run: Any) -> None:
     revoke_member.warn_of_old_members(run, "etcd03", others)
     (said,) = run.said
     assert (
-        "those of etcd03 still give access; to end that, upgrade at least this"
-        " far: `inv upgrade --to=3.6.13`"
+        "the certificates of etcd03 still grant access; to fix that, upgrade to this"
+        " release or later: `inv upgrade --to=3.6.13`"
     ) in said
 
 
@@ -209,7 +210,7 @@ def test_certificates_that_cannot_be_known_are_named(
     assert run.said == []  # no other copy has renewed any
     revoke_member.warn_of_other_copy(run, "etcd03", fresh("etcd03"), others)
     (said,) = run.said
-    assert "has renewed the certificates of etcd01, and perhaps those of etcd03" in said
+    assert "has renewed the certificates of etcd01, and possibly of etcd03" in said
     assert "inv rotate-ca" in said
 
 

@@ -17,7 +17,7 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Run:
     """A healthy cluster that etcd02 leads."""
     views = {name: view(name, status=status(name, leader="etcd02")) for name in NAMES}
     monkeypatch.setattr(
-        rolling_restart.health_gate, "wait_healthy", lambda run, look: views
+        rolling_restart.health_gate, "wait_healthy", lambda run, poll: views
     )
     monkeypatch.setattr(
         rolling_restart.compare_data, "require_same_data", lambda run, views: None
@@ -57,7 +57,7 @@ def test_no_member_restarts_while_they_hold_different_data(
     [
         ("inv restart", "`inv start`"),
         ("inv reboot", "reboot both hosts, which starts it again"),
-        ("inv rotate-ca", "the same command again"),
+        ("inv rotate-ca", "run the same command again"),
     ],
 )
 def test_two_members_must_stop_together(

@@ -136,7 +136,7 @@ def test_the_clock_of_this_machine_does_not_matter(tmp_path: Path, etcd: Any) ->
 
 def test_a_port_with_an_old_certificate_is_an_error(tmp_path: Path, etcd: Any) -> None:
     run = run_with(tmp_path, expected=certificate(CA_1))
-    line = "does not show the certificate that pki.dir has for it"
+    line = "does not present its certificate from pki.dir"
     assert list(tls_checks.certificate_errors(run, etcd)) == [
         f"etcd01: port {port} {line}" for port in (2379, 2380)
     ]
@@ -145,7 +145,7 @@ def test_a_port_with_an_old_certificate_is_an_error(tmp_path: Path, etcd: Any) -
 def test_a_certificate_of_another_ca_is_an_error(tmp_path: Path, etcd: Any) -> None:
     run = run_with(tmp_path, peers=CA_2.certificate_pem)
     (error,) = tls_checks.certificate_errors(run, etcd)
-    assert error.startswith("etcd01: port 2380 shows no valid certificate: ")
+    assert error.startswith("etcd01: port 2380 presents no valid certificate: ")
 
 
 def test_any_of_several_cas_may_have_signed(tmp_path: Path, etcd: Any) -> None:
@@ -162,14 +162,14 @@ def test_new_and_old_cas(tmp_path: Path, etcd: Any) -> None:
     )
     (error,) = tls_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
     assert error.startswith(
-        "etcd01: port 2380 does not accept a certificate of the new CA: "
+        "etcd01: port 2380 does not accept a certificate from the new CA: "
     )
     assert (
         list(tls_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_2, PEER_CA: EXPIRED}))
         == []
     )
     (error,) = tls_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
-    assert error == "etcd01: port 2379 still accepts a certificate of the old CA"
+    assert error == "etcd01: port 2379 still accepts a certificate from the old CA"
 
 
 @pytest.mark.parametrize(

@@ -36,9 +36,10 @@ def harm(
 
 def test_the_command_for_firewalld() -> None:
     assert harm(["etcd02"], 2380, firewalld(zone(FOR_APPLICATIONS))) == [
-        "etcd02: firewalld keeps port 2380 closed; on that host: `firewall-cmd"
-        " --zone=public --add-port=2380/tcp && firewall-cmd --permanent --zone=public"
-        " --add-port=2380/tcp`; or let etcdops keep the rules: docs/hosts.md#firewalls"
+        "etcd02: firewalld blocks port 2380; on etcd02: `firewall-cmd --zone=public"
+        " --add-port=2380/tcp && firewall-cmd --permanent --zone=public"
+        " --add-port=2380/tcp`; or let etcdops manage the rules:"
+        " docs/hosts.md#firewalls"
     ]
 
 
@@ -109,7 +110,7 @@ def test_firewalld_that_does_not_answer(
     host = fake_hosts["etcd01"]
     host.program("systemctl", "echo ActiveState=active")
     host.program("firewall-cmd", "echo 'Error: no reply' >&2; exit 1")
-    said = "etcd01: firewalld does not list its rules: Error: no reply"
+    said = "etcd01: could not list firewalld's rules: Error: no reply"
     run = fake_hosts.run()
     assert not ports.find_closed(run, ["etcd01"])
     assert f"ports not tested: {said}" in capsys.readouterr().err

@@ -18,30 +18,34 @@ DENIED = HostError("denied", host="etcd02")
 CASES: dict[str, tuple[HostFacts | OpsError, HostFacts | OpsError, list[str]]] = {
     "nothing": (serving("etcd02"), serving("etcd02"), []),
     "it is still away": (AWAY, AWAY, []),
-    "it came back": (AWAY, cut_short("etcd02"), ["etcd02 can be reached again"]),
+    "it came back": (AWAY, cut_short("etcd02"), ["etcd02 is reachable again"]),
     "it answers, and refuses the login": (AWAY, DENIED, ["etcd02: denied"]),
     "it has refused the login before": (DENIED, DENIED, []),
     "it accepts the login again": (
         DENIED,
         serving("etcd02"),
-        ["etcd02 can be reached again"],
+        ["etcd02 is reachable again"],
     ),
     "it went away": (serving("etcd02"), AWAY, ["etcd02: no answer within 10 s"]),
-    "etcd was started": (cut_short("etcd02"), serving("etcd02"), ["etcd02 serves now"]),
+    "etcd was started": (
+        cut_short("etcd02"),
+        serving("etcd02"),
+        ["etcd02 is now serving"],
+    ),
     "its disk is there again": (
         fresh("etcd02"),
         cut_short("etcd02"),
-        ["etcd02 has other data"],
+        ["etcd02 has different data"],
     ),
     "its disk is gone": (
         cut_short("etcd02"),
         fresh("etcd02"),
-        ["etcd02 has other data"],
+        ["etcd02 has different data"],
     ),
     "another member": (
         serving("etcd02"),
         serving("etcd02", view=view("etcd02", members=(member("etcd02"),))),
-        ["etcd02 knows other members"],
+        ["etcd02 has a different member list"],
     ),
     "clients have written, and another leads": (
         serving("etcd02"),

@@ -635,17 +635,17 @@ def test_no_restart_for_a_value_with_quotes() -> None:
         (
             config(),
             {"executable": "/opt/etcd/3.6.16/etcd (deleted)"},
-            "its program was replaced",
+            "its binary was replaced",
         ),
         (
             config(),
             {"executable": "/opt/etcd/3.6.16.etcdops-old/etcd (deleted)"},
-            "its program was replaced",
+            "its binary was replaced",
         ),
         (
             config(),
             {"executable": "/opt/etcd/3.6.16.etcdops-old/etcd"},
-            "its program was replaced",
+            "its binary was replaced",
         ),
         (config(release={"sha256": "b" * 64}), {}, ""),
         (config(settings={"log-level": "debug"}), {}, "log-level"),

@@ -41,7 +41,12 @@ def test_it_advertises_the_name_and_listens_at_all_addresses() -> None:
         (
             "127.0.1.1",
             "192.0.2.99",
-            ["one.example is 192.0.2.99 here, and etcd01 does not have that address"],
+            [
+                (
+                    "one.example resolves to 192.0.2.99 here, but etcd01 does not have"
+                    " that address"
+                )
+            ],
         ),
     ],
 )

@@ -243,7 +243,7 @@ def test_read(
 
 @pytest.mark.parametrize(
     ("text", "problem"),
-    [("a: [", "expected"), ("- a\n", "it has no keys and values"), ("", "missing")],
+    [("a: [", "expected"), ("- a\n", "it is not a YAML mapping"), ("", "missing")],
 )
 def test_a_file_that_cannot_be_read(text: str, problem: str) -> None:
     assert problem in read(["etcd", "--config-file=/c"], {}, text).unreadable

@@ -123,6 +123,6 @@ def test_two_of_two_members_have_lost_the_data_of_one() -> None:
         if isinstance(reason, Refused) and reason.host == "etcd02"
     )
     assert reason.hint == (
-        "mount the disk; if the data is lost: `inv recover`; writes that only the"
-        " lost copies had are gone"
+        "mount the disk; if the data is lost: `inv recover`; any writes that only the"
+        " lost members had are gone"
     )

@@ -56,11 +56,11 @@ PLAIN = {
     "ETCD_LISTEN_CLIENT_URLS": "http://192.0.2.12:2379",
     "ETCDOPS_STARTED_WITH": "0",
 }
-SYNCHRONISE = "synchronise the clocks (chrony, systemd-timesyncd)"
+SYNCHRONISE = "synchronize the clocks (chrony, systemd-timesyncd)"
 
 
 UNTOLD = (
-    "has no data, and the cluster is down, so it is not known whether this host was a"
+    "has no data, and the cluster is down, so it is unknown whether this host was a"
     " member like {}; mount its disk if it is not mounted; otherwise start the others"
     " first: systemctl start etcd"
 )
@@ -269,12 +269,17 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
     "no systemd": (
         config(),
         three(fresh, fresh("etcd02", systemd=0)),
-        ["etcd02: systemd does not run here; use a host with systemd"],
+        ["etcd02: systemd is not running; use a host with systemd"],
     ),
     "systemd without @system-service": (
         config(),
         three(fresh, fresh("etcd02", systemd=237)),
-        ["etcd02: systemd 237 is too old, 239 is needed; use a host with a newer one"],
+        [
+            (
+                "etcd02: systemd 237 is too old: 239 or later is required; use a host"
+                " with a newer systemd"
+            )
+        ],
     ),
     "programs missing": (
         config(),
@@ -304,12 +309,13 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                "etcd02: /usr/local/bin is read-only, and /usr/local/bin/etcd must be"
-                " written; mount it with rw, or mount a writable file system there"
+                "etcd02: /usr/local/bin is read-only, but /usr/local/bin/etcd must be"
+                " writable; remount it read-write, or mount a writable file system"
+                " there"
             ),
             (
-                "etcd02: /etc is read-only, and /etc/etcd/etcd.conf must be written; "
-                "mount it with rw, or mount a writable file system there"
+                "etcd02: /etc is read-only, but /etc/etcd/etcd.conf must be writable;"
+                " remount it read-write, or mount a writable file system there"
             ),
         ],
     ),
@@ -324,16 +330,17 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "etcd02: 192.0.2.12 is not an address of this host, which has 192.0.2.66,"
-            " 192.0.2.77; correct it in config.yaml, or 'ssh' of etcd02 if this is"
-            " another host"
+            " 192.0.2.77; correct the address in config.yaml, or the 'ssh' setting of"
+            " etcd02 if this is the wrong host"
         ],
     ),
     "no address at all": (
         config(),
         three(fresh, fresh("etcd02", addresses=frozenset({"127.0.0.1"}))),
         [
-            "etcd02: 192.0.2.12 is not an address of this host, which has none; correct"
-            " it in config.yaml, or 'ssh' of etcd02 if this is another host"
+            "etcd02: 192.0.2.12 is not an address of this host, which has none;"
+            " correct the address in config.yaml, or the 'ssh' setting of etcd02 if"
+            " this is the wrong host"
         ],
     ),
     "no room": (
@@ -382,9 +389,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 " mount a larger file system there"
             ),
             (
-                "etcd02: its data is in /var/lib/etcd, but belongs in /srv/etcd by"
-                " config.yaml; one member after the other: inv replace-member etcd02;"
-                " or put the old data_dir back"
+                "etcd02: its data is in /var/lib/etcd, but belongs in /srv/etcd"
+                " according to config.yaml; one member at a time: inv replace-member"
+                " etcd02; or change data_dir back"
             ),
         ],
     ),
@@ -401,8 +408,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
             (
                 "etcd02: its write-ahead log is in the data directory, but belongs in"
-                " /wal by config.yaml; one member after the other: inv replace-member"
-                " etcd02; or put the old wal_dir back"
+                " /wal according to config.yaml; one member at a time: inv"
+                " replace-member etcd02; or change wal_dir back"
             ),
         ],
     ),
@@ -415,13 +422,13 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                "etcd02: /srv is not empty: /srv/www; the data needs a folder of its"
-                " own, such as data_dir: /srv/etcd"
+                "etcd02: /srv is not empty: /srv/www; the data needs its own"
+                " directory, such as data_dir: /srv/etcd"
             ),
             (
-                "etcd03: a disk is mounted at /var/lib/etcd, where /srv belongs; to"
-                " have the data on that disk, write data_dir: /var/lib/etcd for etcd03"
-                " in config.yaml; or unmount it, if it has no data"
+                "etcd03: a disk is mounted at /var/lib/etcd, where /srv must be"
+                " mounted; to keep the data on that disk, set data_dir: /var/lib/etcd"
+                " for etcd03 in config.yaml; or unmount the disk if it has no data"
             ),
         ],
     ),
@@ -445,9 +452,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            f"{name}: /var/lib/etcd is a symlink to ../../data/etcd/, and systemd needs"
-            " a folder there; on that host: rm /var/lib/etcd; and name that folder as"
-            " data_dir in config.yaml"
+            f"{name}: /var/lib/etcd is a symlink to ../../data/etcd/, but systemd"
+            " needs a directory there; on that host: rm /var/lib/etcd; then set"
+            " data_dir in config.yaml to the symlink's target"
             for name in NAMES
         ],
     ),
@@ -458,8 +465,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             fresh("etcd02", paths={"/usr/local/bin/etcdctl": path("file", 0o755)}),
         ),
         [
-            "etcd02: /usr/local/bin/etcdctl was not put there by etcdops; "
-            "move it away: mv /usr/local/bin/etcdctl /usr/local/bin/etcdctl.old"
+            "etcd02: /usr/local/bin/etcdctl was not installed by etcdops; move it"
+            " away: mv /usr/local/bin/etcdctl /usr/local/bin/etcdctl.old"
         ],
     ),
     "port taken": (
@@ -519,7 +526,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(fresh, foreign(ETCD_LISTEN_CLIENT_URLS="http://0.0.0.0:2379")),
         [
-            "etcd02: an etcd that etcdops did not set up runs here (/usr/bin/etcd,"
+            "etcd02: runs an etcd that etcdops did not set up (/usr/bin/etcd,"
             " /etc/systemd/system/etcd.service); if it belongs to this cluster: inv"
             " adopt; otherwise stop it, and move its unit and data directory away"
         ],
@@ -528,7 +535,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, serving("etcd02", running=PLAIN)),
         [
-            "etcd02: runs with plain http, but config.yaml asks for TLS; to change"
+            "etcd02: runs with plain http, but config.yaml specifies TLS; to change"
             " that, one member at a time: inv enable-tls; or set cluster.tls: false,"
             " as it was"
         ],
@@ -537,7 +544,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(tls=False),
         three(serving),
         [
-            f"{name}: runs with TLS, but config.yaml asks for plain http; to change"
+            f"{name}: runs with TLS, but config.yaml specifies plain http; to change"
             " that, one member at a time: inv disable-tls; or set cluster.tls: true,"
             " as it was"
             for name in NAMES
@@ -568,7 +575,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             f"{name}: etcd 3.5.30 can misread the WAL of etcd 3.5.16 or older, and"
             " treat current members as removed; set cluster.version back to 3.5.16,"
-            " then upgrade, which begins new WALs first: inv upgrade --to=3.5.30"
+            " then upgrade, which starts new WALs first: inv upgrade --to=3.5.30"
             for name in NAMES
         ],
     ),
@@ -576,8 +583,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config("3.7.3"),
         three(lambda name: serving(name, releases={"3.7.3": "aa"})),
         [
-            f"{name}: runs etcd 3.6.16, but config.yaml asks for 3.7.3; if the release"
-            " should change, run inv upgrade; or inv downgrade; else set"
+            f"{name}: runs etcd 3.6.16, but config.yaml specifies 3.7.3; if the"
+            " release should change, run inv upgrade; or inv downgrade; otherwise set"
             " cluster.version to a 3.6 release"
             for name in NAMES
         ],
@@ -594,8 +601,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd02: runs etcd 3.6.16, but config.yaml asks for 3.5.30; if the release"
-            " should change, run inv upgrade; or inv downgrade; else set"
+            "etcd02: runs etcd 3.6.16, but config.yaml specifies 3.5.30; if the"
+            " release should change, run inv upgrade; or inv downgrade; otherwise set"
             " cluster.version to a 3.6 release"
         ],
     ),
@@ -607,8 +614,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                f"{name}: its data is damaged (invalid database); inv recover; writes"
-                " that only the lost copies had are gone"
+                f"{name}: its data is damaged (invalid database); inv recover; any"
+                " writes that only the lost members had are gone"
             )
             for name in NAMES[:2]
         ],
@@ -617,9 +624,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, fresh("etcd03")),
         [
-            "etcd03: is a member of the running cluster, but has no data here: it was"
-            " lost with the disk or the host; do not start it without its data: inv"
-            " replace-member etcd03"
+            "etcd03: is a member of the running cluster, but has no data: it was"
+            " probably lost with the disk or the host; do not start it without its"
+            " data: inv replace-member etcd03"
         ],
     ),
     "emptied, the others are down": (
@@ -631,8 +638,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(fresh, down("etcd02")),
         [
-            f"{name}: {UNTOLD.partition('otherwise')[0].format('etcd02')}if most are"
-            " lost, with any writes that only they had: inv recover"
+            f"{name}: {UNTOLD.partition('otherwise')[0].format('etcd02')}if most"
+            " members are lost, along with any writes that only they had: inv recover"
             for name in ("etcd01", "etcd03")
         ],
     ),
@@ -646,8 +653,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            f"{name}: runs etcd 3.6.16, but config.yaml asks for 3.7.3; if the release"
-            " should change, run inv upgrade; or inv downgrade; else set"
+            f"{name}: runs etcd 3.6.16, but config.yaml specifies 3.7.3; if the"
+            " release should change, run inv upgrade; or inv downgrade; otherwise set"
             " cluster.version to a 3.6 release"
             for name in NAMES
         ],
@@ -658,7 +665,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             lambda name: down(name, conf={**PLAIN, "ETCD_INITIAL_CLUSTER_TOKEN": TOKEN})
         ),
         [
-            f"{name}: runs with plain http, but config.yaml asks for TLS; to change"
+            f"{name}: runs with plain http, but config.yaml specifies TLS; to change"
             " that, one member at a time: inv enable-tls; or set cluster.tls: false,"
             " as it was"
             for name in NAMES
@@ -678,7 +685,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            f"{name}: has data of a cluster with other members than config.yaml"
+            f"{name}: has data from a cluster whose members differ from config.yaml"
             " (etcd03=192.0.2.13:2380); put the old members back into config.yaml and"
             " start the cluster; change them while it runs"
             for name in NAMES
@@ -765,8 +772,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "etcd02: is a member of another cluster, other; use another host, or"
-            " correct cluster.name; to give it up: rm /etc/etcd/identity.json;"
-            f" {ASIDE}"
+            " correct cluster.name; to abandon that member: rm"
+            f" /etc/etcd/identity.json; {ASIDE}"
         ],
     ),
     "another member's host": (
@@ -781,7 +788,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, prepared("etcd02", identity=identity("etcd02"))),
         [
-            f"etcd02: has been a member, but {DATA} is empty or not mounted; mount the"
+            f"etcd02: was a member, but {DATA} is empty or not mounted; mount the"
             " disk; if the data is lost: inv replace-member etcd02"
         ],
     ),
@@ -810,9 +817,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             fresh("etcd03"),
         ),
         [
-            "etcd03: is a member of the running cluster, but has no data here: it was"
-            " lost with the disk or the host; do not start it without its data: inv"
-            " replace-member etcd03"
+            "etcd03: is a member of the running cluster, but has no data: it was"
+            " probably lost with the disk or the host; do not start it without its"
+            " data: inv replace-member etcd03"
         ],
     ),
     "emptied data directory, and a start in it that was interrupted": (
@@ -821,7 +828,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving, prepared("etcd02", identity=identity("etcd02"), data="unfinished")
         ),
         [
-            f"etcd02: has been a member, but {DATA} is empty or not mounted; mount the"
+            f"etcd02: was a member, but {DATA} is empty or not mounted; mount the"
             " disk; if the data is lost: inv replace-member etcd02"
         ],
     ),
@@ -829,27 +836,27 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, fresh("etcd02", data="unfinished")),
         [
-            "etcd02: is a member of the running cluster, but has no data here: it was"
-            " lost with the disk or the host; do not start it without its data: inv"
-            " replace-member etcd02"
+            "etcd02: is a member of the running cluster, but has no data: it was"
+            " probably lost with the disk or the host; do not start it without its"
+            " data: inv replace-member etcd02"
         ],
     ),
     "data directory without a log": (
         config(),
         three(serving, prepared("etcd02", identity=identity("etcd02"), data="files")),
-        [f"etcd02: {DATA} contains files that are not etcd's; {ASIDE}"],
+        [f"etcd02: {DATA} contains files that do not belong to etcd; {ASIDE}"],
     ),
     "something else in the data directory": (
         config(),
         three(fresh, fresh("etcd02", data="files")),
-        [f"etcd02: {DATA} contains files that are not etcd's; {ASIDE}"],
+        [f"etcd02: {DATA} contains files that do not belong to etcd; {ASIDE}"],
     ),
     "data without etcd.conf": (
         config(),
         three(fresh, cut_short("etcd02", conf={})),
         [
-            f"etcd02: {DATA} has data, but there is no /etc/etcd/etcd.conf that says of"
-            f" which cluster; {ASIDE}"
+            f"etcd02: {DATA} has data, but there is no /etc/etcd/etcd.conf to identify"
+            f" its cluster; {ASIDE}"
         ],
     ),
     "data of two incarnations": (
@@ -858,8 +865,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             cut_short, cut_short("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})
         ),
         [
-            f"the hosts hold data of different clusters (etcd01: {TOKEN}, etcd02: old,"
-            f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
+            f"the hosts hold data from different clusters (etcd01: {TOKEN}, etcd02:"
+            f" old, etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
             f" etcd; then, {ASIDE}"
         ],
     ),
@@ -867,8 +874,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, cut_short("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})),
         [
-            f"the hosts hold data of different clusters (etcd01: {TOKEN}, etcd02: old,"
-            f" etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
+            f"the hosts hold data from different clusters (etcd01: {TOKEN}, etcd02:"
+            f" old, etcd03: {TOKEN}); on the hosts with the wrong data: systemctl stop"
             f" etcd; then, {ASIDE}"
         ],
     ),
@@ -883,9 +890,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "the hosts are separate clusters, each with its own writes (etcd01 and"
             " etcd03 at revision 41, etcd02 at revision 41), probably after a restore"
-            " by hand; a restore saves the data of each, and makes one cluster with"
-            " that of etcd01: inv restore etcd01; to keep other data:"
-            " docs/restore.md#separate-clusters"
+            " by hand; a restore saves each cluster's data, and creates one cluster"
+            " from the data of etcd01: inv restore etcd01; to keep another member's"
+            " data: docs/restore.md#separate-clusters"
         ],
     ),
     # membership
@@ -894,8 +901,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         {name: serving(name) for name in NAMES[:2]},
         [
             "member etcd03 (https://192.0.2.13:2380) is in the running cluster, but"
-            " not in config.yaml; add it to config.yaml; or, to remove it for good,"
-            " and with it one copy of the data: inv remove-member etcd03"
+            " not in config.yaml; add it to config.yaml; or, to remove it"
+            " permanently, leaving one less copy of the data: inv remove-member"
+            " etcd03"
         ],
     ),
     "an unstarted member too many": (
@@ -908,8 +916,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "member without a name (https://192.0.2.14:2380) is in the running"
             " cluster, but not in config.yaml; to finish adding it: inv add-member"
-            " NAME ADDRESS; or, to remove it for good, and with it one copy of the"
-            " data: inv remove-member abcd"
+            " NAME ADDRESS; or, to remove it permanently, leaving one less copy of"
+            " the data: inv remove-member abcd"
         ],
     ),
     "one member too few": (
@@ -932,8 +940,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "member old (https://192.0.2.13:2380) is in the running cluster, but not"
-            " in config.yaml; add it to config.yaml; or, to remove it for good, and"
-            " with it one copy of the data: inv remove-member old"
+            " in config.yaml; add it to config.yaml; or, to remove it permanently,"
+            " leaving one less copy of the data: inv remove-member old"
         ],
     ),
     "a member at another address": (
@@ -948,9 +956,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            "etcd03: its address is https://192.0.2.99:2380 in the running cluster, but"
-            " 192.0.2.13:2380 in config.yaml; put the old one back into config.yaml;"
-            " or, to change it in the cluster: inv move-member etcd03"
+            "etcd03: its address is https://192.0.2.99:2380 in the running cluster,"
+            " but 192.0.2.13:2380 in config.yaml; put the old address back in"
+            " config.yaml; or, to change it in the cluster: inv move-member etcd03"
             " --address=192.0.2.13"
         ],
     ),
@@ -1021,7 +1029,7 @@ def test_time_in_place_of_revisions_is_refused(
     facts = {name: fresh(name, boot_id=name) for name in NAMES}
     reasons = said(config(settings=settings), facts)
     assert [
-        reason for reason in reasons if "no number of revisions" in reason
+        reason for reason in reasons if "not a number of revisions" in reason
     ] == reasons
     assert len(reasons) == refused
 
@@ -1104,7 +1112,7 @@ def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None
         f"etcd01: {path} does not contain the CA in pki.dir on the control machine"
         for path in paths
     ]
-    assert all("pki folder" in reason.hint for reason in reasons)
+    assert all("pki directory" in reason.hint for reason in reasons)
     fresh = (
         "if its first start has failed and no cluster has ever run: on each host"
         " `systemctl stop etcd`"
@@ -1119,7 +1127,7 @@ def test_a_ca_for_members_that_the_cluster_does_not_have() -> None:
         trusting(pem("client"), pem("client")), pki
     )
     assert reason.hint.endswith(
-        "move peer-ca.pem and peer-ca-key.pem out of the pki folder"
+        "move peer-ca.pem and peer-ca-key.pem out of the pki directory"
     )
 
 
@@ -1337,19 +1345,21 @@ def test_cluster_is_down_and_hosts_have_new_addresses(
         (
             NAMES,
             ACTIVE,
-            f"even with etcd01, only 1 of 3 members run, and 2 must; {RECOVER}",
+            "even with etcd01, only 1 of 3 members would be running, but a quorum"
+            f" needs 2; {RECOVER}",
         ),
         (
             NAMES,
             NOT_RUNNING,
-            f"even with etcd01, only 1 of 3 members run, and 2 must; {RECOVER}",
+            "even with etcd01, only 1 of 3 members would be running, but a quorum"
+            f" needs 2; {RECOVER}",
         ),
         (
             NAMES[:1],
             NOT_RUNNING,
             (
-                "even with etcd01, only 1 of 3 members run, and 2 must; start the"
-                " others first; "
+                "even with etcd01, only 1 of 3 members would be running, but a quorum"
+                " needs 2; start the others first; "
             ),
         ),
         (NAMES[:1], ACTIVE, ""),

@@ -230,7 +230,7 @@ def test_check_of_a_local_archive(site: Site, tmp_path: Path, cache: Path) -> No
     file.write_bytes(GOOD)
     releases(site, cache, archive=str(file)).check_available(VERSION, "amd64")
     file.write_bytes(GOOD[:-4000])
-    with pytest.raises(OpsError, match="not a whole"):
+    with pytest.raises(OpsError, match="not a valid tar.gz"):
         releases(site, cache, archive=str(file)).check_available(VERSION, "amd64")
 
 
@@ -267,7 +267,7 @@ def test_interrupted_download_begins_again(site: Site, cache: Path, how: str) ->
 
 def test_interrupted_again_and_again(site: Site, cache: Path) -> None:
     site.breaks = ["cut"] * release_archives.TRIES
-    with pytest.raises(OpsError, match=r"interrupted: only \d+ of \d+ bytes came"):
+    with pytest.raises(OpsError, match=r"interrupted: received only \d+ of \d+ bytes"):
         releases(site, cache).obtain(VERSION, ARCH)
     assert left_in(cache) == set()
 
@@ -385,7 +385,7 @@ def test_the_sums_that_come_with_the_tool() -> None:
 def test_a_file_url(tmp_path: Path, cache: Path) -> None:
     (tmp_path / NAME).write_bytes(GOOD)
     settings = ReleaseSection(url=f"file://{tmp_path}/{NAME}")
-    with pytest.raises(OpsError, match="SHA256SUMS: there is no such file"):
+    with pytest.raises(OpsError, match="SHA256SUMS: no such file"):
         ReleaseArchives(settings, Path, cache).obtain(VERSION, ARCH)
     (tmp_path / "SHA256SUMS").write_bytes(sums(GOOD))
     assert (
@@ -422,7 +422,7 @@ def test_web_page_instead_of_the_archive(site: Site, cache: Path) -> None:
     site.files[f"/{NAME}"] = b"<html>Please log in</html>"
     with pytest.raises(OpsError, match="its SHA-256 is") as caught:
         releases(site, cache).obtain(VERSION, ARCH)
-    assert "may be a page from a proxy" in caught.value.hint
+    assert "may be an error page from a proxy" in caught.value.hint
 
 
 @pytest.mark.parametrize(
@@ -431,17 +431,17 @@ def test_web_page_instead_of_the_archive(site: Site, cache: Path) -> None:
         ({"files": {}}, rf"/{NAME}: 404 Not Found", "cluster.version"),
         (
             {"files": {f"/{NAME}": GOOD}},
-            "/SHA256SUMS: there is no such file",
+            "/SHA256SUMS: no such file",
             "release.sha256",
         ),
         (
             {"files": {f"/{NAME}": GOOD, "/SHA256SUMS": b""}},
-            f"SHA256SUMS: has no line for {NAME}",
+            f"SHA256SUMS: has no checksum for {NAME}",
             "release.sha256",
         ),
         (
             {"files": {f"/{NAME}": GOOD, "/SHA256SUMS": sums(GOOD, NAME + ".asc")}},
-            f"SHA256SUMS: has no line for {NAME}",
+            f"SHA256SUMS: has no checksum for {NAME}",
             "release.sha256",
         ),
         ({"status": {f"/{NAME}": 404}}, rf"/{NAME}: 404 Not Found", "cluster.version"),
@@ -478,7 +478,7 @@ def test_unreachable_server(cache: Path, url: str) -> None:
             url=url.replace("{port}", str(nobody.getsockname()[1]))
         )
         with pytest.raises(
-            OpsError, match=r"SHA256SUMS: cannot be reached: ."
+            OpsError, match=r"SHA256SUMS: could not be reached: ."
         ) as caught:
             ReleaseArchives(settings, Path, cache).obtain(VERSION, ARCH)
     assert "release.archive" in caught.value.hint
@@ -518,7 +518,7 @@ def test_server_whose_certificate_is_not_accepted(
     # urllib makes one context for all connections of a process
     monkeypatch.setattr(urllib.request, "_opener", None)
     with pytest.raises(
-        OpsError, match=r"cannot be reached: .*certificate verify failed"
+        OpsError, match=r"could not be reached: .*certificate verify failed"
     ) as caught:
         releases(site, cache).obtain(VERSION, ARCH)
     assert hint in caught.value.hint
@@ -567,8 +567,8 @@ def test_archive_of_another_architecture(
     file.write_bytes(tar_gz(official(arch="amd64")))
     with pytest.raises(OpsError) as caught:
         releases(site, cache, archive=str(file)).check_available(VERSION, "arm64")
-    assert caught.value.hint.startswith("it is for amd64, and a host needs arm64: ")
-    assert "write {arch} " in caught.value.hint
+    assert caught.value.hint.startswith("it is for amd64, but a host needs arm64: ")
+    assert "use {arch} " in caught.value.hint
 
 
 @pytest.mark.parametrize(
@@ -585,21 +585,21 @@ def test_archive_of_another_version(
         releases(site, cache, archive=str(file)).obtain(VERSION, "amd64")
     assert (
         caught.value.hint
-        == "put the official archive for this version and architecture in its place"
+        == "replace it with the official archive for this version and architecture"
     )
 
 
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (GOOD[: len(GOOD) // 2], "not a whole tar.gz"),
-        (b"", "not a whole tar.gz"),
-        (b"hello", "not a whole tar.gz"),
-        (gzip.compress(b"hello"), "not a whole tar.gz"),
-        (gzip.compress(gzip.decompress(GOOD)[:150_000]), "not a whole tar.gz"),
-        (tar_gz({}), f"has no {TOP}/etcd$"),
-        (tar_gz(official(without="etcdctl")), f"has no {TOP}/etcdctl$"),
-        (tar_gz(official("3.5.9")), f"has no {TOP}/etcd$"),
+        (GOOD[: len(GOOD) // 2], "not a valid tar.gz"),
+        (b"", "not a valid tar.gz"),
+        (b"hello", "not a valid tar.gz"),
+        (gzip.compress(b"hello"), "not a valid tar.gz"),
+        (gzip.compress(gzip.decompress(GOOD)[:150_000]), "not a valid tar.gz"),
+        (tar_gz({}), f"does not contain {TOP}/etcd$"),
+        (tar_gz(official(without="etcdctl")), f"does not contain {TOP}/etcdctl$"),
+        (tar_gz(official("3.5.9")), f"does not contain {TOP}/etcd$"),
     ],
 )
 def test_damaged_local_archive(
@@ -654,8 +654,8 @@ def test_local_archive_is_not_copied(local: Path, cache: Path) -> None:
         (sums(GOOD), "1" * 64, f"but it should be {'1' * 64}"),
         (sums(b"other"), "", "its SHA-256 is"),
         (sums(b"other"), hashlib.sha256(GOOD).hexdigest(), ""),
-        (sums(GOOD, "other.tar.gz"), "", f"SHA256SUMS: has no line for {NAME}"),
-        (sums(GOOD, f"old-{NAME}"), "", f"SHA256SUMS: has no line for {NAME}"),
+        (sums(GOOD, "other.tar.gz"), "", f"SHA256SUMS: has no checksum for {NAME}"),
+        (sums(GOOD, f"old-{NAME}"), "", f"SHA256SUMS: has no checksum for {NAME}"),
         (b"\xef\xbb\xbf" + sums(GOOD), "", ""),
         (sums(GOOD).decode().encode("utf-16"), "", ""),
         (sums(GOOD, f"/home/ops/{NAME}"), "", ""),

@@ -118,7 +118,7 @@ WHY: dict[str, tuple[Resource, HostFacts, str]] = {
     "release, overwritten": (
         Release("3.6.16"),
         fresh(overwritten={"3.6.16": "3.7.4"}),
-        "its program is that of 3.7.4",
+        "its binary is from 3.7.4",
     ),
     "release, there": (Release("3.6.16"), fresh(releases={"3.6.16": OTHER}), ""),
     "release, cut short": (Release("3.6.16"), fresh(releases={"3.6.16": ""}), "new"),

@@ -184,7 +184,7 @@ FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
     "other data directory": (
         add(paths.CONF, "ETCD_DATA_DIR=/srv/etcd"),
         "dangerous-setting",
-        "write data_dir into config.yaml",
+        "set data_dir in config.yaml",
     ),
     "log deleted": (
         lambda member: member.keep_open(0, FIRST),
@@ -212,7 +212,7 @@ FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
     "flag and variable": (
         lambda member: show(member.host, member.pid, "--name etcd01"),
         "would-not-start",
-        "name is both",
+        "name is set as both",
     ),
     "address of another host": (listen_elsewhere, "would-not-start", "192.0.2.1,"),
     "no inodes": (
@@ -272,8 +272,8 @@ def test_who_is_refused() -> None:
         (200, 200, "", ""),
         (-1, -1, "", ""),
         (110, 110, "", "91 % of the quota"),
-        (83, 83, "120 % of the quota, so the next write is refused", ""),
-        (200, 50, "after a restart it would refuse all writes", ""),
+        (83, 83, "120 % of the quota, so the next write will be rejected", ""),
+        (200, 50, "it would reject all writes after a restart", ""),
     ],
 )
 def test_quota(now: int, later: int, error: str, warning: str) -> None:

@@ -111,7 +111,7 @@ def test_a_host_as_deployed_has_no_edits() -> None:
 def test_a_setting_is_shown_with_its_value_and_the_command_that_keeps_it() -> None:
     assert edits("ETCD_MAX_TXN_OPS=1024") == [
         (
-            "etcd.conf has max-txn-ops=1024, which config.yaml lacks, so it will be"
+            "etcd.conf has max-txn-ops=1024, which is not in config.yaml and will be"
             " removed; to keep it: `inv config cluster.settings.max-txn-ops 1024`"
         )
     ]
@@ -137,7 +137,7 @@ def test_a_setting_that_was_edited_in_place_is_shown() -> None:
         ("GOMAXPROCS=2", "", "GOMAXPROCS=2, which"),
         ("HTTPS_PROXY=http://me:secret@proxy", "", "has HTTPS_PROXY, which"),
         ("", "MemoryMax=3G", "MemoryMax=3G, which"),
-        ("", "Environment=ETCD_MAX_TXN_OPS=9", "under cluster.settings"),
+        ("", "Environment=ETCD_MAX_TXN_OPS=9", "add its settings to cluster.settings"),
     ],
 )
 def test_other_edits(conf: str, unit: str, words: str) -> None:

@@ -145,7 +145,7 @@ def test_members_can_always_reach_each_other(
 
 
 @pytest.mark.parametrize(
-    ("stage", "tls", "kept", "fresh"),
+    ("stage", "tls", "kept", "restored"),
     [
         (PLAIN, False, PLAIN, PLAIN),
         (BOTH, False, BOTH, BOTH),
@@ -158,10 +158,10 @@ def test_members_can_always_reach_each_other(
     ],
 )
 def test_other_runs_keep_the_stage(
-    stage: TlsStage, tls: bool, kept: TlsStage, fresh: TlsStage
+    stage: TlsStage, tls: bool, kept: TlsStage, restored: TlsStage
 ) -> None:
     assert tls_stage.stage_to_keep(at(stage), tls) is kept
-    assert tls_stage.after_restore(at(stage), tls) is fresh
+    assert tls_stage.after_restore(at(stage), tls) is restored
     assert tls_stage.stage_to_keep(fresh(), tls) is tls_stage.final(tls)
 
 
@@ -239,9 +239,9 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (BOTH, BOTH, BOTH),
         False,
         (
-            "transport: members use plain http between them, and clients can still use"
-            " https on etcd01, etcd02, etcd03; when no client needs https:"
-            " `inv disable-tls --close-https`; to return to TLS: `inv enable-tls`"
+            "transport: members use plain http with each other, and clients can still"
+            " use https on etcd01, etcd02, etcd03; when no client needs https: `inv"
+            " disable-tls --close-https`; to return to TLS: `inv enable-tls`"
         ),
         True,
     ),
@@ -249,9 +249,9 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (BOTH, PLAIN, PLAIN),
         False,
         (
-            "transport: members use plain http between them, and clients can still use"
-            " https on etcd01; when no client needs https:"
-            " `inv disable-tls --close-https`; to return to TLS: `inv enable-tls`"
+            "transport: members use plain http with each other, and clients can still"
+            " use https on etcd01; when no client needs https: `inv disable-tls"
+            " --close-https`; to return to TLS: `inv enable-tls`"
         ),
         False,
     ),
@@ -259,8 +259,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (PLAIN, PLAIN, PLAIN),
         True,
         (
-            "transport: etcd01, etcd02, etcd03 use plain http, but config.yaml asks"
-            " for TLS; to change that: `inv enable-tls`"
+            "transport: etcd01, etcd02, etcd03 use plain http, but config.yaml"
+            " specifies TLS; to change that: `inv enable-tls`"
         ),
         False,
     ),
@@ -268,8 +268,8 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         (BOTH, TLS, BOTH),
         False,
         (
-            "transport: etcd02 uses TLS only, but config.yaml asks for plain http; to"
-            " change that: `inv disable-tls`"
+            "transport: etcd02 uses TLS only, but config.yaml specifies plain http;"
+            " to change that: `inv disable-tls`"
         ),
         False,
     ),

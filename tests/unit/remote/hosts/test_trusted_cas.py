@@ -117,7 +117,7 @@ def test_copy_that_would_undo_a_rotation_is_refused(
     hint = (
         "docs/certificates.md#undo"
         if is_undone
-        else "use the newest copy of this cluster's pki folder"
+        else "use the newest copy of this cluster's pki directory"
     )
     assert all(hint in reason.hint for reason in reasons)
 

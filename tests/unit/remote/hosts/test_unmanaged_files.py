@@ -107,7 +107,7 @@ def test_a_second_ca_is_for_clients_only_and_its_key_stays_here(
     assert pki.client_ca == store.read("ca.pem") + COMPANY.certificate_pem
     assert pki.peer_ca == store.read("peer-ca.pem")
     file.write_bytes(COMPANY.certificate_pem[:200])
-    with pytest.raises(UsageError, match=r"company\.crt: .* ends in the middle"):
+    with pytest.raises(UsageError, match=r"company\.crt: .* it is truncated"):
         store.member_files(MEMBER, NOW)
 
 

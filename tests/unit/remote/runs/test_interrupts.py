@@ -99,7 +99,10 @@ def test_second_ctrl_c_stops_immediately(interrupts: Interrupts) -> None:
         ctrl_c()
     assert interrupts.explain(caught.value, "") == (
         "interrupted in the middle of a step",
-        ("commands that still run on a host finish there; run the same command again"),
+        (
+            "commands that are still running on a host will finish there; run the"
+            " same command again"
+        ),
     )
 
 
@@ -135,8 +138,8 @@ def test_second_ctrl_c_stops_an_undo_and_says_so(interrupts: Interrupts) -> None
     assert interrupts.explain(caught.value, "inv restore latest") == (
         "interrupted in the middle of a step: the old data was being put back",
         (
-            "commands that still run on a host finish there; continue with:"
-            " `inv restore latest`"
+            "commands that are still running on a host will finish there; continue"
+            " with: `inv restore latest`"
         ),
     )
 
@@ -238,7 +241,7 @@ def test_members_with_restored_data_are_started_in_spite_of_ctrl_c(
             undo.locked_operation("restore-undo"),
         ):
             restore.undo(undo)
-        assert "if the data is back already, start the members" in str(
+        assert "if the data is already back, start the members" in str(
             undo.explain_interrupt(caught.value)
         )
 
@@ -255,4 +258,6 @@ def test_members_that_were_not_started_are_named(
     )
     with pytest.raises(Refused) as caught:
         restore.undo(undo)
-    assert caught.value.hint == f"etcd does not run on {', '.join(NAMES)}: `inv start`"
+    assert (
+        caught.value.hint == f"etcd is not running on {', '.join(NAMES)}: `inv start`"
+    )

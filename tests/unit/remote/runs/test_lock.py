@@ -87,9 +87,9 @@ def test_refusal_says_who_has_the_lock() -> None:
     assert isinstance(error, Refused) and error.exit_code == 3
     who = "restart by alice@laptop (process 4711), for 2 min"
     assert error.message == f"another run has locked etcd01, etcd02: {who}"
-    assert error.hint == "wait until it ends; if it hangs: `inv deploy --break-lock`"
+    assert error.hint == "wait for it to finish; if it hangs: `inv deploy --break-lock`"
     assert (
-        "last sign of life 15 s ago"
+        "last heartbeat 15 s ago"
         in refusal({"etcd01": HeldLock(ALICE, True, 125, 15)}, "").message
     )
     assert (
@@ -100,7 +100,7 @@ def test_refusal_says_who_has_the_lock() -> None:
 
 THREE, SURE = (
     ["etcd01", "etcd02", "etcd03"],
-    "make sure that nobody else changes this cluster",
+    "make sure that nobody else is changing this cluster",
 )
 NO_FLOCK = HostError("the program flock is missing", host="etcd02")
 
@@ -117,25 +117,25 @@ def unreachable(*names: str) -> dict[str, OpsError]:
         (
             THREE,
             unreachable("etcd02", "etcd03"),
-            "1 of 3 hosts only (etcd02, etcd03: no answer within 10 s)",
+            "1 of 3 hosts (etcd02, etcd03: no answer within 10 s)",
         ),
         (
             THREE,
             {"etcd02": NO_FLOCK, **unreachable("etcd01")},
             (
-                "1 of 3 hosts only (etcd02: the program flock is missing; etcd01: no"
+                "1 of 3 hosts (etcd02: the program flock is missing; etcd01: no"
                 " answer within 10 s)"
             ),
         ),
         (
             THREE[:2],
             unreachable("etcd01"),
-            "1 of 2 hosts only (etcd01: no answer within 10 s)",
+            "1 of 2 hosts (etcd01: no answer within 10 s)",
         ),
         (
             [*THREE, "etcd04"],
             unreachable("etcd01", "etcd04"),
-            "2 of 4 hosts only (etcd01, etcd04: no answer within 10 s)",
+            "2 of 4 hosts (etcd01, etcd04: no answer within 10 s)",
         ),
         (THREE, unreachable(*THREE), ""),
         (["etcd01"], unreachable("etcd01"), ""),
@@ -155,7 +155,7 @@ def test_minority_warning(
     names: list[str], away: dict[str, OpsError], words: str
 ) -> None:
     assert minority_warning(names, away) == (
-        f"the lock could be taken on {words}: {SURE}" if words else ""
+        f"could lock only {words}: {SURE}" if words else ""
     )
 
 
@@ -169,10 +169,7 @@ def test_run_with_a_minority_of_the_hosts_warns_and_goes_on(
         assert run.operation
         fleet = FakeFleet(machines, run.operation.lock)
         run.operation.take_lock(cast(Fleet, fleet), list(fleet.hosts))
-    said = (
-        "warning: the lock could be taken on 1 of 3 hosts only (etcd02, etcd03: no"
-        f" answer): {SURE}"
-    )
+    said = f"warning: could lock only 1 of 3 hosts (etcd02, etcd03: no answer): {SURE}"
     assert capsys.readouterr().err == f"{said}\n"
     (path,) = (tmp_path / ".etcdops" / "runs").iterdir()
     events = list(history.events(path))
@@ -560,7 +557,7 @@ def test_new_run_waits_for_a_command_of_an_earlier_run(
     assert leftover.poll() is not None, (
         "the lock was taken beneath a command of the run before"
     )
-    assert said == ["waiting: a command of an earlier run is still running on etcd02"]
+    assert said == ["waiting: a command from an earlier run is still running on etcd02"]
 
 
 def test_error_names_the_processes_that_do_not_end(
@@ -760,7 +757,7 @@ def test_stalled_connection_that_does_not_end_is_not_another_run(
     monkeypatch.setattr(lock_module.HostLock, "end", lambda hold, how: None)
     time.sleep(1.5)
     with pytest.raises(
-        HostError, match="an older connection of this run has the lock"
+        HostError, match="an older connection of this run holds the lock"
     ) as error:
         first.hosts["etcd02"].hold_lock()
     assert not isinstance(error.value, LockLost)

@@ -130,7 +130,7 @@ def test_run_goes_on_if_the_record_cannot_be_written(
     made.write("said", text="two")
     made.close(code=0)
     assert len(said) == 1 and said[0].startswith(
-        "this run continues, but its record cannot be written to "
+        "this run continues, but its record could not be written to "
     )
 
 
@@ -236,8 +236,8 @@ def test_describe() -> None:
         "     1.8 s  ==> Restart etcd01",
         "     2.0 s  etcd01  service restart 30  exit 1 after 0.25 s",
         "     3.0 s  etcd01  etcd  0.25 s, 2 times",
-        "     4.0 s  etcd02  apply  no end after 0.25 s: the connection was lost",
-        "     5.0 s  etcd01  etcd, and it is not known whether this finished",
+        "     4.0 s  etcd02  apply  no exit code after 0.25 s: the connection was lost",
+        "     5.0 s  etcd01  etcd  outcome unknown",
     ]
     assert list(describe(EVENTS, calls=True))[:2] == [
         "     1.0 s  etcd02  lock  exit 0 after 0.25 s",
@@ -264,7 +264,7 @@ def test_history_finds_a_run_by_a_part_of_its_id(
     ):
         history(run_, which, 20, calls=False)
         assert f"did {expected}" in capsys.readouterr().out
-    with pytest.raises(UsageError, match="there is no record of a run nobody"):
+    with pytest.raises(UsageError, match="no recorded run matches nobody"):
         history(run_, "nobody", 20, calls=False)
     with pytest.raises(
         UsageError, match="2026 matches 20261128T2-restart-ab, 20261128T1-deploy-aa"
@@ -275,7 +275,7 @@ def test_history_finds_a_run_by_a_part_of_its_id(
     assert "20261128T2-restart-ab" in seen.out and "20261128T1" not in seen.out
     assert seen.err.splitlines() == [
         "    to see who has written or deleted keys: inv snapshot.changes",
-        "warning: older runs that are not shown: 1; --limit=0 shows all",
+        "warning: older runs not shown: 1; use --limit=0 to show all",
     ]
     json_ = Run(tmp_path / "config.yaml", json=True)
     history(json_, "", 0, calls=False)
@@ -294,8 +294,7 @@ def test_history_without_records(
 ) -> None:
     history(Run(tmp_path / "config.yaml"), "", 20, calls=False)
     assert (
-        capsys.readouterr().out
-        == f"there is no record of any run in {tmp_path}/.etcdops/runs\n"
+        capsys.readouterr().out == f"no runs are recorded in {tmp_path}/.etcdops/runs\n"
     )
     with pytest.raises(UsageError):
         history(Run(tmp_path / "config.yaml"), "latest", 20, calls=False)

@@ -105,7 +105,10 @@ def test_confirm_accepts_yes(
     monkeypatch.setattr("builtins.input", lambda: answer)
     run_of(HERE).confirm("etcd stops on etcd01")
     # nothing among the results
-    assert tuple(capsys.readouterr()) == ("", "etcd stops on etcd01. Go on? [yes/no] ")
+    assert tuple(capsys.readouterr()) == (
+        "",
+        "etcd stops on etcd01. Continue? [yes/no] ",
+    )
 
 
 def test_a_question_names_the_program_as_it_was_typed(
@@ -115,7 +118,9 @@ def test_a_question_names_the_program_as_it_was_typed(
     monkeypatch.setattr("sys.stdin", Stdin(True))
     monkeypatch.setattr("builtins.input", lambda: "yes")
     run_of(HERE).confirm("etcd is down until inv start")
-    assert capsys.readouterr().err == "etcd is down until ./inv start. Go on? [yes/no] "
+    assert (
+        capsys.readouterr().err == "etcd is down until ./inv start. Continue? [yes/no] "
+    )
 
 
 def test_a_question_shows_text_of_hosts_as_text(
@@ -124,7 +129,9 @@ def test_a_question_shows_text_of_hosts_as_text(
     monkeypatch.setattr("sys.stdin", Stdin(True))
     monkeypatch.setattr("builtins.input", lambda: "yes")
     run_of(HERE).confirm("Patroni 1.0\x1b[2J restarts")
-    assert capsys.readouterr().err == "Patroni 1.0\\x1b[2J restarts. Go on? [yes/no] "
+    assert (
+        capsys.readouterr().err == "Patroni 1.0\\x1b[2J restarts. Continue? [yes/no] "
+    )
 
 
 @pytest.mark.parametrize("answer", ["", "ye", "no", "yesno"])
@@ -177,13 +184,13 @@ def test_answer_does_not_count_if_what_was_asked_has_changed(
     with pytest.raises(
         Refused,
         match=(
-            "the hosts have changed since you were asked: etcd01 serves now; etcd02"
-            " serves"
+            "the hosts have changed since you were asked: etcd01 is now serving;"
+            " etcd02 is now serving"
         ),
     ):
         run.confirm("All data is replaced", before)
     path.write_text(CONFIG.replace("192.0.2.11", "192.0.2.12"))
-    with pytest.raises(Refused, match=r"config.yaml was changed since you were asked"):
+    with pytest.raises(Refused, match=r"config.yaml has changed since you were asked"):
         run.confirm("etcd stops on etcd01")
     run.reload_config()  # as after a change by the run itself
     run.confirm("etcd stops on etcd01")

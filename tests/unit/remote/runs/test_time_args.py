@@ -157,10 +157,10 @@ def test_what_people_paste(text):
         "14:31.5": "such as",
         "10:00-10:30": "not a range",
         "yesterday 0900-1000": "such as",
-        "09:00-10:00": "may be two times",
-        "yesterday 9:00-10": "may be two times",
-        "2026-12-19 23:00-01:00": "may be two times",
-        "09:00-10:00 CET": "may be two times",
+        "09:00-10:00": "could be a time range",
+        "yesterday 9:00-10": "could be a time range",
+        "2026-12-19 23:00-01:00": "could be a time range",
+        "09:00-10:00 CET": "could be a time range",
         "14:31-15:00": "not a range",
         "10:00 - 10:30": "not a range",
         "2026-12-19T14-05": "such as",
@@ -169,16 +169,16 @@ def test_what_people_paste(text):
         "14:31 -10 min": "such as",
         "03/04/2026": "the year first",
         "20.12.2026 14:31": "the year first",
-        "20 Dec 1431": "is a time, not",
+        "20 Dec 1431": "must be a time, not",
         "14:31 pm": "such as",
         "yesterday 2": "such as",
         "Dec 19 14": "such as",
         "Sat 2026-12-20 14:31": "is a Sunday, not 'Sat'",
         "Dec 20 15:31:05": "in the future",  # not a year ago
         "Jan 2 10:00": "in the future",
-        "14:31 CEST": "CEST is not in force",
-        "2026-03-29 02:30 CET": "CET is not in force",
-        "08:31 CST": "several zones",
+        "14:31 CEST": "CEST is not in effect",
+        "2026-03-29 02:30 CET": "CET is not in effect",
+        "08:31 CST": "several time zones",
         "1M": "such as",
         "1 month ago": "such as",
         "500ms": "such as",
@@ -221,7 +221,7 @@ def test_on_another_laptop(laptop_in, zone, now, text, expected):
 @pytest.mark.parametrize("text", ["10:31 EST", "14:31 CET"])
 def test_winter_time_is_refused_in_july(laptop_in, zone, text):
     laptop_in(zone)
-    with pytest.raises(UsageError, match="is not in force"):
+    with pytest.raises(UsageError, match="is not in effect"):
         read(text, NOW.replace(month=7))
 
 
@@ -277,7 +277,7 @@ seconds = st.integers(1_600_000_000, 2_000_000_000)
 
 def test_a_time_that_a_program_wrote_is_never_misread(laptop_in):
     """Whatever the zones of its host and of this machine are."""
-    unclear = "the clocks were changed", "several zones are called"
+    unclear = "because the clocks changed", "several time zones are called"
 
     @seed(60)
     @settings(max_examples=500)
@@ -299,7 +299,8 @@ def test_a_time_that_a_program_wrote_is_never_misread(laptop_in):
         try:
             taken = parse_time(text, now, "--at").timestamp()
         except UsageError as error:
-            taken = second if error.message.startswith(unclear) else error
+            is_ambiguous = any(text in error.message for text in unclear)
+            taken = second if is_ambiguous else error
         # in Chicago and in Shanghai, CST is one's own zone
         is_namesake = suffix == " %Z" and laptop != host and text.endswith(" CST")
         assert taken == second or is_namesake, text

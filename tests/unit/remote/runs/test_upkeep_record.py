@@ -52,6 +52,6 @@ def test_failed_job_is_reported_once(tick: str) -> None:
     last = UpkeepRecord(began=now, ended=now, exit_code=5, failed={"backup": left})
     (reason,) = last.reasons(now)
     assert plain(reason.text) == (
-        "the last upkeep left backup to you: it is full; inv space; then inv upkeep"
+        "the upkeep job backup needs attention: it is full; inv space; then inv upkeep"
     )
     assert not list(last.reasons(now, [Reason("it is full; `inv space`")]))

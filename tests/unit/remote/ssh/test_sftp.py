@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import random
 from typing import Any, cast
 
 from paramiko import Message, SFTPAttributes, SFTPClient
@@ -64,7 +64,7 @@ class Server(SFTPClient):  # type: ignore[misc]
 
 
 def test_a_server_may_answer_in_any_order_and_with_less_than_was_asked_for() -> None:
-    content = os.urandom(READ_AHEAD // 16 + 5)
+    content = random.Random(0).randbytes(READ_AHEAD // 16 + 5)
     sftp = object.__new__(Sftp)
     sftp._client = Server(content)
     assert b"".join(sftp.chunks("file")) == content
