@@ -1,4 +1,4 @@
-"""The canary: its script's output, its report, and when it stops a run."""
+"""Tests for the canary: parsing its output, its report, and when it stops a run."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from etcdops.remote.cluster.canary import (
 from etcdops.remote.ssh import line_splitter
 from tests.unit.build import config
 
-# at, took, tries of acknowledged writes; a negative time: failed
+# Each write is (time, duration, attempts). A negative time marks a failed write.
 WRITES: dict[str, tuple[list[tuple[float, float, int]], float, CanaryReport]] = {
     "none": ([], 0.0, CanaryReport(0, 0, 0, 0, 0.0, 0.0)),
     "one": ([(10.0, 0.02, 1)], 0.0, CanaryReport(1, 0, 0, 0, 0.0, 0.02)),
@@ -54,7 +54,7 @@ WRITES: dict[str, tuple[list[tuple[float, float, int]], float, CanaryReport]] = 
 
 
 @pytest.mark.parametrize(("rows", "gap", "report"), WRITES.values(), ids=WRITES.keys())
-def test_report(
+def test_report_summarizes_writes(
     rows: list[tuple[float, float, int]], gap: float, report: CanaryReport
 ) -> None:
     writes = [
@@ -65,7 +65,7 @@ def test_report(
     assert CanaryReport.of([writes]) == report
 
 
-def test_one_slow_write_of_a_hundred_is_not_the_p99_and_two_are() -> None:
+def test_p99_ignores_one_slow_write_in_a_hundred_but_not_two() -> None:
     usual = [Write(True, n / 10, 0.02, 1) for n in range(1, 100)]
     assert CanaryReport.of([[*usual, Write(True, 10.0, 3.0, 1)]]).p99 == 0.02
     assert (
@@ -93,7 +93,7 @@ LINES: dict[str, tuple[str, Write | None]] = {
 
 
 def make_canary(max_gap: float = 1.0) -> Canary:
-    """A canary that has begun on a host."""
+    """Return a canary that has started on a host."""
     canary = Canary(
         cast(Any, SimpleNamespace(max_gap=max_gap, command="inv restart --canary"))
     )
@@ -102,27 +102,29 @@ def make_canary(max_gap: float = 1.0) -> Canary:
 
 
 def feed(canary: Canary, *pieces: bytes) -> None:
-    """The script on its present host says this."""
+    """Pass ``pieces`` to the canary as output of the script on its current host."""
     take = line_splitter(canary.read)
     for piece in pieces:
         take(piece)
 
 
 @pytest.mark.parametrize(("line", "write"), LINES.values(), ids=LINES.keys())
-def test_lines(line: str, write: Write | None) -> None:
+def test_output_line_is_parsed_into_a_write(line: str, write: Write | None) -> None:
     canary = make_canary()
     feed(canary, f"{line}\n".encode())
     assert canary._writes == [[write] if write else []]
 
 
-def test_output_may_be_cut_anywhere_and_lost_writes_are_counted() -> None:
+def test_output_may_be_split_anywhere_and_lost_writes_are_counted() -> None:
     canary = make_canary()
     feed(canary, b"ok\t100\t2\t1\t\nok\t15", b"0\t2\t1\t\n", b"version\t1\n")
     assert canary.report() == CanaryReport(2, 0, 0, 1, 0.5, 0.02)
 
 
 @pytest.mark.parametrize(("version", "lost"), [(b"2", 0), (b"1", 1)])
-def test_writes_are_counted_anew_after_the_lease(version: bytes, lost: int) -> None:
+def test_write_count_restarts_after_the_lease_expires(
+    version: bytes, lost: int
+) -> None:
     canary = make_canary()
     write = b"ok\t100\t2\t1\t\n"
     feed(canary, 5 * write, b"expired\n", 2 * write, b"version\t%s\n" % version)
@@ -138,7 +140,7 @@ def test_clocks_of_two_hosts_are_not_compared(monkeypatch: pytest.MonkeyPatch) -
     feed(canary, b"ok\t100\t2\t1\t\n")
     now[0] = 53.0
     canary.start_next_host()
-    feed(canary, b"ok\t999900\t2\t1\t\n")  # another host, up for longer
+    feed(canary, b"ok\t999900\t2\t1\t\n")  # a host with a longer uptime
     report = canary.report()
     assert (report.gap, report.unwatched) == (0.0, pytest.approx(2.98))
 
@@ -161,7 +163,7 @@ def test_check_counts_the_time_since_the_last_write(
     assert caught.value.hint.endswith("then `inv restart --canary`")
 
 
-LOCKS = {  # what the script says of the lease, --max-gap, and whether the run stops
+LOCKS = {  # lease renewal failure, --max-gap, whether the run stops
     "a short trouble": ("300\tno answer", 5.0, False),
     "for longer than writes may wait": ("510\tno answer", 5.0, True),
     "for longer than Patroni waits": ("1010\tno answer", 60.0, True),
@@ -179,7 +181,7 @@ def test_a_run_stops_before_locks_are_lost(
         canary.check()
 
 
-def test_report_in_words() -> None:
+def test_report_as_text_and_json() -> None:
     assert (
         str(CanaryReport(41, 0, 2, 0, 0.1234, 0.05))
         == "41 writes, 0 failed, 2 retried; longest gap 0.12 s, p99 0.05 s"
@@ -218,8 +220,7 @@ def test_the_script_is_told_to_switch_the_scheme() -> None:
 
 
 class Host:
-    """Stands for ``ssh.Host``: acknowledges three writes, and then waits for the end of
-    its input."""
+    """A fake ``ssh.Host`` that acknowledges three writes and then waits for EOF."""
 
     def __init__(self, *, lost: bool = False) -> None:
         self.lost = lost
@@ -235,7 +236,7 @@ class Host:
         relay[0](b"version\t3\n")
 
 
-def test_running_canary_goes_on_from_the_next_host_and_prints_its_report() -> None:
+def test_running_canary_fails_over_and_prints_its_report() -> None:
     said: list[str] = []
     no_check = lambda: None  # noqa: E731
     run = SimpleNamespace(

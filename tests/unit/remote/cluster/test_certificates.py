@@ -1,4 +1,4 @@
-"""What a task says of the certificates that it makes."""
+"""Tests for how a task reports the certificates that it generates."""
 
 from __future__ import annotations
 

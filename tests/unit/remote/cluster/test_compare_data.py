@@ -1,5 +1,4 @@
-"""What members hold, compared with each other and with the manifest of the restored
-snapshot."""
+"""Tests for comparing members' data with each other and with a backup's manifest."""
 
 from __future__ import annotations
 
@@ -49,14 +48,16 @@ def hashed(**known: Any) -> str:
         ("starting\nrevision\t36\n", MemberData(36)),
     ],
 )
-def test_parse(text: str, expected: MemberData) -> None:
+def test_parse_reads_revision_key_count_and_hash(
+    text: str, expected: MemberData
+) -> None:
     assert compare_data.parse(text) == expected
 
 
 def complaint(
     by_member: dict[str, MemberData], of: Manifest | None, *, bumped: bool = False
 ) -> str:
-    """'' if there is none."""
+    """Return the error message for the restored data, or "" if it is accepted."""
     try:
         check_restored_data(HostResults(by_member), of, 36, bumped=bumped)
     except OpsError as error:
@@ -75,9 +76,9 @@ def complaint(
 )
 def test_restored_members_with_the_same_data_are_accepted(of: Manifest | None) -> None:
     assert complaint({"a": WHOLE, "b": WHOLE}, of) == ""
-    # somebody has written already
+    # A client has already written to the restored cluster.
     assert complaint({"a": MemberData(40, 20, 1234, 33), "b": WHOLE}, of) == ""
-    # its hash took too long: that is no difference
+    # A hash that timed out does not count as a difference.
     assert complaint({"a": WHOLE, "b": MemberData(36, 20)}, of) == ""
 
 
@@ -111,13 +112,13 @@ def test_restored_members_with_the_same_data_are_accepted(of: Manifest | None) -
         ),
     ],
 )
-def test_difference_is_named(
+def test_difference_in_restored_data_is_reported(
     by_member: dict[str, MemberData], of: Manifest, said: str
 ) -> None:
     assert said in complaint(by_member, of)
 
 
-def test_raised_revisions_change_the_hash_but_not_the_number_of_keys() -> None:
+def test_revision_bump_changes_the_hash_but_not_the_key_count() -> None:
     assert complaint({"a": WHOLE}, manifest(hash=99), bumped=True) == ""
     assert "has 20 keys" in complaint({"a": WHOLE}, manifest(keys=21), bumped=True)
     assert "different data" in complaint(
@@ -131,10 +132,12 @@ def test_raised_revisions_change_the_hash_but_not_the_number_of_keys() -> None:
         (WHOLE, manifest(), True),
         (WHOLE, manifest(hash=None), False),
         (MemberData(36, 20), manifest(), False),
-        # compacted further since: another hash, and no difference
+        # Further compaction changes the hash even though the data is the same.
         (MemberData(36, 20, 99, 34), manifest(), False),
         (WHOLE, manifest(compact_revision=None), False),
     ],
 )
-def test_has_content_of(restored: MemberData, of: Manifest, comparable: bool) -> None:
+def test_result_says_whether_the_hash_could_be_compared(
+    restored: MemberData, of: Manifest, comparable: bool
+) -> None:
     assert check_restored_data(HostResults({"a": restored}), of, 36) is comparable

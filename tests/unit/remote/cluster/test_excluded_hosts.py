@@ -1,4 +1,4 @@
-"""What is possible while hosts of the cluster are away, and what is said if not."""
+"""Tests for running a task while some of the cluster's hosts are unreachable."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def run_of(names: tuple[str, ...], without: str | None = "") -> Run:
         (FIVE[:3], 1, True, "2 of 3 members must stay up"),
     ],
 )
-def test_error_says_how_to_go_on(
+def test_error_for_unreachable_hosts_says_how_to_continue(
     names: tuple[str, ...], away: int, restarts: bool, way: str
 ) -> None:
     answers = HostResults[object](
@@ -74,6 +74,6 @@ def test_a_new_cluster_needs_all_hosts() -> None:
 
 
 @pytest.mark.parametrize("without", ["etcd09", "etcd01,etcd02, etcd03"])
-def test_names_that_cannot_be_left_out(without: str) -> None:
+def test_excluding_an_unknown_member_or_all_members_is_an_error(without: str) -> None:
     with pytest.raises(UsageError):
         assert run_of(FIVE[:3], without).names

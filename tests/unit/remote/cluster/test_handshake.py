@@ -1,5 +1,7 @@
-"""Connections to etcd's ports; the tests of cluster/tls_checks.py and those on real
-hosts make them."""
+"""Tests for connections to etcd's ports.
+
+Actual handshakes are covered by test_tls_checks.py and by the tests on real hosts.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ from etcdops.config.types import HostPort
 from etcdops.remote.cluster import handshake
 
 
-def test_nothing_is_asked_of_a_port_without_a_ca_to_check_it() -> None:
+def test_request_without_a_ca_fails_before_connecting() -> None:
     host = Mock()
     with pytest.raises(ValueError, match=r"[Ee]mpty"):
         handshake.request(

@@ -1,4 +1,4 @@
-"""Whether a cluster is healthy, and how a run waits until it is."""
+"""Tests for the cluster health check, and for waiting until it passes."""
 
 from __future__ import annotations
 
@@ -39,17 +39,17 @@ ALARM = "memberID:2 alarm:NOSPACE"
 
 
 def views(**by_name: View | OpsError) -> Views:
-    """What three healthy members say, but for those named."""
+    """Return the views of three healthy members, overridden by ``by_name``."""
     return HostResults({**{name: view(name) for name in NAMES}, **by_name})
 
 
 def five(**by_name: View | OpsError) -> Views:
-    """The same for a cluster of five."""
+    """Return the views of five healthy members, overridden by ``by_name``."""
     return HostResults({**{name: view(name) for name in FIVE}, **by_name})
 
 
 def listing(*members: ClusterMember) -> Views:
-    """Three healthy members that all know these members."""
+    """Return the views of three healthy members that all list ``members``."""
     return HostResults({name: view(name, members=members) for name in NAMES})
 
 
@@ -196,7 +196,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
 
 
 @pytest.mark.parametrize(("views", "reasons"), JUDGED.values(), ids=JUDGED.keys())
-def test_judge(views: Views, reasons: list[str]) -> None:
+def test_check_health_reports_each_problem(views: Views, reasons: list[str]) -> None:
     verdict = check_health(NAMES, views)
     assert list(map(str, verdict.reasons)) == reasons
     assert bool(verdict) is not bool(reasons)
@@ -266,13 +266,14 @@ TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
 @pytest.mark.parametrize(
     ("names", "views", "name", "why"), TAKE_DOWN.values(), ids=TAKE_DOWN.keys()
 )
-def test_may_take_down(names: Sequence[str], views: Views, name: str, why: str) -> None:
+def test_stopping_a_member_must_not_lose_the_quorum(
+    names: Sequence[str], views: Views, name: str, why: str
+) -> None:
     assert quorum_loss_reason(names, views, name) == why
 
 
 class Fleet:
-    """Stands for ``ssh.Fleet``: answers with each of ``looks`` in turn, and then always
-    with the last one."""
+    """A fake ``ssh.Fleet`` that returns each of ``looks``, then repeats the last."""
 
     def __init__(self, *looks: Views) -> None:
         self.looks = list(looks)
@@ -302,12 +303,12 @@ def test_require_quorum_names_one_next_step(member: View, said: str) -> None:
     assert f"{caught.value}; {caught.value.hint}".endswith(said)
 
 
-def test_require_quorum_is_content_with_a_healthy_cluster() -> None:
+def test_require_quorum_accepts_a_healthy_cluster() -> None:
     health_gate.require_quorum(make_run(views()))
 
 
 def make_run(*looks: Views, timeout: float = 60) -> Any:
-    """A run with the command 'inv restart', whose members answer with ``looks``."""
+    """Return a fake `inv restart` run whose members respond with ``looks``."""
     said: list[str] = []
     return SimpleNamespace(
         fleet=Fleet(*looks),
@@ -335,7 +336,7 @@ def test_wait_healthy_returns_when_all_members_are_healthy(
         (4.0, health_gate.MAX_POLL_INTERVAL),
     ],
 )
-def test_members_that_answer_slowly_are_asked_less_often(
+def test_slow_members_are_polled_less_often(
     monkeypatch: pytest.MonkeyPatch, took: float, pause: float
 ) -> None:
     clock, looks = Clock(monkeypatch), []
@@ -351,7 +352,7 @@ def test_members_that_answer_slowly_are_asked_less_often(
     assert looks[1] - looks[0] == pytest.approx(took + pause)
 
 
-def test_wait_healthy_says_once_what_it_waits_for(
+def test_wait_healthy_reports_each_reason_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     Clock(monkeypatch)
@@ -364,17 +365,17 @@ def test_wait_healthy_says_once_what_it_waits_for(
     ]
 
 
-def test_wait_healthy_starts_again_when_a_member_fails_soon_after_its_start(
+def test_wait_healthy_starts_over_if_a_member_fails_while_settling(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = Clock(monkeypatch)
     run = make_run(views(), views(etcd03=DOWN), views())
     health_gate.wait_healthy(run, settle=1.0)
-    assert run.fleet.asked == 2 + 2  # two good ones, a second apart
+    assert run.fleet.asked == 2 + 2  # two healthy polls, a second apart
     assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL_INTERVAL + 1)
 
 
-def test_one_look_is_enough_a_second_after_a_member_has_said_that_it_is_ready(
+def test_wait_healthy_polls_once_a_second_after_a_member_is_ready(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = Clock(monkeypatch)
@@ -383,13 +384,13 @@ def test_one_look_is_enough_a_second_after_a_member_has_said_that_it_is_ready(
     assert (run.fleet.asked, clock.now) == (1, 1001)
 
 
-def test_wait_healthy_starts_again_when_a_member_fails_after_it_was_ready(
+def test_wait_healthy_starts_over_if_a_ready_member_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = Clock(monkeypatch)
     run = make_run(views(etcd03=DOWN), views())
     health_gate.wait_healthy(run, settle=1.0, is_ready=True)
-    assert run.fleet.asked == 1 + 2  # two good ones, a second apart
+    assert run.fleet.asked == 1 + 2  # two healthy polls, a second apart
     assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL_INTERVAL + 1)
 
 
@@ -407,7 +408,7 @@ def test_wait_healthy_does_not_wait_for_a_full_quota(
     assert caught.value.hint.endswith(": `inv space`")
 
 
-def test_wait_healthy_asks_at_least_once_and_names_every_reason() -> None:
+def test_wait_healthy_polls_at_least_once_and_lists_every_reason() -> None:
     run = make_run(views(etcd02=DOWN, etcd03=UNREACHABLE), timeout=0)
     with pytest.raises(Unhealthy) as caught:
         health_gate.wait_healthy(run)
@@ -420,7 +421,7 @@ def test_wait_healthy_asks_at_least_once_and_names_every_reason() -> None:
     assert caught.value.hint == "to see every member: `inv status`; then `inv restart`"
 
 
-def test_wait_until_accepts_enough_when_the_time_is_up(
+def test_wait_until_can_accept_a_partial_result_on_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     Clock(monkeypatch)
@@ -443,7 +444,7 @@ def test_wait_until_accepts_enough_when_the_time_is_up(
         )
 
 
-def test_voters_can_commit() -> None:
+def test_voters_include_full_members_but_not_corrupt_or_learners() -> None:
     full = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE")
     corrupt = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE CORRUPT")
     assert list(quorum_and_leader.voters(views(etcd02=full, etcd03=UNREACHABLE))) == [
@@ -461,7 +462,7 @@ def test_voters_can_commit() -> None:
     ]
 
 
-def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
+def test_reason_shared_by_several_members_appears_once() -> None:
     stopped = silent()
     verdict = check_health(
         NAMES, HostResults({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
@@ -482,7 +483,7 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
         (views(), False),
         (views(etcd03=DOWN), False),
         (HostResults(dict.fromkeys(NAMES, DOWN)), True),
-        # they may serve
+        # The two unreachable members may still be serving.
         (
             HostResults({"etcd01": DOWN, "etcd02": UNREACHABLE, "etcd03": UNREACHABLE}),
             False,
@@ -511,7 +512,9 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
         "no cluster yet",
     ],
 )
-def test_a_lost_quorum_is_certain(answers: Views, is_lost: bool) -> None:
+def test_quorum_counts_as_lost_only_when_that_is_certain(
+    answers: Views, is_lost: bool
+) -> None:
     assert quorum_and_leader.has_lost_quorum(answers) == is_lost
 
 
@@ -552,7 +555,9 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
         "another one is stopped",
     ],
 )
-def test_way_out_of_damaged_data(others: dict[str, View | OpsError], way: str) -> None:
+def test_remedy_for_damaged_data_depends_on_the_other_members(
+    others: dict[str, View | OpsError], way: str
+) -> None:
     reasons = check_health(NAMES, views(**{"etcd02": DAMAGED, **others})).reasons
     assert f"etcd02: its data is damaged (invalid database); {way}" in map(str, reasons)
 
@@ -562,7 +567,7 @@ GONE = silent(lost_data=True)
 NEW = silent(is_new=True)
 
 
-def test_way_out_of_lost_data() -> None:
+def test_remedy_for_missing_data_depends_on_the_other_members() -> None:
     disk = f"{EMPTY}; mount its disk; if the data is lost: "
     assert why("etcd02", views(etcd02=GONE)) == f"{disk}`inv replace-member etcd02`"
     assert (
@@ -588,7 +593,7 @@ def test_way_out_of_lost_data() -> None:
     )
 
 
-def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
+def test_reinstalled_host_counts_as_having_lost_its_data() -> None:
     lost = (
         f"{EMPTY}; mount its disk; if the data is lost: `inv recover`; any writes that"
         " only the lost members had are gone"
@@ -605,15 +610,15 @@ def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
     )
 
 
-def test_a_member_that_cannot_be_asked_without_etcdctl() -> None:
+def test_missing_etcdctl_is_reported_for_a_running_member() -> None:
     gone = silent(runs=True, active="active", missing=("/usr/local/bin/etcdctl",))
     assert why("etcd02", views(etcd02=gone)) == (
         "etcd is running, but /usr/local/bin/etcdctl is missing; `inv deploy`"
     )
 
 
-def test_one_command_for_members_that_are_down() -> None:
-    """`inv start` refuses while a host lacks files."""
+def test_stopped_members_all_get_the_same_remedy() -> None:
+    """`inv start` refuses to run while any host is missing files."""
     stopped = silent()
     lacks_files = silent(missing=("/usr/local/bin/etcd",))
     assert [*map(str, unhealthy_members(views(etcd01=stopped)))] == [
@@ -623,7 +628,7 @@ def test_one_command_for_members_that_are_down() -> None:
     assert str(first) == "etcd01: etcd is not running; `inv deploy`"
 
 
-def test_a_start_that_fails_for_another_reason_names_it() -> None:
+def test_failed_start_is_reported_with_its_cause() -> None:
     full = silent(result="exit-code", failure="no space left on device")
     (reason,) = check_health(NAMES, views(etcd02=full)).reasons
     assert str(reason).startswith(
@@ -632,14 +637,14 @@ def test_a_start_that_fails_for_another_reason_names_it() -> None:
     )
 
 
-def test_leader() -> None:
+def test_find_leader_needs_a_response_from_the_leader() -> None:
     assert quorum_and_leader.find_leader(views()) == "etcd01"
     assert quorum_and_leader.find_leader(views(etcd01=UNREACHABLE)) == ""
 
 
 @pytest.mark.parametrize("fraction", ["250000000", "%N"])
-def test_every_look_tells_the_time_of_the_host(fraction: str) -> None:
-    """The `date` of busybox does not know %N."""
+def test_query_member_records_the_clock_offset_of_the_host(fraction: str) -> None:
+    """BusyBox `date` does not support %N."""
     ahead: list[float] = []
     said = f"ended\t{time.time() + 3600:.0f}.{fraction}\n"
     host: Any = SimpleNamespace(
@@ -652,7 +657,7 @@ def test_every_look_tells_the_time_of_the_host(fraction: str) -> None:
 
 
 def answering(run: Any, *hashes: MemberData) -> None:
-    """From now on the members give these data."""
+    """Make the members respond to subsequent data queries with ``hashes``."""
     looks = run.fleet.looks
     run.fleet.try_all = lambda work, names=None: (
         looks[0]
@@ -664,7 +669,7 @@ def answering(run: Any, *hashes: MemberData) -> None:
 SAME = MemberData(revision=41, keys=3, hash=7, compact_revision=5)
 
 
-def test_check_same_names_the_member_that_differs() -> None:
+def test_require_same_data_names_the_member_that_differs() -> None:
     run = make_run(views())
     answering(run, SAME, SAME, replace(SAME, hash=8))
     with pytest.raises(
@@ -675,7 +680,7 @@ def test_check_same_names_the_member_that_differs() -> None:
         ),
     ):
         compare_data.require_same_data(run, views())
-    # another release hashes in another way
+    # Hashes from different releases are not comparable.
     compare_data.require_same_data(run, views(etcd03=says("etcd03", version="3.5.30")))
     answering(run, SAME, SAME, SAME)
     compare_data.require_same_data(run, views())
@@ -690,7 +695,7 @@ def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
     assert compare_data.collect(run)[0] == 41
     assert clock.now >= 1060
     before = clock.now
-    # one that cannot be asked is compacted to no revision
+    # An unresponsive member has no compaction revision to wait for.
     run.fleet.looks[0] = views(etcd03=DOWN)
     answering(run, SAME, SAME)
     assert compare_data.collect(run)[1]["etcd03"] == MemberData()
@@ -701,7 +706,7 @@ def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
         compare_data.collect(run)
 
 
-def test_a_host_that_is_too_busy_is_not_taken_for_one_that_is_off() -> None:
+def test_busy_host_is_not_mistaken_for_one_that_is_down() -> None:
     busy = CommandTimeout("no answer within 122 s", hint="too busy", host="etcd02")
     reasons = check_health(NAMES, views(etcd02=busy, etcd03=UNREACHABLE)).reasons
     assert [reason.hint for reason in reasons if reason.host] == ["too busy", ""]

@@ -1,5 +1,4 @@
-"""The initial-cluster-token: when the one on the hosts is used again, and when a new
-one is made."""
+"""Tests for when the initial-cluster-token is reused and when one is generated."""
 
 from __future__ import annotations
 
@@ -27,7 +26,7 @@ def conf(token: str, state: str = "new") -> dict[str, str]:
     return {"ETCD_INITIAL_CLUSTER_TOKEN": token, "ETCD_INITIAL_CLUSTER_STATE": state}
 
 
-# facts, the token that must be used again
+# Each case is the host facts and the token that must be reused.
 KEPT: dict[str, tuple[dict[str, HostFacts], str]] = {
     "running": (three(serving), TOKEN),
     "all stopped": (
@@ -53,9 +52,7 @@ KEPT: dict[str, tuple[dict[str, HostFacts], str]] = {
 
 
 @pytest.mark.parametrize(("facts", "kept"), KEPT.values(), ids=KEPT.keys())
-def test_the_token_on_the_hosts_is_used_again(
-    facts: dict[str, HostFacts], kept: str
-) -> None:
+def test_existing_token_is_reused(facts: dict[str, HostFacts], kept: str) -> None:
     assert host_changes.find_token(config(), facts) == kept
 
 
@@ -80,7 +77,9 @@ NEW: dict[str, dict[str, HostFacts]] = {
 
 
 @pytest.mark.parametrize("facts", NEW.values(), ids=NEW.keys())
-def test_a_new_token_is_made(facts: dict[str, HostFacts]) -> None:
+def test_new_token_is_generated_if_none_can_be_reused(
+    facts: dict[str, HostFacts],
+) -> None:
     made = host_changes.find_token(config(), facts)
     assert re.fullmatch(r"etcd-cluster-\d{8}T\d{6}Z-[0-9a-f]{8}", made)
     assert made != host_changes.find_token(config(), facts)

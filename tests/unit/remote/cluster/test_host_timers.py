@@ -1,4 +1,4 @@
-"""Timers on hosts."""
+"""Tests for installing systemd timers on hosts."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from etcdops.remote.cluster.host_timers import HostTimer
 from tests.unit.build import serving
 
 
-def test_a_folder_that_is_there_must_be_writable() -> None:
+def test_timer_is_refused_if_its_directory_is_read_only() -> None:
     facts = serving("etcd01", read_only={"/var/backups/etcd": "/var/backups"})
     timer = HostTimer(facts, [], runs=True, writes_to=["/var/backups/etcd"])
-    run: Any = None  # it is refused before anything is done
+    run: Any = None  # the refusal comes before the run is used
     with pytest.raises(Refused) as caught:
         host_timers.install(run, "Install", "etcdops-backup", {"etcd01": timer})
     (reason,) = caught.value.reasons

@@ -1,4 +1,4 @@
-"""How the lead is handed over when etcd does not do it at once."""
+"""Tests for leadership transfers that do not succeed on the first request."""
 
 from __future__ import annotations
 
@@ -22,10 +22,11 @@ TARGET, DEAD = "etcd03", "dead"
 
 
 class Cluster(FakeFleet):
-    """Each request to hand over takes one of ``outcomes``: etcdctl's answer, and who
-    leads then, '' for nobody yet.
+    """A fake cluster in which each transfer request consumes one of ``outcomes``.
 
-    DEAD: the leader has ended, and the others have not noticed yet.
+    An outcome is etcdctl's result and the member that leads afterward. An empty name
+    means that there is no leader yet. ``DEAD`` means that the leader has exited and the
+    other members have not noticed yet.
     """
 
     def __init__(self, *outcomes: tuple[Any, str]) -> None:
@@ -64,7 +65,7 @@ class Cluster(FakeFleet):
                 name: view(name, status=status(name, leader=self.leader))
                 for name in NAMES
             }
-        # at the next look
+        # The election is over by the next poll.
         self.leader = "etcd02" if self.leader in {"", DEAD} else self.leader
         return HostResults(answers | self.away)
 
@@ -93,7 +94,7 @@ def hand_over(cluster: Cluster) -> None:
         "only the answer was late",
     ],
 )
-def test_whoever_leads_is_asked_until_the_target_does(
+def test_transfer_is_retried_on_the_current_leader(
     outcomes: list[tuple[Any, str]], asked: list[str]
 ) -> None:
     cluster = Cluster(*outcomes)
@@ -101,7 +102,7 @@ def test_whoever_leads_is_asked_until_the_target_does(
     assert (cluster.asked, cluster.leader) == (asked, TARGET)
 
 
-def test_it_gives_up() -> None:
+def test_transfer_fails_after_the_maximum_number_of_requests() -> None:
     cluster = Cluster(*[(LATE, "etcd01")] * leader.MAX_REQUESTS)
     with pytest.raises(HostsFailed) as failed:
         hand_over(cluster)
@@ -112,7 +113,7 @@ def test_it_gives_up() -> None:
     assert cluster.outcomes == []
 
 
-def test_a_leader_whose_host_is_away_is_named_at_once() -> None:
+def test_transfer_fails_immediately_if_the_leader_is_unreachable() -> None:
     cluster = Cluster()
     views = query_members(run_of(cluster))
     cluster.away["etcd01"] = Unreachable("no route", host="etcd01")

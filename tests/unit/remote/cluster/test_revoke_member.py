@@ -1,5 +1,7 @@
-"""Which certificates of a member that has left go on the revocation list, and what is
-said where that is not enough."""
+"""Tests for revoking the certificates of a member that has left the cluster.
+
+They include the warnings for cases in which revocation does not remove its access.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ LISTS = dict.fromkeys(
 
 @pytest.fixture
 def run(tmp_path: Path) -> Any:
-    """A run of a cluster that has all its certificates; ``said`` gets its warnings."""
+    """A run for a cluster that has all its certificates; ``said`` collects warnings."""
     settings, said = config(), list[str]()
     store = Keystore(tmp_path / "pki", settings.pki)
     make_ca(store, NOW)
@@ -54,7 +56,7 @@ def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
     )
     own = revocation.serials_in(directory)
     assert (len(older), len(own)) == (3, 6)
-    # as after docs/certificates.md#rotate-ca
+    # docs/certificates.md#rotate-ca can leave a copy of the CA here.
     (directory / "ca.pem").write_bytes((run.keystore.directory / "ca.pem").read_bytes())
     revoke_member.revoke(run, "etcd03")
     assert revocation.read(run.keystore.directory) == own
@@ -62,14 +64,14 @@ def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
         (run.keystore.directory / "revoked.crl").read_bytes()
     )
     assert not directory.exists()
-    revoke_member.revoke(run, "etcd03")  # a run after a killed one
+    revoke_member.revoke(run, "etcd03")  # as when a killed run is repeated
     assert run.said == []
     (moved,) = (run.keystore.directory / "revoked").iterdir()
     assert revocation.serials_in(moved) == own
 
 
 def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
-    """An adopted cluster may have one for all its members."""
+    """An adopted cluster may use one certificate for all its members."""
     pki = run.keystore.directory
     shared = (pki / "members/etcd01/server.pem").read_bytes()
     (pki / "members/etcd03/server.pem").write_bytes(shared)
@@ -84,7 +86,7 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     assert run.said == [words]
 
 
-def test_a_member_whose_certificates_are_not_here(run: Any) -> None:
+def test_revoking_a_member_without_certificates_only_warns(run: Any) -> None:
     revoke_member.revoke(run, "etcd09")
     (said,) = run.said
     assert said.startswith("pki/members/etcd09 is missing") and "inv rotate-ca" in said
@@ -102,7 +104,7 @@ def test_a_member_whose_certificates_are_not_here(run: Any) -> None:
         ({}, "the certificates of etcd03 still grant access to etcd01"),
     ],
 )
-def test_members_that_read_the_list_after_a_restart_are_named(
+def test_warning_names_members_that_need_a_restart_for_the_crl(
     run: Any, running: dict[str, str], words: str
 ) -> None:
     others = {
@@ -118,7 +120,7 @@ def test_members_that_read_the_list_after_a_restart_are_named(
     ] == [True] * bool(words)
 
 
-def test_a_release_that_ignores_the_list_is_named(run: Any) -> None:
+def test_warning_names_a_release_that_ignores_the_crl(run: Any) -> None:
     run.config = config(
         version="3.6.12", settings={"listen-client-http-urls": "https://0.0.0.0:2382"}
     )
@@ -137,7 +139,7 @@ def revoke_lost_hosts(run: Any, facts: list[HostFacts]) -> None:
 
 
 def test_a_new_host_does_not_get_the_keys_of_a_lost_one(run: Any) -> None:
-    """Before a restore; unless the key of the CA is elsewhere."""
+    """A restore revokes them first, unless the CA key is stored elsewhere."""
     pki = run.keystore.directory
     facts = [
         serving(name, paths={"/etc/etcd/ssl/client.pem": None}) for name in NAMES[:2]
@@ -164,8 +166,8 @@ def test_a_plan_for_a_new_cluster_says_whose_keys_are_replaced(run: Any) -> None
     ]
 
 
-def test_hosts_that_are_given_up_lose_their_access(run: Any) -> None:
-    """`inv recover` makes a new cluster on the hosts that answer."""
+def test_abandoned_hosts_lose_their_access(run: Any) -> None:
+    """`inv recover` creates a new cluster on the hosts that respond."""
     pki = run.keystore.directory
     lost = revocation.serials_in(pki / "members/etcd03")
     facts = [serving(name, paths={paths.CLIENT: None}) for name in NAMES[:2]]
@@ -175,14 +177,14 @@ def test_hosts_that_are_given_up_lose_their_access(run: Any) -> None:
 
 
 def host(name: str, copy: Keystore) -> HostFacts:
-    """One that has got its certificate from this copy of the folder."""
+    """Return facts for a host whose certificate came from ``copy``."""
     pem = (copy.directory / "members" / name / "client.pem").read_text()
     return serving(name, certificates={paths.CLIENT: pem})
 
 
 @pytest.fixture
 def renewed(run: Any, tmp_path: Path) -> Keystore:
-    """Another copy of the folder, which has renewed all certificates."""
+    """A second copy of the pki directory, in which all certificates were renewed."""
     shutil.copytree(run.keystore.directory, tmp_path / "copy")
     store = Keystore(tmp_path / "copy", run.config.pki)
     later = NOW + timedelta(hours=1)
@@ -190,7 +192,7 @@ def renewed(run: Any, tmp_path: Path) -> Keystore:
     return store
 
 
-def test_what_another_copy_has_renewed_is_revoked_with_the_member(
+def test_certificate_renewed_by_another_copy_is_also_revoked(
     run: Any, renewed: Keystore
 ) -> None:
     revoke_member.record_other_copies(run, [host("etcd03", renewed)])
@@ -200,12 +202,12 @@ def test_what_another_copy_has_renewed_is_revoked_with_the_member(
     assert len(revocation.read(run.keystore.directory)) == 4
 
 
-def test_certificates_that_cannot_be_known_are_named(
+def test_warning_if_another_copy_may_have_renewed_certificates(
     run: Any, renewed: Keystore
 ) -> None:
     others = {"etcd01": host("etcd01", renewed), "etcd02": host("etcd02", run.keystore)}
     revoke_member.warn_of_other_copy(run, "etcd03", host("etcd03", renewed), others)
-    assert run.said == []  # its own host tells them
+    assert run.said == []  # the member's own host reports its certificates
     revoke_member.warn_of_other_copy(run, "etcd03", None, {"etcd02": others["etcd02"]})
     assert run.said == []  # no other copy has renewed any
     revoke_member.warn_of_other_copy(run, "etcd03", fresh("etcd03"), others)
@@ -214,7 +216,7 @@ def test_certificates_that_cannot_be_known_are_named(
     assert "inv rotate-ca" in said
 
 
-def test_an_older_list_is_not_sent(run: Any) -> None:
+def test_stale_crl_is_refused(run: Any) -> None:
     hosts = {
         "etcd01": serving("etcd01", revocation_list=revocation.build_crl({5}, NOW))
     }

@@ -1,4 +1,4 @@
-"""Members that restart one at a time: in which order, and after which checks."""
+"""Tests for the order of a rolling restart and the checks that precede it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.build import NAMES, config, status, view
 
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch) -> Run:
-    """A healthy cluster that etcd02 leads."""
+    """A run for a healthy cluster whose leader is etcd02."""
     views = {name: view(name, status=status(name, leader="etcd02")) for name in NAMES}
     monkeypatch.setattr(
         rolling_restart.health_gate, "wait_healthy", lambda run, poll: views
@@ -34,14 +34,14 @@ def test_the_leader_restarts_last(run: Run) -> None:
     ]
 
 
-def test_nothing_is_asked_if_no_member_restarts(
+def test_health_is_not_checked_if_no_member_restarts(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rolling_restart.health_gate, "wait_healthy", pytest.fail)
     assert [*rolling_restart.one_by_one(run, [])] == []
 
 
-def test_no_member_restarts_while_they_hold_different_data(
+def test_no_member_restarts_while_members_hold_different_data(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def differ(*_: object) -> None:

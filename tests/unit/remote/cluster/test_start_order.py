@@ -1,4 +1,4 @@
-"""Which members start first, with what, and what is said of those that do not."""
+"""Tests for the order in which members start, and the hints for failed starts."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
         (NAMES[:2], "its data is damaged; to see the fix: `inv status`"),
     ],
 )
-def test_start_names_a_command_that_the_other_members_allow(
+def test_failed_start_hint_depends_on_how_many_members_are_damaged(
     monkeypatch: pytest.MonkeyPatch, damaged: Sequence[str], hint: str
 ) -> None:
     def control(host: Any, verb: str, seconds: int) -> None:
@@ -66,7 +66,8 @@ def test_start_names_a_command_that_the_other_members_allow(
     assert [error.hint for error in caught.value.reasons] == [hint] * len(damaged)
 
 
-# what starts, who has data, on which addresses: who starts first, one by one
+# Each case is the action per member, the members that have data, their addresses, and
+# the members that are expected to start first, one at a time.
 ONE_BY_ONE: dict[
     str, tuple[dict[str, str], tuple[str, ...], tuple[str, ...], list[str]]
 ] = {

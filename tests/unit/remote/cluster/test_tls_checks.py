@@ -1,5 +1,4 @@
-"""The tests of a member's ports, against a TLS server on this machine that stands for
-etcd."""
+"""Tests for the checks of a member's ports, with a local TLS server as etcd."""
 
 from __future__ import annotations
 
@@ -52,8 +51,10 @@ def write(stem: Path, pair: CertPair) -> None:
 
 @pytest.fixture
 def etcd(tmp_path: Path) -> Iterator[Any]:
-    """A host whose ports show SERVER, and let in certificates of CA_1; with ``tls``
-    False they speak plain http."""
+    """A host whose ports present ``SERVER`` and accept certificates from ``CA_1``.
+
+    Set its ``tls`` attribute to False to serve plain http instead.
+    """
     write(tmp_path / "server" / "server", SERVER)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(
@@ -96,8 +97,11 @@ def etcd(tmp_path: Path) -> Iterator[Any]:
 def run_with(
     directory: Path, expected: CertPair = SERVER, *, peers: bytes = CA_1.certificate_pem
 ) -> Any:
-    """A run whose pki.dir has CA_1, client certificates of it, and ``expected`` for the
-    member's ports. ``peers``: the CAs that members trust."""
+    """Return a run whose pki.dir contains ``CA_1`` and client certificates from it.
+
+    ``expected`` is the certificate that the member's ports should present, and
+    ``peers`` contains the CAs that members trust for peer connections.
+    """
     for stem in ("client", "members/etcd01/peer"):
         write(directory / stem, certificate(CA_1))
     pki = MemberPki(CA_1.certificate_pem, peers, expected, expected)
@@ -113,14 +117,16 @@ def run_with(
     )
 
 
-def test_ports_that_show_the_certificate_of_pki_dir_have_no_errors(
+def test_ports_that_present_the_expected_certificate_pass(
     tmp_path: Path, etcd: Any
 ) -> None:
     assert list(tls_checks.certificate_errors(run_with(tmp_path), etcd)) == []
 
 
-def test_the_clock_of_this_machine_does_not_matter(tmp_path: Path, etcd: Any) -> None:
-    """For it, what is valid on the hosts may have expired, or not be valid yet."""
+def test_control_machine_clock_does_not_affect_the_check(
+    tmp_path: Path, etcd: Any
+) -> None:
+    """A certificate that is valid on the hosts may not be valid by the local clock."""
     write(
         tmp_path / "server/server",
         expired := CA_1.issue(
@@ -142,19 +148,21 @@ def test_a_port_with_an_old_certificate_is_an_error(tmp_path: Path, etcd: Any) -
     ]
 
 
-def test_a_certificate_of_another_ca_is_an_error(tmp_path: Path, etcd: Any) -> None:
+def test_certificate_from_a_different_ca_is_an_error(tmp_path: Path, etcd: Any) -> None:
     run = run_with(tmp_path, peers=CA_2.certificate_pem)
     (error,) = tls_checks.certificate_errors(run, etcd)
     assert error.startswith("etcd01: port 2380 presents no valid certificate: ")
 
 
-def test_any_of_several_cas_may_have_signed(tmp_path: Path, etcd: Any) -> None:
-    """Where their keys are elsewhere, nobody knows which one signs now."""
+def test_certificate_from_any_trusted_ca_is_accepted(tmp_path: Path, etcd: Any) -> None:
+    """If the CA keys are stored elsewhere, the current issuer is unknown."""
     both = CA_2.certificate_pem + CA_1.certificate_pem
     assert not [*tls_checks.certificate_errors(run_with(tmp_path, peers=both), etcd)]
 
 
-def test_new_and_old_cas(tmp_path: Path, etcd: Any) -> None:
+def test_ports_must_accept_the_new_ca_and_reject_the_old_one(
+    tmp_path: Path, etcd: Any
+) -> None:
     run = run_with(tmp_path)
     assert (
         list(tls_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_1}))
@@ -195,7 +203,7 @@ def test_new_and_old_cas(tmp_path: Path, etcd: Any) -> None:
         ),
     ],
 )
-def test_access_errors(
+def test_ports_must_accept_only_the_schemes_of_the_tls_stage(
     tmp_path: Path, etcd: Any, tls: bool, stage: TlsStage, errors: list[str]
 ) -> None:
     etcd.tls = tls

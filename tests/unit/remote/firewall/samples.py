@@ -1,4 +1,4 @@
-"""What firewall.sh reports of firewalld."""
+"""Builders for sample firewalld reports, as printed by firewall.sh."""
 
 from __future__ import annotations
 
@@ -49,5 +49,5 @@ def firewalld(running: str, permanent: str = "") -> Firewall:
 
 
 def keeping(config: Config, *clients: str) -> Config:
-    """``config`` with the section ``firewall``."""
+    """Return ``config`` with a ``firewall`` section that allows ``clients``."""
     return config.model_copy(update={"firewall": FirewallSection(clients=[*clients])})

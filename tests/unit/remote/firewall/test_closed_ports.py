@@ -1,4 +1,4 @@
-"""Which ports count as closed, and what a slow host must not be blamed for."""
+"""Tests for detecting closed ports, without mistaking a slow host for a firewall."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def harm(
     firewall: Firewall | None = None,
     result: Connection = BLOCKED,
 ) -> list[str]:
-    """What is said if the others get ``result`` at this port of ``closed``."""
+    """Return the problems reported if connections to ``closed`` end in ``result``."""
     hosts = {}
     for source in NAMES:
         connections = {(name, port): Connection("open") for name in NAMES}
@@ -34,7 +34,7 @@ def harm(
     return [*map(str, ports.harmful(closed_ports.find(config(), hosts)))]
 
 
-def test_the_command_for_firewalld() -> None:
+def test_hint_has_the_firewalld_command_that_opens_the_port() -> None:
     assert harm(["etcd02"], 2380, firewalld(zone(FOR_APPLICATIONS))) == [
         "etcd02: firewalld blocks port 2380; on etcd02: `firewall-cmd --zone=public"
         " --add-port=2380/tcp && firewall-cmd --permanent --zone=public"
@@ -48,7 +48,7 @@ def test_a_firewall_with_a_rule_is_not_blamed() -> None:
     assert said.startswith("etcd02: etcd01, etcd03 cannot reach 192.0.2.12:2380: No ")
 
 
-def test_a_reset_counts_where_etcd_listens() -> None:
+def test_refused_connection_counts_as_closed_if_etcd_is_listening() -> None:
     assert harm(["etcd02"], 2380, result=Connection("refused", "Connection refused"))
 
 
@@ -78,7 +78,9 @@ def test_one_member_may_have_only_local_clients() -> None:
         (zone(FOR_APPLICATIONS), zone(rich_rule("192.0.2.0/24", 2379)), 1),
     ],
 )
-def test_ports_that_a_boot_closes(running: str, permanent: str, closing: int) -> None:
+def test_after_boot_finds_ports_that_a_reboot_would_close(
+    running: str, permanent: str, closing: int
+) -> None:
     host = HostPorts(firewall=firewalld(running, permanent))
     assert len([*closed_ports.after_boot(config(), "etcd01", host)]) == closing
 
@@ -95,7 +97,7 @@ def test_ports_that_a_boot_closes(running: str, permanent: str, closing: int) ->
     ],
     ids=["rejected", "dropped", "slow start", "slow end", "only the first try"],
 )
-def test_the_script(
+def test_script_reports_only_rejected_or_dropped_connections(
     fake_hosts: FakeHosts, monkeypatch: pytest.MonkeyPatch, bash: str, is_closed: bool
 ) -> None:
     monkeypatch.setattr(host_ports, "CONNECT_TIMEOUT", 60)
@@ -104,7 +106,7 @@ def test_the_script(
 
 
 @pytest.mark.linux
-def test_firewalld_that_does_not_answer(
+def test_unresponsive_firewalld_skips_the_check_but_fails_the_plan(
     fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
 ) -> None:
     host = fake_hosts["etcd01"]

@@ -1,4 +1,4 @@
-"""What firewalld and ufw let in, and the commands that change our rules."""
+"""Tests for reading firewalld and ufw rules, and for the commands that change them."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ TUPLE = "### tuple ### allow tcp 2380 0.0.0.0/0 any 192.0.2.12 in"
         (zone() + zone(name="trusted", sources="192.0.2.0/24", target="ACCEPT"), True),
     ],
 )
-def test_what_firewalld_lets_in(zones: str, is_open: bool) -> None:
+def test_allowed_sources_follow_the_firewalld_zones(zones: str, is_open: bool) -> None:
     assert bool(firewalld(zones).allowed_sources(2380)) == is_open
 
 
@@ -63,11 +63,11 @@ def test_what_firewalld_lets_in(zones: str, is_open: bool) -> None:
         ("-A ufw-before-input -p tcp --dport 2380 -j ACCEPT", True),
     ],
 )
-def test_what_ufw_lets_in(text: str, is_open: bool) -> None:
+def test_allowed_sources_follow_the_ufw_rules(text: str, is_open: bool) -> None:
     assert bool(Ufw(text).allowed_sources(2380)) == is_open
 
 
-def test_only_our_rules_of_firewalld_change() -> None:
+def test_only_managed_firewalld_rules_are_changed() -> None:
     theirs = OURS.replace(' priority="2379"', "")
     firewall = firewalld(zone(OURS, theirs), permanent=zone(theirs))
     assert firewall.commands([RULE]) == RuleCommands(
@@ -90,7 +90,7 @@ def test_only_our_rules_of_firewalld_change() -> None:
         ({"target": "DROP", "ports": "53/udp", "name": "drop"}, False),
     ],
 )
-def test_a_blocklist_loses_our_rule(
+def test_managed_rule_is_removed_from_a_blocklist_zone(
     settings: dict[str, str], is_blocklist: bool
 ) -> None:
     ours = rich_rule("10.0.0.0/24", 2379)
@@ -109,7 +109,7 @@ def test_a_member_in_a_blocklist_gets_no_rule_and_loses_none() -> None:
 
 
 @pytest.mark.parametrize(("text", "rules"), [("IPV6=yes", 2), ("IPV6=no", 1)])
-def test_ufw_without_ipv6_gets_no_such_rule(text: str, rules: int) -> None:
+def test_ufw_gets_no_ipv6_rule_if_ipv6_is_disabled(text: str, rules: int) -> None:
     one = keeping(config(members=("etcd01",)), "10.1.0.0/16", "fd00::/64")
     assert len(pending_commands(one, "etcd01", Ufw(text), {}).add) == rules
 
@@ -121,7 +121,7 @@ def test_ufw_keeps_the_operators_rule_for_the_same_port(theirs: str) -> None:
     )
 
 
-def test_the_rules_of_a_member() -> None:
+def test_wanted_rules_allow_peers_and_configured_clients() -> None:
     gateway = {"listen-client-http-urls": "https://{address}:2382"}
     two = keeping(config(members=("etcd01", "etcd02"), settings=gateway), "10.1.0.0/16")
     assert [
@@ -135,7 +135,7 @@ def test_the_rules_of_a_member() -> None:
     ]
 
 
-def test_no_rule_is_removed_while_config_yaml_lacks_another_member() -> None:
+def test_no_rule_is_removed_while_config_omits_another_member() -> None:
     five = [
         ClusterMember(n, f"etcd0{n}", (f"https://192.0.2.1{n}:2380",), (), False)
         for n in range(1, 6)
@@ -146,7 +146,7 @@ def test_no_rule_is_removed_while_config_yaml_lacks_another_member() -> None:
     assert changes.without_unsafe_removals(config(), four, four[-1]).remove.lines
 
 
-def test_no_rule_is_removed_without_the_key_or_the_dns() -> None:
+def test_no_rule_is_removed_without_a_firewall_section_or_dns() -> None:
     named = config(members=("etcd01", {"name": "etcd02", "address": "b.example"}))
     firewall = firewalld(zone(OURS))
     moved = {"b.example": frozenset(["192.0.2.99"])}
@@ -164,6 +164,8 @@ def test_no_rule_is_removed_without_the_key_or_the_dns() -> None:
         ("fe80::1%a;b", "is neither"),
     ],
 )
-def test_a_wrong_network(client: str, advice: str) -> None:
+def test_invalid_client_network_is_rejected_with_advice(
+    client: str, advice: str
+) -> None:
     with pytest.raises(ValidationError, match=advice):
         FirewallSection(clients=[client])

@@ -1,4 +1,4 @@
-"""What is sent to a host, byte for byte, and how a failed start is reported."""
+"""Tests for the stream that is sent to a host, and for reporting a failed start."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def changes(*resources: Resource) -> list[Change]:
 def sent(
     resources: Sequence[Resource], archive: Archive | None = None
 ) -> dict[str, bytes]:
-    """The files of the stream, by name."""
+    """Return the files in the tar stream for ``resources``, by name."""
     stream = b"".join(_tar_stream(changes(*resources), archive, "3.6.16", None))
     with tarfile.open(fileobj=io.BytesIO(stream)) as tar:
         names = tar.getnames()
@@ -79,11 +79,11 @@ MANIFEST: dict[str, tuple[Resource, str]] = {
 
 
 @pytest.mark.parametrize(("resource", "line"), MANIFEST.values(), ids=MANIFEST.keys())
-def test_manifest(resource: Resource, line: str) -> None:
+def test_manifest_describes_each_resource(resource: Resource, line: str) -> None:
     assert sent([resource])["manifest"].decode() == line
 
 
-def test_manifest_of_a_release(tmp_path: Path) -> None:
+def test_manifest_lists_the_binaries_of_a_release(tmp_path: Path) -> None:
     files = sent([Release("3.6.16")], archive(tmp_path, 700))
     top = "etcd-v3.6.16-linux-amd64"
     assert (
@@ -93,7 +93,7 @@ def test_manifest_of_a_release(tmp_path: Path) -> None:
 
 
 def test_manifest_has_no_empty_field(tmp_path: Path) -> None:
-    """To `read` with a tab in IFS, two tabs in a row are one."""
+    """With a tab in IFS, `read` treats consecutive tabs as one separator."""
     resources = [resource for resource, _ in MANIFEST.values()]
     manifest = sent([*resources, Release("3.6.16")], archive(tmp_path, 1))[
         "manifest"
@@ -148,7 +148,7 @@ def test_tar_reads_the_stream_with_a_release(size: int, tmp_path: Path) -> None:
 def test_release_is_replaced_after_a_killed_run(
     tmp_path: Path, left: tuple[str, ...]
 ) -> None:
-    """Before, or after, the new one had its name."""
+    """The run was killed before or after it renamed the new release into place."""
     releases, top = tmp_path / "opt/etcd", tmp_path / "etcd-v3.6.16-linux-amd64"
     for directory in (top, *(releases / name for name in left)):
         directory.mkdir(parents=True)
@@ -188,7 +188,7 @@ def ended(rc: int, stdout: str = "", stderr: str = "") -> CommandResult:
 
 
 class Host:
-    """Answers every script with ``done``, and keeps what it was asked."""
+    """A fake host that records service script calls and returns ``done``."""
 
     name = "etcd01"
 
@@ -198,7 +198,7 @@ class Host:
 
     def run(self, script: str, *args: str, **options: Any) -> CommandResult:
         if script != host_scripts.SERVICE:
-            return ended(0)  # it knows nothing of why
+            return ended(0)  # no details about the failure
         self.asked.append((args, options))
         return self.done
 
@@ -206,12 +206,14 @@ class Host:
 @pytest.mark.parametrize(
     ("unit_type", "is_ready"), [("notify\n", True), ("simple\n", False), ("", False)]
 )
-def test_successful_start(unit_type: str, is_ready: bool) -> None:
+def test_start_implies_readiness_only_for_a_notify_unit(
+    unit_type: str, is_ready: bool
+) -> None:
     host = Host(ended(0, unit_type))
     assert control_etcd(cast(Any, host), "start", seconds=30) is is_ready
     ((args, options),) = host.asked
     assert args == ("start", "30")
-    # systemctl is given up first, so that the reason still gets here
+    # systemctl must time out first, so that the script can still report the reason.
     assert options["timeout"] > 30
 
 
@@ -230,7 +232,9 @@ def test_successful_start(unit_type: str, is_ready: bool) -> None:
         ),
     ],
 )
-def test_failed_start(action: str, done: CommandResult, said: str) -> None:
+def test_failed_restart_or_stop_is_reported_with_its_cause(
+    action: str, done: CommandResult, said: str
+) -> None:
     with pytest.raises(HostError) as caught:
         control_etcd(cast(Any, Host(done)), action, seconds=30)
     assert (caught.value.message, caught.value.host) == (said, "etcd01")
@@ -238,7 +242,7 @@ def test_failed_start(action: str, done: CommandResult, said: str) -> None:
     assert ("cluster.start_timeout" in caught.value.hint) == ("not ready" in said)
 
 
-def test_a_later_try_of_systemd_does_not_hide_why_the_start_failed() -> None:
+def test_systemd_retry_does_not_hide_why_the_start_failed() -> None:
     log = base64.b64encode(b"panic: invalid database").decode()
     facts = {"ActiveState": "activating", "files": "9 1024", "journal": log}
     report = "".join(f"service\t{name}\t{value}\n" for name, value in facts.items())

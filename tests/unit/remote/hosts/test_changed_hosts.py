@@ -1,4 +1,4 @@
-"""What has changed on the hosts since the operator was asked."""
+"""Tests for detecting changes on the hosts since the operator was asked to confirm."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ CASES: dict[str, tuple[HostFacts | OpsError, HostFacts | OpsError, list[str]]] =
 
 
 @pytest.mark.parametrize(("before", "now", "changes"), CASES.values(), ids=CASES)
-def test_changes(
+def test_changes_since_reports_only_relevant_changes(
     before: HostFacts | OpsError, now: HostFacts | OpsError, changes: list[str]
 ) -> None:
     assert (

@@ -1,5 +1,4 @@
-"""client.sh finds the process of etcd, and nobody waits for one that does not
-run."""
+"""Tests for how client.sh finds the etcd process, and skips etcdctl without one."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ OF_SYSTEMD = "4711"
 
 @pytest.fixture
 def etcd(tmp_path: Path) -> Iterator[str]:
-    """The number of a process of that name."""
+    """The PID of a process named etcd."""
     program = shutil.copy("/bin/sleep", tmp_path / "etcd")
     with subprocess.Popen([program, "60"]) as process:
         yield str(process.pid)
@@ -29,8 +28,10 @@ def etcd(tmp_path: Path) -> Iterator[str]:
 
 
 def find_process(directory: Path, processes: Sequence[str] | None) -> str:
-    """What the script finds if these ``processes`` are in the control group of etcd;
-    None: there is no such group."""
+    """Return the PID that the script finds with ``processes`` in etcd's cgroup.
+
+    If ``processes`` is None, the cgroup does not exist.
+    """
     if processes is not None:
         (directory / "etcd.service").mkdir()
         (directory / "etcd.service/cgroup.procs").write_text(
@@ -49,12 +50,16 @@ def find_process(directory: Path, processes: Sequence[str] | None) -> str:
     return done.stdout.strip()
 
 
-def test_only_process_of_the_service_is_etcd(tmp_path: Path, etcd: str) -> None:
+def test_etcd_is_found_if_it_is_the_only_process_in_the_cgroup(
+    tmp_path: Path, etcd: str
+) -> None:
     assert find_process(tmp_path, [etcd]) == etcd
 
 
-def test_systemd_is_asked_in_all_other_cases(tmp_path: Path, etcd: str) -> None:
-    other = "1"  # such as a program of ExecStartPre
+def test_systemd_is_queried_unless_etcd_is_alone_in_the_cgroup(
+    tmp_path: Path, etcd: str
+) -> None:
+    other = "1"  # such as an ExecStartPre command
     for number, processes in enumerate((None, [], [other], [etcd, other], ["0"])):
         directory = tmp_path / str(number)
         directory.mkdir()

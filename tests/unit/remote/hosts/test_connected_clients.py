@@ -1,4 +1,4 @@
-"""The addresses of clients, from the kernel's list of connections."""
+"""Tests for reading client addresses from the kernel's connection table."""
 
 import pytest
 
@@ -8,13 +8,13 @@ from etcdops.remote.hosts.script_report import Report
 LOOPBACK, LOOPBACK6 = "0100007F", "00000000000000000000000001000000"
 
 
-# The local and the remote address, as /proc/net/tcp and tcp6 have them on a
+# The local and remote addresses are in the format of /proc/net/tcp and tcp6 on a
 # little-endian machine.
 @pytest.mark.parametrize(
     ("here", "there", "clients"),
     [
         ("652812C6", "662812C6", {"198.18.40.102"}),
-        ("652812C6", "652812C6", set()),  # the host's own
+        ("652812C6", "652812C6", set()),  # a local connection
         (LOOPBACK, LOOPBACK, set()),
         (
             "0000000000000000FFFF0000652812C6",
@@ -30,7 +30,9 @@ LOOPBACK, LOOPBACK6 = "0100007F", "00000000000000000000000001000000"
         ),
     ],
 )
-def test_connected_clients(here: str, there: str, clients: set[str]) -> None:
+def test_only_remote_addresses_count_as_clients(
+    here: str, there: str, clients: set[str]
+) -> None:
     assert parse(Report(f"connection\t{here}\t{there}\n")) == clients
 
 

@@ -1,5 +1,4 @@
-"""What a host should be like: the rendered files byte for byte, the resources of each
-step, and when to restart."""
+"""Tests for a host's desired state: rendered files, resources and restart reasons."""
 
 from __future__ import annotations
 
@@ -107,7 +106,7 @@ def want(
     pki: MemberPki | None = PKI,
     **known: Any,
 ) -> DesiredHost:
-    """The desired state of the first member."""
+    """Return the desired state of the first member."""
     member, *_ = config.members
     return DesiredHost(
         config,
@@ -155,7 +154,7 @@ def test_golden_etcd_conf_between_plain_http_and_tls(stage: TlsStage) -> None:
 
 
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
-def test_first_and_last_tls_stage_are_as_after_a_deploy(tls: bool) -> None:
+def test_first_and_last_tls_stages_match_a_normal_deploy(tls: bool) -> None:
     asked = config(tls=tls)
     member, *_ = asked.members
     ends = DesiredHost(
@@ -350,7 +349,9 @@ IDENTITY = {
 
 
 @pytest.mark.parametrize(("facts", "known"), IDENTITY.values(), ids=IDENTITY.keys())
-def test_identity(facts: HostFacts, known: dict[str, Any]) -> None:
+def test_identity_is_known_only_after_joining(
+    facts: HostFacts, known: dict[str, Any]
+) -> None:
     assert desired.identity(want(config(), facts)) == known
 
 
@@ -376,7 +377,7 @@ def test_unit_requires_data_after_joining() -> None:
     )
 
 
-def test_identity_tells_the_cluster_id() -> None:
+def test_identity_records_the_cluster_id() -> None:
     assert (
         desired.identity(want(config(), serving(identity={})))["cluster_id"]
         == f"{CLUSTER_ID:x}"
@@ -384,8 +385,7 @@ def test_identity_tells_the_cluster_id() -> None:
 
 
 def test_start_changes_only_the_cluster_state() -> None:
-    """An etcd.conf that says "new" for a cluster that exists is corrected; other
-    changes wait for `configure`."""
+    """Once the cluster exists, "new" is corrected; the rest waits for `configure`."""
     cluster = config()
     first = conf(want(cluster, prepared()))
     joined = serving(identity={}, conf=first)
@@ -419,7 +419,7 @@ def recorded_conf(want: DesiredHost, *, keep_settings: bool = True) -> dict[str,
 # Resources of each step
 
 
-def test_install() -> None:
+def test_install_adds_the_release_and_its_symlinks() -> None:
     assert desired.install(want(config())) == [
         Directory("/opt/etcd", 0o755),
         Release(VERSION),
@@ -442,7 +442,7 @@ def test_pinned_sha256_is_compared_on_the_host() -> None:
     assert Release(VERSION, 64 * "a") in desired.install(want(pinned))
 
 
-def test_distribute() -> None:
+def test_distribute_sends_cas_certificates_and_the_crl() -> None:
     assert desired.distribute(want(config())) == [
         User(),
         Directory("/etc/etcd", 0o755),
@@ -460,7 +460,7 @@ def test_distribute() -> None:
     ]
 
 
-def test_distribute_before_the_certificates_exist() -> None:
+def test_distribute_plans_certificates_that_do_not_exist_yet() -> None:
     resources = desired.distribute(
         want(config(), pki=MemberPki(None, None, None, None))
     )
@@ -470,11 +470,11 @@ def test_distribute_before_the_certificates_exist() -> None:
     ]
 
 
-def test_distribute_of_a_plain_http_cluster() -> None:
+def test_distribute_only_creates_the_user_without_tls() -> None:
     assert desired.distribute(want(config(tls=False))) == [User()]
 
 
-def test_configure() -> None:
+def test_configure_writes_etcd_conf_and_the_unit() -> None:
     user, directory, state, conf_file, unit, *times, reloaded = desired.configure(
         want(config())
     )
@@ -490,9 +490,8 @@ def test_configure() -> None:
     assert reloaded == DaemonReload()
 
 
-def test_configure_with_a_folder_for_the_data() -> None:
-    """Data that is elsewhere stays there, and is looked for there: only `inv
-    replace-member` moves it."""
+def test_configure_mounts_a_custom_data_directory() -> None:
+    """Existing data is used where it is; only `inv replace-member` moves it."""
     asked = config(data_dir="/srv/etcd")
     (directory,) = (
         resource
@@ -502,7 +501,7 @@ def test_configure_with_a_folder_for_the_data() -> None:
     assert directory.directory == "/srv/etcd"
     assert b"\nRequiresMountsFor=/srv/etcd\n" in directory.content
     assert b"\nWhat=/srv/etcd\nWhere=/var/lib/etcd\n" in directory.content
-    # a power cut while a restore swaps the data
+    # This covers a power failure while a restore is swapping the data.
     assert b"\nAssertPathExistsGlob=|/srv/etcd/restor*\n" in directory.content
     for facts in (
         fresh(data_path="/srv/etcd"),
@@ -523,7 +522,7 @@ def test_configure_with_a_folder_for_the_data() -> None:
     assert back.directory == "/var/lib/etcd"
 
 
-def test_configure_with_a_folder_for_the_log() -> None:
+def test_configure_sets_up_a_custom_wal_directory() -> None:
     asked = config(wal_dir="/wal")
     assert WalDir("/wal") in desired.configure(want(asked))
     for facts in (fresh(), serving(wal_path="/wal")):
@@ -537,11 +536,11 @@ def test_configure_with_a_folder_for_the_log() -> None:
     assert WalDir("/wal") not in desired.configure(
         want(asked, facts=serving(wal_path="/wal"))
     )
-    # where the log is counts
+    # The unit follows the actual location of the WAL, not the configured one.
     assert b"ReadWritePaths" not in files(want(asked, facts=serving()))[layout.UNIT]
 
 
-def test_start() -> None:
+def test_start_enables_the_unit() -> None:
     assert desired.start(want(config())) == [Enabled()]
 
 
@@ -555,8 +554,8 @@ def test_deploy_has_each_resource_once_and_the_account_first() -> None:
         if isinstance(resource, Directory | File | Symlink)
     ]
     assert len(paths) == len(set(paths))
-    # etcd.conf is checked against the etcd of the release, and nothing may be put where
-    # its folder is not yet
+    # The release must precede etcd.conf, which is validated against its binary, and
+    # each directory must precede its contents.
     order = {resource: at for at, resource in enumerate(resources)}
     assert order[Release(VERSION)] < next(
         at
@@ -592,11 +591,11 @@ def test_only_etcd_reads_keys_and_only_owners_write() -> None:
             assert (resource.mode, resource.owner) == (0o600, ETCD_OWNER)
 
 
-# needs_restart
+# Restart reasons
 
 
 def started(config: Config, facts: HostFacts | None = None, **known: Any) -> HostFacts:
-    """A member that runs with exactly what ``config`` asks for."""
+    """Return facts for a member that runs with exactly the settings in ``config``."""
     facts = facts or serving()
     return replace(
         facts,
@@ -682,11 +681,13 @@ def test_no_restart_for_a_value_with_quotes() -> None:
         "another address",
     ],
 )
-def test_restart(asked: Config, known: dict[str, Any], why: str) -> None:
+def test_restart_reason_names_what_changed(
+    asked: Config, known: dict[str, Any], why: str
+) -> None:
     assert desired.restart_reason(want(asked, started(config(), **known))) == why
 
 
-def test_restart_for_a_removed_setting() -> None:
+def test_removed_setting_requires_a_restart() -> None:
     facts = started(config(settings={"log-level": "debug"}))
     assert desired.restart_reason(want(config(), facts)) == "log-level"
 
@@ -713,7 +714,9 @@ def test_restart_for_a_removed_setting() -> None:
         "leaves, which etcd reads at each handshake",
     ],
 )
-def test_restart_for_certificates(pki: MemberPki, why: str) -> None:
+def test_new_ca_requires_a_restart_but_a_new_leaf_does_not(
+    pki: MemberPki, why: str
+) -> None:
     assert desired.restart_reason(want(config(), started(config()), pki=pki)) == why
 
 
@@ -722,14 +725,13 @@ def test_restart_for_certificates(pki: MemberPki, why: str) -> None:
 
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
 def test_no_changes_after_a_deploy(tls: bool) -> None:
-    """Everything a run puts in place is what the next run finds there."""
     cluster = config(tls=tls)
     wanted = desired.resources(want(cluster, serving()))
     assert diff(wanted, applied(wanted, serving())) == ()
 
 
 def applied(resources: list[Resource], facts: HostFacts) -> HostFacts:
-    """``facts`` after the changes, as apply.sh leaves the host."""
+    """Return ``facts`` as they would be after apply.sh has applied ``resources``."""
     paths = {}
     for resource in resources:
         if isinstance(resource, Directory):
@@ -778,7 +780,7 @@ def test_quoted_value_is_read_back_by_a_shell(values: list[str]) -> None:
     )
 
 
-def test_the_guard_for_a_linked_log_restarts_no_member() -> None:
-    """Earlier releases, in which systemd followed the link, had this fingerprint."""
+def test_guard_for_a_symlinked_wal_does_not_cause_a_restart() -> None:
+    """The fingerprint matches earlier releases, in which systemd followed the link."""
     conf = desired.etcd_conf(want(config(wal_dir="/data/log")))
     assert parse_conf(conf.decode())["ETCDOPS_STARTED_WITH"] == "08a0915f84ea428d"

@@ -1,5 +1,4 @@
-"""Members whose addresses are DNS names: where etcd listens, and names that lead
-elsewhere."""
+"""Tests for members whose address is a DNS name."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ CONFIG = parse_config(
 )
 
 
-def test_it_advertises_the_name_and_listens_at_all_addresses() -> None:
+def test_member_advertises_its_name_and_listens_on_all_addresses() -> None:
     one, two = CONFIG.members
     assert (one.peer_endpoint.url("https"), one.peer_listener("https")) == (
         "https://one.example:2380",
@@ -50,7 +49,7 @@ def test_it_advertises_the_name_and_listens_at_all_addresses() -> None:
         ),
     ],
 )
-def test_a_name_that_leads_elsewhere_is_refused(
+def test_name_that_does_not_resolve_to_its_host_is_refused(
     on_first: str, on_second: str, said: list[str]
 ) -> None:
     facts = {

@@ -1,5 +1,4 @@
-"""The settings of a running etcd, from flags, variables or a file, as etcd itself reads
-them."""
+"""Tests for reading settings from flags, variables or a file, as etcd does."""
 
 from __future__ import annotations
 
@@ -7,7 +6,8 @@ import pytest
 
 from etcdops.remote.hosts.effective_settings import EffectiveSettings, read
 
-# argv, environ, text of the configuration file -> settings, names of ignored ones
+# Each case is argv, the environment and the text of the configuration file, followed by
+# the expected settings and the names of the ignored ones.
 CASES: dict[
     str, tuple[list[str], dict[str, str], str | None, dict[str, str], list[str]]
 ] = {
@@ -228,7 +228,7 @@ CASES: dict[
 @pytest.mark.parametrize(
     ("argv", "environ", "text", "settings", "ignored"), CASES.values(), ids=CASES.keys()
 )
-def test_read(
+def test_settings_are_read_as_etcd_reads_them(
     argv: list[str],
     environ: dict[str, str],
     text: str | None,
@@ -245,7 +245,9 @@ def test_read(
     ("text", "problem"),
     [("a: [", "expected"), ("- a\n", "it is not a YAML mapping"), ("", "missing")],
 )
-def test_a_file_that_cannot_be_read(text: str, problem: str) -> None:
+def test_invalid_configuration_file_is_reported_as_unreadable(
+    text: str, problem: str
+) -> None:
     assert problem in read(["etcd", "--config-file=/c"], {}, text).unreadable
 
 
@@ -258,5 +260,5 @@ def test_without_a_known_release_every_variable_counts() -> None:
     ("value", "true"),
     [("true", True), ("1", True), ("T", True), ("false", False), ("", False)],
 )
-def test_is_true(value: str, true: bool) -> None:
+def test_is_true_parses_booleans_as_etcd_does(value: str, true: bool) -> None:
     assert EffectiveSettings({"pre-vote": value}).is_true("pre-vote") is true

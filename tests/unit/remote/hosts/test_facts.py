@@ -1,5 +1,8 @@
-"""What the scripts answer, as facts: recorded on a host, asked of this machine, and the
-odd cases by hand."""
+"""Tests for parsing the output of the host scripts into facts.
+
+The input is recorded on real hosts, produced by running the scripts locally, or written
+by hand for edge cases.
+"""
 
 from __future__ import annotations
 
@@ -69,8 +72,10 @@ def b64(text: str) -> str:
 
 
 def answer(*rows: str, **single: str) -> HostFacts:
-    """The facts of a host that says the least it can, and ``rows``: a blank parts
-    fields, '_' stands for a blank."""
+    """Return the facts parsed from a minimal report plus ``rows``.
+
+    In ``rows``, a space separates fields and an underscore stands for a space.
+    """
     least = {
         "time": "1000.5",
         "machine": "x86_64",
@@ -104,7 +109,7 @@ def recorded(name: str) -> HostFacts:
     )
 
 
-def test_recorded_new_host() -> None:
+def test_recorded_report_of_a_new_host_is_parsed() -> None:
     facts = recorded("fresh")
     assert (facts.machine, facts.systemd, facts.has_user) == ("x86_64", 252, False)
     assert (
@@ -127,7 +132,7 @@ def test_recorded_new_host() -> None:
     assert facts.view.healthy is None
 
 
-def test_recorded_member() -> None:
+def test_recorded_report_of_a_running_member_is_parsed() -> None:
     facts = recorded("serving")
     assert facts.has_user
     assert facts.unit == UnitFact("active", "enabled", paths.UNIT, pid=258)
@@ -151,12 +156,12 @@ def test_recorded_member() -> None:
         64,
     )
     assert facts.paths.keys() == set(MANAGED_PATHS) - {
-        paths.REVOKED,  # nobody was revoked
-        # and an older release has deployed it
+        paths.REVOKED,  # no certificate was revoked
+        # An older release deployed this host.
         *(paths.LIBRARY, paths.ENABLED_TIMERS, *paths.TIMES_FILES),
-        *paths.BACKUP_FILES,  # and it has no schedule
+        *paths.BACKUP_FILES,  # no backup schedule
         *paths.METRICS_FILES,
-        *(paths.DROP_INS, paths.GUARD, paths.TAKEN_OVER),  # and it was not adopted
+        *(paths.DROP_INS, paths.GUARD, paths.TAKEN_OVER),  # not adopted
     }
     assert facts.conf["ETCD_INITIAL_CLUSTER_TOKEN"] == facts.identity["token"] == TOKEN
     assert facts.conf["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
@@ -173,8 +178,8 @@ def test_recorded_member() -> None:
     assert f"{facts.view.status.member_id:x}" == facts.identity["member_id"]
 
 
-def test_scripts_on_this_machine(tmp_path: Path) -> None:
-    """The scripts read only, and need neither etcd, nor systemd, nor root."""
+def test_facts_script_describes_the_local_machine(tmp_path: Path) -> None:
+    """The script is read-only, and does not need etcd, systemd or root."""
     (tmp_path / "file").write_text("text")
     (tmp_path / "link").symlink_to("file")
     (tmp_path / "broken").symlink_to("nowhere")
@@ -249,7 +254,7 @@ DATA = {
 
 
 @pytest.mark.parametrize(("content", "data"), DATA.values(), ids=DATA.keys())
-def test_content_of_the_data_directory(
+def test_data_directory_is_classified_by_its_contents(
     tmp_path: Path, content: list[str], data: str
 ) -> None:
     for entry in content:
@@ -258,7 +263,7 @@ def test_content_of_the_data_directory(
         (path if name.endswith("/") else path.parent).mkdir(parents=True, exist_ok=True)
         if size:
             with path.open("wb") as file:
-                # without blocks of its own, as a file system may have it
+                # A sparse file: on some file systems, it occupies no blocks.
                 file.truncate(int(size))
     done = subprocess.run(
         ["sh", "-c", FACTS.text, "sh", str(tmp_path)],
@@ -278,7 +283,7 @@ def test_content_of_the_data_directory(
 
 
 @pytest.mark.parametrize("mounted", [False, True])
-def test_data_directory_as_mount_point(tmp_path: Path, mounted: bool) -> None:
+def test_mounted_data_directory_is_detected(tmp_path: Path, mounted: bool) -> None:
     where = Path("/proc") if mounted else tmp_path
     done = subprocess.run(
         ["sh", "-c", FACTS.text, "sh", str(where)],
@@ -293,11 +298,10 @@ def test_data_directory_as_mount_point(tmp_path: Path, mounted: bool) -> None:
 
 
 @pytest.mark.parametrize("ours", [True, False])
-def test_only_our_own_mount_is_compared_with_data_dir(
+def test_only_the_managed_mount_is_compared_with_data_dir(
     tmp_path: Path, ours: bool
 ) -> None:
-    """Operators may have a unit of the same name, which mounts their folder or disk at
-    /var/lib/etcd."""
+    """An operator may mount /var/lib/etcd with their own unit of the same name."""
     disk, home, unit = (
         tmp_path / name for name in ("disk", "home", "var-lib-etcd.mount")
     )
@@ -319,7 +323,7 @@ def test_only_our_own_mount_is_compared_with_data_dir(
 
 
 @pytest.mark.parametrize("other", ["", "postgres"])
-def test_adopted_data_may_be_in_data_dir_but_nothing_of_others(
+def test_data_dir_may_contain_adopted_data_but_nothing_else(
     tmp_path: Path, other: str
 ) -> None:
     for name in filter(None, ("member", "wal", "lost+found", other)):
@@ -344,19 +348,19 @@ def test_clock_is_known_within_the_round_trip() -> None:
     assert answer(time="1000.5").clock == (-0.5, 0.5)
     assert answer(time="1010.25").clock == (9.25, 10.25)
     assert answer(time="990").clock == (-11, -10)
-    # most of the time passed in the scripts
+    # Time spent in the script does not add to the uncertainty.
     assert answer(time="1000.25", ended="1000.75").clock == (-0.25, 0.25)
-    # busybox may not know %N
+    # BusyBox may not support %N.
     assert answer(time="1000.%N", ended="1001.%N").clock == (0.0, 0.0)
 
 
 @pytest.mark.parametrize(("said", "number"), [("252", 252), ("", 0)])
-def test_systemd(said: str, number: int) -> None:
+def test_systemd_version_is_parsed(said: str, number: int) -> None:
     assert answer(systemd=said).systemd == number
 
 
 @pytest.mark.parametrize(("said", "there"), [("999", True), ("", False)])
-def test_user(said: str, there: bool) -> None:
+def test_etcd_user_is_detected(said: str, there: bool) -> None:
     assert answer(user=said).has_user is there
 
 
@@ -380,7 +384,9 @@ def test_user(said: str, there: bool) -> None:
     ],
     ids=["none", "no IPv6", "no IPv4", "both"],
 )
-def test_addresses(fib_trie: str, if_inet6: str, addresses: set[str]) -> None:
+def test_addresses_are_read_from_proc_net(
+    fib_trie: str, if_inet6: str, addresses: set[str]
+) -> None:
     said = {"/proc/net/fib_trie": fib_trie, "/proc/net/if_inet6": if_inet6}
     assert (
         answer(**{f"text\t{path}": b64(text) for path, text in said.items()}).addresses
@@ -423,7 +429,7 @@ PATHS = {
 
 
 @pytest.mark.parametrize(("rows", "fact"), PATHS.values(), ids=PATHS.keys())
-def test_path(rows: list[str], fact: PathFact | None) -> None:
+def test_path_facts_are_parsed(rows: list[str], fact: PathFact | None) -> None:
     assert answer(*rows).paths.get("/f") == fact
 
 
@@ -449,7 +455,7 @@ LISTENERS = {
 @pytest.mark.parametrize(
     ("rows", "listeners"), LISTENERS.values(), ids=LISTENERS.keys()
 )
-def test_listeners(rows: list[str], listeners: list[Listener]) -> None:
+def test_listeners_are_parsed(rows: list[str], listeners: list[Listener]) -> None:
     assert list(answer(*rows).listeners) == listeners
 
 
@@ -466,7 +472,9 @@ def test_listeners(rows: list[str], listeners: list[Listener]) -> None:
         ("", ""),
     ],
 )
-def test_running_version(executable: str, version: str) -> None:
+def test_running_version_is_derived_from_the_binary_path(
+    executable: str, version: str
+) -> None:
     assert answer(exe=executable).running_version == version
 
 
@@ -478,7 +486,9 @@ def test_running_version(executable: str, version: str) -> None:
         ({"data": "wal"}, "wal", True),
     ],
 )
-def test_data(said: dict[str, str], data: str, has: bool) -> None:
+def test_only_a_wal_counts_as_member_data(
+    said: dict[str, str], data: str, has: bool
+) -> None:
     facts = answer(**said)
     assert (facts.data, facts.has_data) == (data, has)
 
@@ -508,7 +518,7 @@ UNITS = {
 
 
 @pytest.mark.parametrize(("rows", "unit"), UNITS.values(), ids=UNITS.keys())
-def test_unit(rows: list[str], unit: UnitFact) -> None:
+def test_unit_state_is_parsed(rows: list[str], unit: UnitFact) -> None:
     assert answer(*rows).unit == unit
 
 
@@ -517,13 +527,13 @@ def test_starting_member_is_running() -> None:
     assert facts.is_running
 
 
-def test_certificates_of_the_member() -> None:
+def test_member_certificates_are_joined_from_lines() -> None:
     rows = ("one", "two")
     facts = answer(*(f"line certificate {paths.PEER} {row}" for row in rows))
     assert facts.certificates == {paths.PEER: "one\ntwo\n"}
 
 
-def test_releases() -> None:
+def test_installed_releases_are_listed_with_their_digests() -> None:
     facts = answer(
         f"release /opt/etcd/3.6.16/archive.sha256 {SHA}",
         "release /opt/etcd/3.5.30/archive.sha256 ",
@@ -532,7 +542,7 @@ def test_releases() -> None:
 
 
 @pytest.mark.parametrize(("said", "free"), [("1000_4096", 4096000), ("0_4096", 0)])
-def test_free_space(said: str, free: int) -> None:
+def test_free_space_is_blocks_times_block_size(said: str, free: int) -> None:
     assert answer(f"room {paths.DATA_DIR} {said}").free_space[paths.DATA_DIR] == free
 
 
@@ -546,7 +556,9 @@ def test_free_space(said: str, free: int) -> None:
         ("null", {}),
     ],
 )
-def test_identity(text: str, identity: dict[str, str]) -> None:
+def test_identity_is_empty_unless_it_is_a_json_object(
+    text: str, identity: dict[str, str]
+) -> None:
     assert answer(f"text {paths.IDENTITY} {b64(text)}").identity == identity
 
 
@@ -574,7 +586,9 @@ CONF = {
 
 
 @pytest.mark.parametrize(("text", "settings"), CONF.values(), ids=CONF.keys())
-def test_conf(text: str, settings: dict[str, str]) -> None:
+def test_parse_conf_handles_quotes_comments_and_escapes(
+    text: str, settings: dict[str, str]
+) -> None:
     assert parse_conf(text) == settings
 
 
@@ -593,7 +607,9 @@ ENVIRON = {
 
 
 @pytest.mark.parametrize(("text", "running"), ENVIRON.values(), ids=ENVIRON.keys())
-def test_environment(text: str, running: dict[str, str]) -> None:
+def test_process_environment_is_read_verbatim(
+    text: str, running: dict[str, str]
+) -> None:
     assert answer(f"text environ {b64(text)}").running == running
 
 
@@ -606,7 +622,7 @@ def test_etcd_status_is_part_of_the_facts() -> None:
     assert (facts.view.healthy, facts.view.error) == (False, "no")
 
 
-def test_parse_answers() -> None:
+def test_member_view_has_health_and_metrics_state() -> None:
     assert (
         parse_member_view(Report("answer\thealth\t" + b64('[{"health":true}]'))).healthy
         is True
@@ -623,8 +639,8 @@ def test_invalid_utf8_is_replaced() -> None:
     }
 
 
-def test_built_facts_are_like_recorded_ones() -> None:
-    """``build.fresh`` must not drift away from what a host says."""
+def test_built_facts_match_recorded_ones() -> None:
+    """``build.fresh`` must stay consistent with what a real host reports."""
     real, built = recorded("fresh"), fresh()
     assert (built.paths, built.conf, built.releases, built.view) == (
         real.paths,

@@ -1,5 +1,4 @@
-"""config.yaml is older than the cluster: members have other hosts by now, or it lacks
-some of them."""
+"""Tests for a stale config.yaml, in which members are missing or have old addresses."""
 
 from __future__ import annotations
 
@@ -23,8 +22,11 @@ NEW = "192.0.2.99"
 
 
 def down(name: str, own: str = "", **others: str) -> HostFacts:
-    """A stopped member that knows the usual addresses, but for ``others``, and had the
-    address ``own`` itself."""
+    """Return facts for a stopped member.
+
+    ``own`` overrides its own address, and ``others`` overrides the addresses in its
+    initial cluster.
+    """
     urls = {peer: f"https://{others.get(peer, address(peer))}:2380" for peer in NAMES}
     conf = {
         "ETCD_INITIAL_CLUSTER_TOKEN": TOKEN,
@@ -36,7 +38,7 @@ def down(name: str, own: str = "", **others: str) -> HostFacts:
 
 
 def running(name: str, **others: str) -> HostFacts:
-    """The same, and it runs."""
+    """Return facts for a running member; ``others`` overrides member addresses."""
     urls = {
         peer: (f"https://{others.get(peer, address(peer))}:2380",) for peer in NAMES
     }
@@ -75,7 +77,9 @@ CASES = {
 
 
 @pytest.mark.parametrize(("facts", "names"), CASES.values(), ids=CASES)
-def test_members_at_other_addresses(facts: list[HostFacts], names: list[str]) -> None:
+def test_member_at_a_different_address_is_reported(
+    facts: list[HostFacts], names: list[str]
+) -> None:
     reasons = list(
         member_list.member_address_mismatches(
             config(), {fact.name: fact for fact in facts}
@@ -89,7 +93,7 @@ def test_members_at_other_addresses(facts: list[HostFacts], names: list[str]) ->
 
 
 @pytest.mark.parametrize("make", [down, running])
-def test_members_not_in_config(make: type[HostFacts]) -> None:
+def test_members_missing_from_the_config_are_found(make: type[HostFacts]) -> None:
     members = member_list.members_not_in_config(
         config(members=NAMES[:2]), {"etcd01": make("etcd01")}
     )  # type: ignore[call-arg]

@@ -1,4 +1,4 @@
-"""member.sh: it says what the model says, and stops and starts each kind."""
+"""Tests for member.sh, which detects, stops and starts each kind of member."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_script_and_model_agree(
     assert said == [kind, runtime.unit, runtime.manager, runtime.data_dir, wal]
 
 
-def test_no_other_script_reads_the_record() -> None:
+def test_only_member_sh_reads_the_adoption_record() -> None:
     readers = {
         path.name
         for path in paths.FILES.rglob("*.sh")
@@ -88,8 +88,8 @@ def test_pods_stop_and_start_together(fake_hosts: FakeHosts) -> None:
     assert fake.files().keys() >= MANIFESTS
 
 
-def test_a_restore_that_is_undone_gives_the_pods_back(fake_hosts: FakeHosts) -> None:
-    """Also where etcd did not run before, so that no task starts it."""
+def test_undoing_a_restore_puts_the_pod_manifests_back(fake_hosts: FakeHosts) -> None:
+    """This must work even if etcd was not running, in which case no task starts it."""
     fake = fake_hosts["etcd01"]
     fake.put(paths.ADOPTED, RECORDS["kubeadm"])
     for path in (*MANIFESTS, f"{paths.UNITS}/kubelet.service"):
@@ -103,7 +103,7 @@ def test_a_restore_that_is_undone_gives_the_pods_back(fake_hosts: FakeHosts) -> 
 
 
 @pytest.mark.parametrize("verb", ["start", "stop", "restart"])
-def test_another_container_is_left_to_its_tool(
+def test_container_managed_by_another_tool_is_not_controlled(
     fake_hosts: FakeHosts, verb: str
 ) -> None:
     fake_hosts["etcd01"].put(paths.ADOPTED, RECORDS["container"])

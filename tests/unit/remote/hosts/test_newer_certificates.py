@@ -1,4 +1,4 @@
-"""Which certificates stay on a host, if two copies of pki.dir have issued some."""
+"""Tests for which certificate a host keeps when two copies of pki.dir issued one."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def renew(store: Keystore, now: datetime, on_hosts: list[int]) -> None:
 
 
 def stays(on_host: Keystore, here: Keystore) -> bool:
-    """Whether the host keeps the certificate that it has got from ``on_host``."""
+    """Return whether the host keeps its certificate from ``on_host``."""
     facts = serving(
         certificates={paths.SERVER: (on_host.directory / SERVER).read_text()},
         paths={paths.SERVER: OURS},
@@ -47,7 +47,7 @@ def copies(directory: Path) -> tuple[Keystore, Keystore]:
 
 
 @pytest.mark.parametrize("later", [DAY, timedelta(), -timedelta(minutes=2), -2 * DAY])
-def test_the_later_one_stays_whatever_the_clock_says(
+def test_later_certificate_is_kept_regardless_of_the_clock(
     tmp_path: Path, later: timedelta
 ) -> None:
     new, old = copies(tmp_path)
@@ -60,7 +60,7 @@ def test_the_later_one_stays_whatever_the_clock_says(
     assert stays(old, new) and not stays(new, old)
 
 
-def test_the_deleted_folder_of_a_member_does_not_make_a_copy_old(
+def test_deleting_a_member_directory_does_not_make_a_copy_stale(
     tmp_path: Path,
 ) -> None:
     here, on_host = copies(tmp_path)
@@ -71,7 +71,7 @@ def test_the_deleted_folder_of_a_member_does_not_make_a_copy_old(
     assert not stays(on_host, here)
 
 
-def test_certificates_of_an_earlier_release(
+def test_later_certificate_is_kept_with_legacy_random_serials(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -86,7 +86,7 @@ def test_certificates_of_an_earlier_release(
 
 
 @pytest.mark.parametrize("renewals", [0, 1])
-def test_one_that_is_put_there_by_hand_replaces_ours(
+def test_manually_added_certificate_replaces_the_issued_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renewals: int
 ) -> None:
     here, on_host = copies(tmp_path)

@@ -1,4 +1,4 @@
-"""Hosts that were away during a restore or recovery, and are back with the old data."""
+"""Tests for hosts that missed a restore or recovery and return with the old data."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ RESTORED = 1_797_903_002_013_094
 
 
 def restored(name: str, revision: int = RESTORED, token: str = LATER) -> HostFacts:
-    """The member of a cluster that a restore has made."""
+    """Return facts for a member of the cluster that a restore created."""
     return serving(
         name,
         conf={"ETCD_INITIAL_CLUSTER_TOKEN": token},
@@ -41,7 +41,7 @@ def restored(name: str, revision: int = RESTORED, token: str = LATER) -> HostFac
 
 
 def away(name: str) -> HostFacts:
-    """A member that was off then, and serves with the others that were."""
+    """Return facts for a member that missed the restore and serves the old cluster."""
     return serving(name)
 
 
@@ -50,7 +50,7 @@ def stopped(name: str) -> HostFacts:
 
 
 @pytest.mark.parametrize("old", [away, stopped])
-def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None:
+def test_remedy_is_add_member_for_each_host_with_old_data(old: type[HostFacts]) -> None:
     facts = three(old, restored("etcd01"))
     assert preflight.member_list.hosts_in_old_cluster(facts) == ["etcd02", "etcd03"]
     reasons = [*preflight.for_deploy(config(), facts)]
@@ -60,7 +60,7 @@ def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None
         assert first_remedy(reason.hint) == f"`inv add-member {reason.host}`"
 
 
-def test_such_a_host_may_join_again() -> None:
+def test_host_with_old_data_may_rejoin() -> None:
     facts = three(away, restored("etcd01"))
     joining = facts.without(["etcd03"])
     assert not [*preflight.for_new_member(config(), "etcd02", joining, {1}, LATER)]
@@ -69,9 +69,9 @@ def test_such_a_host_may_join_again() -> None:
 @pytest.mark.parametrize(
     "facts",
     [
-        # A cluster that was only deployed later, perhaps somebody's test.
+        # The later cluster was deployed rather than restored, perhaps as a test.
         three(away, restored("etcd01", revision=41)),
-        # A restore is under way: nobody knows yet which data stays.
+        # A restore is in progress, so it is not yet known which data will be kept.
         three(
             away,
             restored("etcd01"),
@@ -80,13 +80,13 @@ def test_such_a_host_may_join_again() -> None:
         three(away),
     ],
 )
-def test_nothing_is_given_up_where_that_is_uncertain(
+def test_no_host_counts_as_old_if_that_is_uncertain(
     facts: dict[str, HostFacts],
 ) -> None:
     assert preflight.member_list.hosts_in_old_cluster(facts) == []
 
 
-def test_the_newer_data_is_never_the_one_to_give_up() -> None:
+def test_hint_never_discards_the_newer_data() -> None:
     newer = cut_short(
         "etcd01",
         identity=identity("etcd01"),
@@ -106,8 +106,8 @@ def test_a_new_token_is_later_than_the_old_one_if_the_clock_is_behind() -> None:
     assert preflight.member_list.token_time(token) == "30000101T000000Z"
 
 
-def test_two_of_two_members_have_lost_the_data_of_one() -> None:
-    """No other can give it to a new member."""
+def test_data_loss_in_a_two_member_cluster_needs_recover() -> None:
+    """The remaining member has no quorum, so it cannot add a replacement."""
     two = config(members=NAMES[:2])
     facts = three(stopped).without(["etcd03"])
     gone = serving(

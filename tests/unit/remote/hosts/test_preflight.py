@@ -1,5 +1,4 @@
-"""Every reason not to go on: the host, the trouble and the way out, as the operator
-reads them."""
+"""Tests for the preflight checks, with each refusal as the operator sees it."""
 
 from __future__ import annotations
 
@@ -44,7 +43,7 @@ from tests.unit.build import (
     view,
 )
 
-BOTH = frozenset(address(name) for name in NAMES)  # of a host that is all of them
+BOTH = frozenset(address(name) for name in NAMES)  # one host with every address
 NOT_RUNNING = UnitFact(fragment=layout.UNIT)
 ASIDE = (
     "if its data is not needed: mv /var/lib/etcd/default.etcd"
@@ -67,7 +66,7 @@ UNTOLD = (
 
 
 def down(name: str = "etcd01", **known: Any) -> HostFacts:
-    """A member that was stopped, with its data and its record."""
+    """Return facts for a stopped member that has its data and identity file."""
     return cut_short(name, **{"identity": identity(name), "unit": NOT_RUNNING, **known})
 
 
@@ -79,7 +78,7 @@ def said(config: Config, facts: dict[str, HostFacts]) -> list[str]:
 
 
 def members(*others: Any) -> Any:
-    """A view whose member list holds ``others`` instead of the usual three."""
+    """Return a view whose member list is ``others`` instead of the usual three."""
     return view(members=others)
 
 
@@ -247,7 +246,7 @@ SAFE: dict[str, tuple[Config, dict[str, HostFacts]]] = {
 
 
 @pytest.mark.parametrize(("config", "facts"), SAFE.values(), ids=SAFE.keys())
-def test_no_reason_to_refuse(config: Config, facts: dict[str, HostFacts]) -> None:
+def test_safe_state_is_not_refused(config: Config, facts: dict[str, HostFacts]) -> None:
     assert said(config, facts) == []
     preflight.refuse(preflight.for_deploy(config, facts))
 
@@ -257,7 +256,7 @@ def foreign(**running: str) -> HostFacts:
 
 
 FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
-    # the host
+    # Individual hosts
     "architecture": (
         config(),
         three(fresh, fresh("etcd02", machine="riscv64")),
@@ -521,7 +520,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(fresh, fresh("etcd02", listeners=(Listener(2379, 88, "etcd"),))),
         ["etcd02: port 2379 is taken by etcd (pid 88); stop it; etcd needs this port"],
     ),
-    # what runs there
+    # The running etcd
     "foreign etcd": (
         config(),
         three(fresh, foreign(ETCD_LISTEN_CLIENT_URLS="http://0.0.0.0:2379")),
@@ -704,7 +703,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             for name in NAMES
         ],
     ),
-    # the hosts together
+    # Checks across hosts
     "one machine twice": (
         config(),
         three(
@@ -755,7 +754,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             f" {SYNCHRONISE}"
         ],
     ),
-    # incarnations
+    # Releases and cluster identity
     "a release that loses data": (
         config("3.5.1"),
         three(fresh),
@@ -895,7 +894,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             " data: docs/restore.md#separate-clusters"
         ],
     ),
-    # membership
+    # Membership
     "one member too many": (
         config(members=NAMES[:2]),
         {name: serving(name) for name in NAMES[:2]},
@@ -1001,7 +1000,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
 @pytest.mark.parametrize(
     ("config", "facts", "reasons"), FOUND.values(), ids=FOUND.keys()
 )
-def test_reasons_to_refuse(
+def test_unsafe_state_is_refused_with_a_remedy(
     config: Config, facts: dict[str, HostFacts], reasons: list[str]
 ) -> None:
     assert said(config, facts) == reasons
@@ -1012,7 +1011,7 @@ def test_reasons_to_refuse(
     [
         ({}, False),
         ({"auto-compaction-retention": "1h"}, False),
-        ({"auto-compaction-mode": "revision"}, True),  # with our default, 10h
+        ({"auto-compaction-mode": "revision"}, True),  # with the default of 10h
         (
             {"auto-compaction-mode": "revision", "auto-compaction-retention": "10h"},
             True,
@@ -1023,7 +1022,7 @@ def test_reasons_to_refuse(
         ),
     ],
 )
-def test_time_in_place_of_revisions_is_refused(
+def test_duration_is_refused_as_revision_retention(
     settings: dict[str, Any], refused: bool
 ) -> None:
     facts = {name: fresh(name, boot_id=name) for name in NAMES}
@@ -1099,7 +1098,9 @@ STRANGERS: dict[str, tuple[HostFacts, list[str]]] = {
 
 
 @pytest.mark.parametrize(("facts", "paths"), STRANGERS.values(), ids=STRANGERS.keys())
-def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None:
+def test_pki_directory_of_a_different_cluster_is_refused(
+    facts: HostFacts, paths: list[str]
+) -> None:
     reasons = list(
         preflight.trusted_cas.pki_of_other_cluster(
             facts,
@@ -1120,8 +1121,8 @@ def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None
     assert all((fresh in reason.hint) == (not facts.identity) for reason in reasons)
 
 
-def test_a_ca_for_members_that_the_cluster_does_not_have() -> None:
-    """`inv gen-server-cert` makes one if pki.dir has lost its certificates."""
+def test_hint_says_to_remove_a_peer_ca_unknown_to_the_cluster() -> None:
+    """`inv gen-server-cert` creates such a CA if pki.dir has lost its certificates."""
     pki = MemberPki(b"", b"", None, None, pem("client").encode(), pem("peer").encode())
     (reason,) = preflight.trusted_cas.pki_of_other_cluster(
         trusting(pem("client"), pem("client")), pki
@@ -1132,8 +1133,10 @@ def test_a_ca_for_members_that_the_cluster_does_not_have() -> None:
 
 
 def running_with(client: str, peer: str, **known: Any) -> HostFacts:
-    """On disk stands a bundle of the old CAs and ours, whatever the process has
-    read."""
+    """Return facts for a member that loaded the CAs ``client`` and ``peer``.
+
+    Its CA files contain both the old and the current CAs, regardless of what it loaded.
+    """
     told = {
         variable: ",".join(fingerprints(text))
         for variable, text in zip(CA_VARIABLES.values(), (client, peer), strict=True)
@@ -1166,7 +1169,9 @@ def running_with(client: str, peer: str, **known: Any) -> HostFacts:
         "stopped: the next start reads them",
     ],
 )
-def test_new_ca_not_loaded(facts: HostFacts, paths: list[str]) -> None:
+def test_member_that_has_not_loaded_the_new_ca_is_refused(
+    facts: HostFacts, paths: list[str]
+) -> None:
     pki = MemberPki(b"", b"", None, None, pem("client").encode(), pem("peer").encode())
     assert not list(preflight.trusted_cas.pki_of_other_cluster(facts, pki))
     reasons = list(preflight.trusted_cas.new_ca_not_loaded(facts, pki))
@@ -1180,7 +1185,7 @@ def test_new_ca_not_loaded(facts: HostFacts, paths: list[str]) -> None:
 
 
 def speaking(clients: str, peers: str) -> HostFacts:
-    """A member that listens with these schemes."""
+    """Return facts for a member that listens with the given URL schemes."""
     urls = ",".join(f"{scheme}://192.0.2.11:2379" for scheme in clients.split("+"))
     listens = {
         "ETCD_LISTEN_CLIENT_URLS": urls,
@@ -1200,7 +1205,7 @@ def speaking(clients: str, peers: str) -> HostFacts:
     ],
     ids=["plain", "both", "peers", "tls", "nothing there"],
 )
-def test_peer_port_without_tls(facts: HostFacts, refused: bool) -> None:
+def test_peer_port_without_tls_is_refused(facts: HostFacts, refused: bool) -> None:
     reasons = list(preflight.tls.peer_port_without_tls(facts))
     assert [reason.host for reason in reasons] == (["etcd01"] if refused else [])
     assert all(
@@ -1232,7 +1237,7 @@ def test_interrupted_restore_names_the_task_to_continue(
     ("facts", "refused"),
     [
         (three(fresh), True),
-        (three(serving), True),  # of 3.6.16
+        (three(serving), True),  # running 3.6.16
         (
             three(
                 lambda name: serving(
@@ -1273,7 +1278,7 @@ def test_restore_refuses_a_known_bad_release(
 def test_restore_changes_tls_only_where_nothing_else_can(
     names: tuple[str, ...], version: str, refused: bool
 ) -> None:
-    """inv enable-tls names this way there."""
+    """In those cases, `inv enable-tls` recommends a restore."""
     facts = {name: serving(name) for name in names}
     wanted = config(version, names, tls=False)
     assert bool([*preflight.tls.restore_changes_scheme(wanted, facts)]) == refused
@@ -1316,7 +1321,7 @@ RECOVER = (
         ((*NAMES, "etcd04", "etcd05"), (*NAMES[1:], "etcd04", "etcd05"), RECOVER),
     ],
 )
-def test_cluster_is_down_and_hosts_have_new_addresses(
+def test_remedy_for_a_down_cluster_depends_on_how_many_hosts_moved(
     names: tuple[str, ...], moved: tuple[str, ...], hint: str
 ) -> None:
     old = {
@@ -1341,7 +1346,7 @@ def test_cluster_is_down_and_hosts_have_new_addresses(
 @pytest.mark.parametrize(
     ("moved", "unit", "words"),
     [
-        # for a moment
+        # The units are active only briefly.
         (
             NAMES,
             ACTIVE,
@@ -1365,7 +1370,7 @@ def test_cluster_is_down_and_hosts_have_new_addresses(
         (NAMES[:1], ACTIVE, ""),
     ],
 )
-def test_too_few_members_for_a_new_address(
+def test_address_change_is_refused_without_a_quorum(
     moved: tuple[str, ...], unit: UnitFact, words: str
 ) -> None:
     url = {
@@ -1434,15 +1439,15 @@ def test_too_few_members_for_a_new_address(
         "etcd runs, and its data was deleted",
     ],
 )
-def test_hosts_that_a_cluster_can_start_without(
+def test_empty_hosts_are_those_the_cluster_can_start_without(
     facts: dict[str, HostFacts], empty: list[str]
 ) -> None:
     assert preflight.data.empty_hosts(config(), facts) == empty
 
 
 @pytest.mark.parametrize("is_there", [True, False], ids=["its original", "alone"])
-def test_a_copy_of_a_members_disk_may_join_as_another_member(is_there: bool) -> None:
-    """It is set aside. Without its original, it may be the only good data."""
+def test_cloned_host_may_join_only_if_its_original_exists(is_there: bool) -> None:
+    """Joining sets the data aside; without the original, it may be the only copy."""
     new = {"name": "etcd04", "address": "192.0.2.14"}
     four = config(members=(*NAMES, new))
     copy = cut_short("etcd04", identity=identity("etcd03"))

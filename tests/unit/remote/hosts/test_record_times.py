@@ -1,4 +1,7 @@
-"""record-times.sh keeps a line for each minute, and the log that etcd deletes."""
+"""Tests for record-times.sh.
+
+The script records the revision every minute and keeps WAL files that etcd deletes.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +22,8 @@ from tests.unit.build import config
 
 pytestmark = pytest.mark.linux
 
-# Its cluster is at revision $NOW and was compacted at $OLDEST. Like etcd, it names its
-# present revision in each answer.
+# A fake etcdctl for a cluster that is at revision $NOW and was compacted at $OLDEST.
+# Like etcd, it includes the current revision in every response.
 ETCDCTL = """#!/bin/sh
 case "$*" in
 *status*) [ "$NOW" = 0 ] || echo '[{"Status":{"header":{"revision":'$((NOW - 1))'},"raftAppliedIndex":'$((NOW * 2))'}}]'; exit ;;
@@ -34,7 +37,7 @@ printf '"ClusterID" : 1\\n"Revision" : %s\\n' "$NOW"
 HOUR = [f"2026-12-20T14:{minute:02}:01Z {100 + minute}" for minute in range(60)]
 
 
-# the lines before; the cluster's oldest and newest revision; the lines that stay
+# Each case is the existing lines, the oldest and newest revisions, and the lines kept.
 CASES = {
     "the first": ([], 0, 160, []),
     "the next": (HOUR, 100, 160, HOUR),
@@ -55,7 +58,7 @@ def record(
     cluster: int = 1,
     percent: int = 25,
 ) -> list[str]:
-    """The lines after it has run."""
+    """Run the script and return the lines of the times file."""
     etcdctl = directory / "etcdctl"
     etcdctl.write_text(ETCDCTL)
     etcdctl.chmod(0o755)
@@ -91,7 +94,7 @@ def record(
 @pytest.mark.parametrize(
     ("before", "oldest", "now", "stays"), CASES.values(), ids=CASES
 )
-def test_a_line_for_each_minute_of_the_history(
+def test_run_appends_a_line_and_keeps_those_within_the_history(
     before: list[str], oldest: int, now: int, stays: list[str], tmp_path: Path
 ) -> None:
     *kept, new = record(tmp_path, before, oldest, now)
@@ -99,8 +102,8 @@ def test_a_line_for_each_minute_of_the_history(
     assert re.fullmatch(rf"\d{{4}}-\d\d-\d\dT\d\d:\d\d:\d\dZ {now}", new)
 
 
-def test_times_of_compacted_revisions_are_kept_apart(tmp_path: Path) -> None:
-    """Backups take only those of the history along."""
+def test_times_of_compacted_revisions_move_to_a_separate_file(tmp_path: Path) -> None:
+    """Backups include only the times of revisions that are still in the history."""
     compacted = tmp_path / "times.compacted"
     left = record(tmp_path, HOUR, 130, 160)
     assert compacted.read_text().splitlines() == HOUR[:30]
@@ -110,8 +113,8 @@ def test_times_of_compacted_revisions_are_kept_apart(tmp_path: Path) -> None:
     assert not compacted.exists()
 
 
-def test_which_entry_of_the_log_was_applied_when(tmp_path: Path) -> None:
-    """What a newer entry says is of data that has gone back since."""
+def test_applied_index_is_recorded_with_its_time(tmp_path: Path) -> None:
+    """Lines for later entries are dropped when the data has been rolled back."""
     applied = tmp_path / "times.applied"
     for now in (100, 200, 150):
         record(tmp_path, HOUR, 100, now)
@@ -123,13 +126,13 @@ def test_which_entry_of_the_log_was_applied_when(tmp_path: Path) -> None:
     assert len(applied.read_text().splitlines()) == 1
 
 
-def test_no_line_of_a_cluster_that_was_here_before(tmp_path: Path) -> None:
+def test_lines_from_a_previous_cluster_are_dropped(tmp_path: Path) -> None:
     (new,) = record(tmp_path, HOUR, 1, 500, cluster=2)
     assert new.endswith(" 500")
     assert (tmp_path / "times.cluster").read_text() == "1\n"
 
 
-def test_no_line_without_an_answer(tmp_path: Path) -> None:
+def test_no_line_is_added_if_etcd_does_not_respond(tmp_path: Path) -> None:
     assert record(tmp_path, HOUR, 100, now=0) == HOUR
 
 
@@ -144,7 +147,7 @@ def kept(log: Path) -> list[str]:
     return sorted(path.name for path in (log.parent / "old-wal").iterdir())
 
 
-def test_log_files_stay_when_etcd_deletes_them(log: Path, tmp_path: Path) -> None:
+def test_wal_files_are_kept_when_etcd_deletes_them(log: Path, tmp_path: Path) -> None:
     names = [f"{number:016x}-{number * 10:016x}.wal" for number in range(4)]
     for name in names:
         (log / name).write_text("x")
@@ -158,7 +161,7 @@ def test_log_files_stay_when_etcd_deletes_them(log: Path, tmp_path: Path) -> Non
     assert (log.parent / "old-wal" / names[3]).read_text() == "xmore"
 
 
-def test_log_files_go_after_three_days(log: Path, tmp_path: Path) -> None:
+def test_kept_wal_files_expire_after_three_days(log: Path, tmp_path: Path) -> None:
     for name in ("0-0.wal", "1-a.wal"):
         (log / name).write_text("x")
         old = time.time() - 73 * 3600
@@ -166,12 +169,14 @@ def test_log_files_go_after_three_days(log: Path, tmp_path: Path) -> None:
     record(tmp_path, HOUR, 100, 160)
     (log / "0-0.wal").unlink()
     record(tmp_path, HOUR, 100, 160)
-    # etcd still has the second one
+    # etcd has not deleted the second file.
     assert kept(log) == ["1-a.wal"]
 
 
-def test_old_log_files_stay_while_etcd_is_down(log: Path, tmp_path: Path) -> None:
-    """They may have the only copy of what a damaged database has lost."""
+def test_kept_wal_files_do_not_expire_while_etcd_is_down(
+    log: Path, tmp_path: Path
+) -> None:
+    """They may hold the only copy of writes that a damaged database has lost."""
     names = only_kept(log, free=4000)
     for name in names:
         os.utime(log.parent / "old-wal" / name, (0, 0))
@@ -182,7 +187,7 @@ def test_old_log_files_stay_while_etcd_is_down(log: Path, tmp_path: Path) -> Non
 
 
 def only_kept(log: Path, free: int) -> list[str]:
-    """Three files of 100 MiB that etcd has deleted, on a disk with ``free`` MiB."""
+    """Create three kept WAL files of 100 MiB on a disk with ``free`` MiB free."""
     stat = log.parents[1] / "stat"
     answer = f'echo "{free} * 1048576"'
     stat.write_text(
@@ -202,16 +207,16 @@ def only_kept(log: Path, free: int) -> list[str]:
     ("free", "percent", "staying"),
     [(900, 25, 3), (899, 25, 2), (900, 10, 1), (400, 90, 1), (200, 25, 0), (0, 90, 0)],
 )
-def test_the_oldest_log_files_go_if_they_take_too_much(
+def test_oldest_wal_files_are_deleted_when_over_their_share(
     log: Path, tmp_path: Path, now: int, free: int, percent: int, staying: int
 ) -> None:
-    """They have their share of what would be free without them, and leave 512 MiB."""
+    """They may use a share of the otherwise free space, and must leave 512 MiB."""
     names = only_kept(log, free)
     record(tmp_path, HOUR, 100, now, percent=percent)
     assert kept(log) == names[len(names) - staying :]
 
 
-def test_with_kubeadm_the_files_must_also_fit_into_etc(
+def test_kept_wal_files_must_also_fit_in_etc_with_kubeadm(
     log: Path, tmp_path: Path
 ) -> None:
     """`kubeadm upgrade` copies them there."""
@@ -226,15 +231,15 @@ def test_with_kubeadm_the_files_must_also_fit_into_etc(
     assert kept(log) == names[-1:]
 
 
-def test_no_log_file_is_kept_with_a_share_of_0(log: Path, tmp_path: Path) -> None:
+def test_no_wal_file_is_kept_with_a_share_of_0(log: Path, tmp_path: Path) -> None:
     only_kept(log, free=4000)
     (log / "3-c.wal").touch()
     assert len(record(tmp_path, [], 1, 160, percent=0)) == 1
     assert [path.name for path in log.parent.rglob("*")] == ["wal", "3-c.wal"]
 
 
-def test_how_far_the_cluster_has_come(tmp_path: Path) -> None:
-    """Old data comes back after 300, and the cluster goes on from there."""
+def test_highest_revision_is_recorded_and_a_rollback_is_marked(tmp_path: Path) -> None:
+    """The data is rolled back after revision 300, and the cluster continues."""
     reached = []
     for now in (200, 300, 250, 400):
         record(tmp_path, [], 1, now)
@@ -243,5 +248,5 @@ def test_how_far_the_cluster_has_come(tmp_path: Path) -> None:
     assert reached[2][:2] == ["1", "300"]
     assert datetime.fromisoformat(reached[2][2]).tzinfo
     assert reached[3] == reached[2]
-    record(tmp_path, [], 1, 7, cluster=2)  # a restore begins another cluster
+    record(tmp_path, [], 1, 7, cluster=2)  # a restore creates a new cluster
     assert (tmp_path / "times.reached").read_text() == "1 7\n"

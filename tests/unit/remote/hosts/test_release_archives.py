@@ -1,5 +1,8 @@
-"""The archives and their download against a web server on loopback that breaks off,
-stalls, lies and lacks files."""
+"""Tests for downloading and verifying release archives.
+
+A local web server simulates interrupted and stalled transfers, wrong content and
+missing files.
+"""
 
 from __future__ import annotations
 
@@ -34,12 +37,12 @@ from etcdops.remote.hosts import release_archives
 from etcdops.remote.hosts.release_archives import ReleaseArchives, official_checksums
 from tests.unit.keystore import make_ca, make_leaves
 
-# a release whose SHA-256 we do not have, as it does not exist
+# This release does not exist, so etcdops has no built-in checksum for it.
 VERSION, ARCH = "3.6.98", "amd64"
 NAME = f"etcd-v{VERSION}-linux-{ARCH}.tar.gz"
 TOP = NAME.removesuffix(".tar.gz")
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
-NEWEST_RELEASES = tuple(LATEST_PATCHES.values())  # as they are outside of unit tests
+NEWEST_RELEASES = tuple(LATEST_PATCHES.values())  # before conftest.py pins them
 
 
 def tar_gz(files: dict[str, bytes]) -> bytes:
@@ -55,8 +58,7 @@ def tar_gz(files: dict[str, bytes]) -> bytes:
 def official(
     version: str = VERSION, arch: str = ARCH, without: str = ""
 ) -> dict[str, bytes]:
-    """Files with the names that an official archive has, and noise that does not
-    compress."""
+    """Return the files of an official archive, filled with incompressible data."""
     noise = random.Random(version + arch).randbytes(100_000)
     return {
         f"etcd-v{version}-linux-{arch}/{name}": noise
@@ -73,7 +75,7 @@ def sums(data: bytes, name: str = NAME) -> bytes:
 
 
 class Site(http.server.ThreadingHTTPServer):
-    """Files to serve, ways to fail, and a log of what was asked for."""
+    """A web server with configurable files and faults, which logs each request."""
 
     daemon_threads = True
     scheme = "http"
@@ -82,7 +84,7 @@ class Site(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.files = {f"/{NAME}": GOOD, "/SHA256SUMS": sums(GOOD)}
         self.status: dict[str, int] = {}
-        # what happens in the middle of each archive's body: cut, reset, stall
+        # The fault for each successive download: "cut", "reset" or "stall".
         self.breaks: list[str] = []
         self.log: list[str] = []
         self.on_archive: Callable[[], object] = lambda: None
@@ -93,7 +95,7 @@ class Site(http.server.ThreadingHTTPServer):
         return f"{self.scheme}://127.0.0.1:{self.server_address[1]}"
 
     def asked(self, path: str) -> int:
-        """How often the file was asked for."""
+        """Return how many times ``path`` was requested."""
         return sum(request.endswith(path) for request in self.log)
 
 
@@ -159,7 +161,7 @@ def releases(site: Site, cache: Path, **settings: object) -> ReleaseArchives:
 
 
 def left_in(cache: Path) -> set[str]:
-    """The kinds of files in the cache."""
+    """Return the suffixes of the files in the cache."""
     return {
         path.suffix
         for path in cache.rglob("*")
@@ -177,14 +179,18 @@ def left_in(cache: Path) -> set[str]:
         ("ppc64le", None),
     ],
 )
-def test_architecture(machine: str, arch: str | None) -> None:
+def test_machine_type_maps_to_a_release_architecture(
+    machine: str, arch: str | None
+) -> None:
     assert architecture(machine) == arch
 
 
 @pytest.mark.parametrize("arch", ["amd64", "arm64"])
-def test_sums_of_the_newest_releases_come_from_the_tool(arch: str) -> None:
-    """`inv dev.releases` adds them where it reaches etcd's release pages. Until then,
-    the SHA256SUMS beside the archive counts."""
+def test_newest_releases_have_built_in_checksums(arch: str) -> None:
+    """`inv dev.releases` adds them when it can reach etcd's release pages.
+
+    Until then, the SHA256SUMS file next to the archive is used.
+    """
     not_yet = {
         "3.4.45": "3.4.27",
         "3.5.37": "3.5.36",
@@ -197,7 +203,7 @@ def test_sums_of_the_newest_releases_come_from_the_tool(arch: str) -> None:
     } <= official_checksums().keys()
 
 
-# --- a look before a download ---
+# Availability check
 
 
 @pytest.mark.parametrize("pinned", [True, False])
@@ -225,19 +231,21 @@ def test_check_uses_the_cache(site: Site, cache: Path) -> None:
     releases(site, cache).check_available(VERSION, "amd64")
 
 
-def test_check_of_a_local_archive(site: Site, tmp_path: Path, cache: Path) -> None:
+def test_check_validates_a_local_archive(
+    site: Site, tmp_path: Path, cache: Path
+) -> None:
     file = tmp_path / NAME
     file.write_bytes(GOOD)
     releases(site, cache, archive=str(file)).check_available(VERSION, "amd64")
     file.write_bytes(GOOD[:-4000])
-    with pytest.raises(OpsError, match="not a valid tar.gz"):
+    with pytest.raises(OpsError, match=r"not a valid tar\.gz"):
         releases(site, cache, archive=str(file)).check_available(VERSION, "amd64")
 
 
-# --- the download ---
+# Downloads
 
 
-def test_download(site: Site, cache: Path) -> None:
+def test_download_is_cached_and_reports_progress(site: Site, cache: Path) -> None:
     heard: list[tuple[str, int, int]] = []
     settings = ReleaseSection(url=f"{site.url}/etcd-v{{version}}-linux-{{arch}}.tar.gz")
     archive = ReleaseArchives(
@@ -259,20 +267,22 @@ def test_second_run_needs_no_server(site: Site, cache: Path) -> None:
 
 
 @pytest.mark.parametrize("how", ["cut", "reset"])
-def test_interrupted_download_begins_again(site: Site, cache: Path, how: str) -> None:
+def test_interrupted_download_is_retried(site: Site, cache: Path, how: str) -> None:
     site.breaks = [how] * (release_archives.TRIES - 1)
     assert releases(site, cache).obtain(VERSION, ARCH).path.read_bytes() == GOOD
     assert site.asked(NAME) == release_archives.TRIES
 
 
-def test_interrupted_again_and_again(site: Site, cache: Path) -> None:
+def test_download_fails_if_every_attempt_is_interrupted(
+    site: Site, cache: Path
+) -> None:
     site.breaks = ["cut"] * release_archives.TRIES
     with pytest.raises(OpsError, match=r"interrupted: received only \d+ of \d+ bytes"):
         releases(site, cache).obtain(VERSION, ARCH)
     assert left_in(cache) == set()
 
 
-def test_stalled_download_begins_again(
+def test_stalled_download_is_retried(
     site: Site, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(release_archives, "TIMEOUT", 0.2)
@@ -325,12 +335,12 @@ def test_file_lock_times_out(tmp_path: Path) -> None:
         pytest.fail("locked twice")
 
 
-def test_proxy_from_the_environment(
+def test_download_uses_the_proxy_from_the_environment(
     site: Site, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("http_proxy", site.url)
     monkeypatch.delenv("no_proxy", raising=False)
-    # urllib looks at the environment once in a process
+    # urllib reads the environment only once per process.
     monkeypatch.setattr(urllib.request, "_opener", None)
     settings = ReleaseSection(
         url=f"http://releases.invalid/{NAME}", sha256=hashlib.sha256(GOOD).hexdigest()
@@ -342,7 +352,7 @@ def test_proxy_from_the_environment(
     assert site.log[0] == f"http://releases.invalid/{NAME}"
 
 
-def test_plain_http_needs_a_sum_from_another_place(cache: Path) -> None:
+def test_plain_http_url_requires_a_pinned_sha256(cache: Path) -> None:
     settings = ReleaseSection(url="http://releases.invalid/{version}.tar.gz")
     for ask in (
         ReleaseArchives(settings, Path, cache).check_available,
@@ -355,9 +365,7 @@ def test_plain_http_needs_a_sum_from_another_place(cache: Path) -> None:
         assert "release.sha256" in caught.value.hint
 
 
-def test_the_sum_of_a_known_release_does_not_come_from_the_server(
-    site: Site, cache: Path
-) -> None:
+def test_known_release_uses_the_built_in_checksum(site: Site, cache: Path) -> None:
     data = tar_gz(official("3.6.14"))
     name = NAME.replace(VERSION, "3.6.14")
     site.files = {f"/{name}": data, "/SHA256SUMS": sums(data, name)}
@@ -365,14 +373,14 @@ def test_the_sum_of_a_known_release_does_not_come_from_the_server(
     with pytest.raises(OpsError, match=f"but it should be {official_sum}") as caught:
         releases(site, cache).obtain("3.6.14", ARCH)
     assert "release.sha256" in caught.value.hint
-    # somebody's own build
+    # A custom build is accepted if its checksum is pinned.
     own = releases(site, cache, sha256=hashlib.sha256(data).hexdigest())
     assert own.obtain("3.6.14", ARCH).path.read_bytes() == data
     assert site.asked("SHA256SUMS") == 0
 
 
-def test_the_sums_that_come_with_the_tool() -> None:
-    """A list that many copy has the two architectures of 3.5.2 mixed up."""
+def test_built_in_checksums_are_well_formed_and_unique() -> None:
+    """A widely copied list has the two architectures of 3.5.2 swapped."""
     sums = release_archives.official_checksums()
     assert sums["etcd-v3.5.2-linux-amd64.tar.gz"].startswith("256cad725542")
     assert all(
@@ -382,7 +390,7 @@ def test_the_sums_that_come_with_the_tool() -> None:
     assert len(set(sums.values())) == len(sums) > 100
 
 
-def test_a_file_url(tmp_path: Path, cache: Path) -> None:
+def test_file_url_works_and_requires_sha256sums(tmp_path: Path, cache: Path) -> None:
     (tmp_path / NAME).write_bytes(GOOD)
     settings = ReleaseSection(url=f"file://{tmp_path}/{NAME}")
     with pytest.raises(OpsError, match="SHA256SUMS: no such file"):
@@ -405,7 +413,7 @@ def test_full_disk_leaves_no_files(site: Site, cache: Path) -> None:
     assert left_in(cache) == set()
 
 
-# --- what the server may lack or get wrong ---
+# Missing or wrong files on the server
 
 
 def test_wrong_sha256_is_refused(site: Site, cache: Path) -> None:
@@ -418,7 +426,7 @@ def test_wrong_sha256_is_refused(site: Site, cache: Path) -> None:
     assert left_in(cache) == set()
 
 
-def test_web_page_instead_of_the_archive(site: Site, cache: Path) -> None:
+def test_web_page_instead_of_the_archive_is_rejected(site: Site, cache: Path) -> None:
     site.files[f"/{NAME}"] = b"<html>Please log in</html>"
     with pytest.raises(OpsError, match="its SHA-256 is") as caught:
         releases(site, cache).obtain(VERSION, ARCH)
@@ -457,7 +465,7 @@ def test_web_page_instead_of_the_archive(site: Site, cache: Path) -> None:
         ),
     ],
 )
-def test_missing_files_on_the_server(
+def test_missing_file_on_the_server_is_reported_with_a_hint(
     site: Site, cache: Path, broken: dict[str, object], message: str, hint: str
 ) -> None:
     for name, value in broken.items():
@@ -471,7 +479,7 @@ def test_missing_files_on_the_server(
 @pytest.mark.parametrize(
     "url", ["http://127.0.0.1:{port}/x.tar.gz", "https://no-such-host.invalid/x.tar.gz"]
 )
-def test_unreachable_server(cache: Path, url: str) -> None:
+def test_unreachable_server_is_reported_with_a_hint(cache: Path, url: str) -> None:
     with socket.socket() as nobody:  # bound, but not listening
         nobody.bind(("127.0.0.1", 0))
         settings = ReleaseSection(
@@ -488,7 +496,7 @@ def test_unreachable_server(cache: Path, url: str) -> None:
     ("years_old", "trusted", "hint"),
     [(0, False, "install the package ca-certificates"), (9, True, "check the clock")],
 )
-def test_server_whose_certificate_is_not_accepted(
+def test_rejected_server_certificate_is_reported_with_a_hint(
     site: Site,
     cache: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -515,7 +523,7 @@ def test_server_whose_certificate_is_not_accepted(
     monkeypatch.setenv(
         "SSL_CERT_FILE", str(pki.directory / "ca.pem") if trusted else os.devnull
     )
-    # urllib makes one context for all connections of a process
+    # urllib shares one TLS context among all connections of a process.
     monkeypatch.setattr(urllib.request, "_opener", None)
     with pytest.raises(
         OpsError, match=r"could not be reached: .*certificate verify failed"
@@ -524,13 +532,13 @@ def test_server_whose_certificate_is_not_accepted(
     assert hint in caught.value.hint
 
 
-def test_read_only_cache(site: Site, tmp_path: Path) -> None:
+def test_unwritable_cache_is_reported(site: Site, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(OpsError, match="/file: cannot be written: File exists"):
         releases(site, tmp_path / "file" / "cache").obtain(VERSION, ARCH)
 
 
-# --- the sum that the user gives ---
+# Pinned checksums
 
 
 @pytest.mark.parametrize("by_arch", [False, True])
@@ -557,10 +565,10 @@ def test_pinned_sha256_of_another_architecture_is_ignored(
     assert site.asked("SHA256SUMS") == 1
 
 
-# --- what must be in an archive ---
+# Archive contents
 
 
-def test_archive_of_another_architecture(
+def test_archive_for_a_different_architecture_is_rejected(
     site: Site, tmp_path: Path, cache: Path
 ) -> None:
     file = tmp_path / NAME
@@ -576,7 +584,7 @@ def test_archive_of_another_architecture(
     [official("3.5.9"), {}],
     ids=["another version", "empty"],
 )
-def test_archive_of_another_version(
+def test_archive_for_a_different_version_is_rejected(
     site: Site, tmp_path: Path, cache: Path, content: dict[str, bytes]
 ) -> None:
     file = tmp_path / NAME
@@ -602,7 +610,7 @@ def test_archive_of_another_version(
         (tar_gz(official("3.5.9")), f"does not contain {TOP}/etcd$"),
     ],
 )
-def test_damaged_local_archive(
+def test_damaged_local_archive_is_rejected(
     local: Path, cache: Path, data: bytes, message: str
 ) -> None:
     local.write_bytes(data)
@@ -624,7 +632,7 @@ def test_3_4_has_no_etcdutl(tmp_path: Path, cache: Path) -> None:
     )
 
 
-# --- a local archive ---
+# Local archives
 
 
 @pytest.fixture
@@ -664,7 +672,7 @@ def test_local_archive_is_not_copied(local: Path, cache: Path) -> None:
         (f"SHA256 ({NAME}) = {hashlib.sha256(GOOD).hexdigest()}\n".encode(), "", ""),
     ],
 )
-def test_sha256_of_a_local_archive(
+def test_local_archive_is_verified_against_its_checksum(
     local: Path, cache: Path, beside: bytes, sha256: str, message: str
 ) -> None:
     local.with_name("SHA256SUMS").write_bytes(beside)
@@ -675,7 +683,7 @@ def test_sha256_of_a_local_archive(
         assert local_releases(local, cache, sha256).obtain(VERSION, ARCH).path == local
 
 
-def test_missing_local_archive(local: Path, cache: Path) -> None:
+def test_missing_local_archive_is_a_usage_error(local: Path, cache: Path) -> None:
     with pytest.raises(
         UsageError, match=r"etcd-v3\.6\.9-linux-arm64\.tar\.gz: No such file"
     ) as caught:

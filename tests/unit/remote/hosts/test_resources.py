@@ -1,5 +1,4 @@
-"""Each resource against a host: why it must change, in the words that the operator
-reads; the order of changes."""
+"""Tests for why each resource must change on a host, and for the order of changes."""
 
 from __future__ import annotations
 
@@ -42,7 +41,7 @@ def at(
     owner: str = "root:root",
     **known: str,
 ) -> HostFacts:
-    """A host with this, and nothing else, at the path of ``resource``."""
+    """Return facts for a host whose only known path is that of ``resource``."""
     return fresh(paths={resource.path: path(kind, mode, owner, **known)})
 
 
@@ -154,7 +153,9 @@ WHY: dict[str, tuple[Resource, HostFacts, str]] = {
 
 
 @pytest.mark.parametrize(("resource", "facts", "why"), WHY.values(), ids=WHY.keys())
-def test_why(resource: Resource, facts: HostFacts, why: str) -> None:
+def test_why_describes_how_the_host_differs(
+    resource: Resource, facts: HostFacts, why: str
+) -> None:
     assert resource.why(facts) == why
 
 
@@ -210,14 +211,14 @@ SHOWN = {
 
 
 @pytest.mark.parametrize(("resource", "text"), SHOWN.items(), ids=SHOWN.values())
-def test_text_of_a_change(resource: Resource, text: str) -> None:
+def test_change_is_shown_with_its_reason(resource: Resource, text: str) -> None:
     assert str(Change(resource, "new")) == f"{text}  (new)"
 
 
 @pytest.mark.parametrize(
     ("version", "programs"), [("3.4.45", 2), ("3.5.0", 3), ("3.7.1", 3)]
 )
-def test_etcdutl_came_with_3_5(version: str, programs: int) -> None:
+def test_releases_include_etcdutl_from_3_5(version: str, programs: int) -> None:
     assert len(releases.binary_names(version)) == programs
 
 
@@ -258,14 +259,14 @@ ORDER: dict[str, tuple[list[Resource], HostFacts, list[Resource]]] = {
 @pytest.mark.parametrize(
     ("wanted", "facts", "changed"), ORDER.values(), ids=ORDER.keys()
 )
-def test_order(
+def test_diff_keeps_the_order_and_reloads_changed_units(
     wanted: list[Resource], facts: HostFacts, changed: list[Resource]
 ) -> None:
     assert [change.resource for change in diff(wanted, facts)] == changed
 
 
-def test_what_changes_write() -> None:
-    """So that a read-only folder is found before anything is changed."""
+def test_written_paths_lists_where_changes_write() -> None:
+    """They are used to detect a read-only directory before anything is changed."""
     resources = (
         User(),
         Release("3.6.16"),

@@ -1,5 +1,7 @@
-"""What a member would find at its next start: the real script on a fake host, and what
-is made of its report."""
+"""Tests for detecting problems that a member would hit at its next start.
+
+The real host script runs on a fake host.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +35,7 @@ CONF = f'ETCD_NAME="etcd01"\nETCD_TRUSTED_CA_FILE="{paths.CLIENT_CA}"\n'
 
 
 def show(host: FakeHost, pid: int, flags: str = "", environment: str = "") -> None:
-    """What systemd has loaded."""
+    """Set the unit properties that `systemctl show` prints."""
     program = "/usr/local/bin/etcd"
     unit = f"""ActiveState=active
 MainPID={pid}
@@ -65,7 +67,7 @@ class Member:
             host.link(f"/proc/{self.pid}/fd/{number}", path)
 
     def keep_open(self, number: int, path: str) -> None:
-        """The file is deleted, and the process still has it."""
+        """Simulate deleting ``path`` while the process still has it open."""
         self.host.path(path).rename(self.host.path(f"{path} (deleted)"))
         self.host.path(f"/proc/{self.pid}/fd/{number}").unlink()
         self.host.link(f"/proc/{self.pid}/fd/{number}", f"{path} (deleted)")
@@ -90,7 +92,7 @@ def add(path: str, text: str) -> Callable[[Member], None]:
     return lambda member: member.host.put(path, before + text)
 
 
-def test_nothing_is_wrong_with_a_healthy_member(member: Member) -> None:
+def test_healthy_member_has_no_risks(member: Member) -> None:
     harmless = "#ETCD_FORCE_NEW_CLUSTER=true\nETCD_FORCE_NEW_CLUSTER='false'"
     add(paths.CONF, harmless)(member)
     add(DROP_IN, "ExecStart=etcd --force-new-cluster=${ETCD_FORCE_NEW_CLUSTER}")(member)
@@ -130,12 +132,12 @@ def test_the_command_in_the_hint_removes_a_dangerous_setting(
         "Description=never use force-new-cluster",
     ],
 )
-def test_a_setting_that_is_only_named_is_harmless(line: str) -> None:
+def test_dangerous_setting_is_harmless_unless_enabled(line: str) -> None:
     assert not restart_state.DANGEROUS.match(line)
 
 
 @pytest.mark.parametrize("has_copy", [False, True])
-def test_deploy_does_not_go_back_from_a_copy_of_the_data(
+def test_deploy_does_not_revert_data_dir_if_it_has_a_wal(
     member: Member, has_copy: bool
 ) -> None:
     add(paths.CONF, "ETCD_DATA_DIR=/var/lib/copy")(member)
@@ -226,7 +228,7 @@ FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
 
 
 @pytest.mark.parametrize(("fault", "kind", "words"), FAULTS.values(), ids=FAULTS)
-def test_fault(
+def test_each_fault_is_reported_with_its_refusal_kind(
     member: Member, fault: Callable[[Member], object], kind: str, words: str
 ) -> None:
     fault(member)
@@ -247,7 +249,7 @@ def test_a_host_whose_unit_is_disabled_is_not_rebooted() -> None:
     assert [*risks.unsafe_restart(facts, NAMES)] == []
 
 
-def test_who_is_refused() -> None:
+def test_data_risk_blocks_all_restarts_and_start_risk_only_its_own() -> None:
     forced = RestartState(
         dangerous=(DangerousSetting("force-new-cluster", paths.CONF),)
     )
@@ -276,7 +278,9 @@ def test_who_is_refused() -> None:
         (200, 50, "it would reject all writes after a restart", ""),
     ],
 )
-def test_quota(now: int, later: int, error: str, warning: str) -> None:
+def test_full_quota_is_reported_for_now_and_after_a_restart(
+    now: int, later: int, error: str, warning: str
+) -> None:
     running, settings = (
         EffectiveSettings({"quota-backend-bytes": str(size)}) for size in (now, later)
     )

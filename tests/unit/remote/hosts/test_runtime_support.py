@@ -1,4 +1,8 @@
-"""Every task has a row, and is refused as its row says, before it changes a host."""
+"""Tests for the table of which tasks support which kinds of member.
+
+Every task must have a row, and an unsupported task must be refused before it changes a
+host.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +22,14 @@ from tests.unit.build import NAMES, VERSION, address
 from tests.unit.fake_host import FakeHosts
 
 POD = f"MANAGER=kubeadm\nDATA_DIR={paths.STATE_DIR}\n"
-# the record of each kind on a host, and what a refusal says of it
+# For each kind, the adoption record on the host and text that the refusal contains.
 KINDS = {
     "own": ("", ""),
     "adopted": ("UNIT=member.service\nDATA_DIR=/data\n", "old setup"),
     "kubeadm": (POD, "kubeadm"),
     "container": (f"MANAGER=Docker\nDATA_DIR={paths.STATE_DIR}\n", "Docker"),
 }
-# what a task needs to come as far as the hosts
+# The arguments that a task needs to get as far as contacting the hosts.
 WORDS = {
     "add-member": "etcd04 --address=192.0.2.14 --yes",
     "client.revoke": "prometheus",
@@ -65,19 +69,19 @@ def inv(command: str) -> object:
 
 
 def test_every_task_has_one_row() -> None:
-    """For a new task, decide in remote/hosts/runtime_support.py where it works."""
+    """Add each new task to the table in remote/hosts/runtime_support.py."""
     rows = [
         runtime_support_key
         for tasks in runtime_support.TABLE.values()
         for runtime_support_key in tasks.split(", ")
     ]
     assert len(rows) == len(set(rows))
-    # tasks.py adds those of a developer, which have no row and need no host
+    # tasks.py adds the development tasks, which have no row and need no hosts.
     tasks = {ns[name].runtime_support_key for name in ns.task_names} - {""}
     assert {runtime_support_key.split()[0] for runtime_support_key in rows} == tasks
 
 
-def test_a_task_without_a_row_works_only_with_our_own_unit() -> None:
+def test_task_without_a_row_supports_only_the_managed_unit() -> None:
     assert runtime_support.is_supported("new", runtime.MANAGED_UNIT)
     assert not runtime_support.is_supported(
         "new", runtime.parse({"UNIT": "member.service"})
@@ -86,10 +90,10 @@ def test_a_task_without_a_row_works_only_with_our_own_unit() -> None:
 
 @pytest.mark.linux
 @pytest.mark.parametrize(("task", "kind"), REFUSED)
-def test_a_task_is_refused_as_its_row_says(
+def test_unsupported_task_is_refused_before_changing_a_host(
     fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str], task: str, kind: str
 ) -> None:
-    """One such member is enough, as in a cluster whose first deploy was interrupted."""
+    """One unsupported member is enough, as after an interrupted first deploy."""
     record, said = KINDS[kind]
     fake_hosts["etcd02"].put(paths.ADOPTED, record)
     if task in {"client.revoke", "verify"}:
@@ -97,7 +101,7 @@ def test_a_task_is_refused_as_its_row_says(
     before = {name: fake_hosts[name].files() for name in NAMES}
     code = inv(f"{task} {WORDS.get(task, '')}")
     assert said in capsys.readouterr().err
-    # `logs` goes on with the other hosts
+    # `logs` continues with the other hosts.
     assert code == (4 if task == "logs" else 3)
     assert {name: fake_hosts[name].files() for name in NAMES} == before
     calls = {call for name in NAMES for call in fake_hosts[name].systemctl_calls()}
@@ -106,7 +110,7 @@ def test_a_task_is_refused_as_its_row_says(
 
 
 @pytest.mark.linux
-def test_data_of_kubeadm_in_another_folder_is_not_replaced(
+def test_restore_refuses_kubeadm_data_in_a_custom_directory(
     fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for name in NAMES:

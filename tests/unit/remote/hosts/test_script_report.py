@@ -1,4 +1,4 @@
-"""What common.sh writes and etcdops/remote/hosts/script_report.py reads."""
+"""Tests for the report format that common.sh writes and script_report.py reads."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ TEXTS = {
 
 
 @pytest.mark.parametrize(("said", "expected"), TEXTS.values(), ids=TEXTS.keys())
-def test_texts(said: str, expected: dict[str, str]) -> None:
+def test_texts_are_decoded_from_base64_or_lines(
+    said: str, expected: dict[str, str]
+) -> None:
     assert Report(said).texts("text") == expected
 
 

@@ -1,4 +1,4 @@
-"""Settings that would not work, and settings that only a host has."""
+"""Tests for settings that would not work, and for settings changed only on a host."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def refused(facts: Any, values: dict[str, Any], **cluster: Any) -> list[str]:
         ("http://0.0.0.0:2381,http://127.0.0.1:2381", "123"),
     ],
 )
-def test_addresses_to_listen_on(urls: str, members: str) -> None:
+def test_unusable_listen_address_is_refused(urls: str, members: str) -> None:
     expected = [f"etcd0{number} cannot-listen" for number in members]
     assert refused(three(serving), {METRICS: urls}) == expected
 
@@ -72,7 +72,7 @@ def test_a_new_quota_must_hold_the_data() -> None:
     assert refused(stopped, {QUOTA: "2MiB"}) == ["exceeds-quota"]
 
 
-def test_a_quota_that_is_full_already_stops_no_deploy() -> None:
+def test_unchanged_quota_that_is_full_does_not_block_a_deploy() -> None:
     running = {"ETCD_QUOTA_BACKEND_BYTES": str(2 * MIB)}
     facts = {"etcd01": replace(with_database("etcd01"), running=running)}
     assert refused(facts, {QUOTA: "2MiB"}) == []
@@ -85,14 +85,14 @@ def test_a_quota_that_is_full_already_stops_no_deploy() -> None:
         {"auth-token": "jwt,sign-method=RS256,priv-key=/root/jwt.key"},
     ],
 )
-def test_files_that_the_unit_keeps_from_etcd(values: dict[str, str]) -> None:
+def test_paths_outside_the_unit_sandbox_are_refused(values: dict[str, str]) -> None:
     assert refused(three(serving), values) == ["outside-of-sandbox"]
     unit = {"Service": {"LogsDirectory": "etcd", "ProtectHome": False}}
     assert refused(three(serving), values, unit=unit) == []
 
 
 def edits(conf: str = "", unit: str = "", **cluster: Any) -> list[str]:
-    """What is said of a host whose files have these lines more."""
+    """Return the drift reported for a host whose files have these extra lines."""
     ours = config(**cluster)
     want = DesiredHost(ours, ours.member("etcd01"), serving(), TOKEN)
     text = desired.unit(ours, serving()).decode()
@@ -140,12 +140,12 @@ def test_a_setting_that_was_edited_in_place_is_shown() -> None:
         ("", "Environment=ETCD_MAX_TXN_OPS=9", "add its settings to cluster.settings"),
     ],
 )
-def test_other_edits(conf: str, unit: str, words: str) -> None:
+def test_each_kind_of_manual_edit_is_reported(conf: str, unit: str, words: str) -> None:
     (said,) = edits(conf, unit, settings={"max-wals": 3})
     assert words in said
 
 
-def test_the_unit_of_the_former_owner_is_named_and_needs_a_restart() -> None:
+def test_unit_replaced_by_another_tool_is_reported_and_restarted() -> None:
     files = {paths.TAKEN_OVER: path(), paths.UNIT: path()}
     facts = serving(paths=files, unit_text="[Service]\nUser=root\n")
     (reason,) = config_drift.find(config(), facts)

@@ -1,5 +1,4 @@
-"""From plain http to TLS: where members are, the passes, what is said of a cluster on
-its way."""
+"""Tests for the stages between plain http and TLS, and the passes through them."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ PLAIN, BOTH, PEERS, TLS = TlsStage
 
 
 @pytest.mark.parametrize("stage", TlsStage)
-def test_stage_from_the_environment_of_the_process(stage: TlsStage) -> None:
+def test_stage_comes_from_the_running_process_before_etcd_conf(stage: TlsStage) -> None:
     assert tls_stage.from_settings(settings(stage)) is stage
     assert tls_stage.of_host(at(stage)) is stage
     other = settings(TlsStage((stage + 1) % 4))
@@ -41,7 +40,7 @@ def test_order_of_client_urls_is_ignored() -> None:
     )
 
 
-def test_advertised_schemes() -> None:
+def test_each_stage_advertises_the_right_schemes() -> None:
     assert [stage.advertised for stage in TlsStage] == [
         ("http",),
         ("http",),
@@ -109,7 +108,7 @@ WAYS: dict[
 
 
 @pytest.mark.parametrize(("stages", "goal", "passes"), WAYS.values(), ids=WAYS.keys())
-def test_passes(
+def test_passes_lead_from_the_current_stages_to_the_goal(
     stages: tuple[TlsStage, ...], goal: TlsStage, passes: dict[TlsStage, Sequence[str]]
 ) -> None:
     planned = tls_stage.passes(dict(zip(NAMES, stages, strict=True)), goal)
@@ -126,8 +125,10 @@ def test_passes(
 def test_members_can_always_reach_each_other(
     start: tuple[TlsStage, TlsStage], goal: TlsStage
 ) -> None:
-    """At each instant of each way, from wherever a run may have ended: one without
-    certificates beside https peers."""
+    """No member is without certificates while another uses https for its peers.
+
+    This must hold after every step, from any state that an interrupted run can leave.
+    """
     now = dict(zip(NAMES, start, strict=False))
     for stage, due in tls_stage.passes(now, goal).items():
         for name in due:
@@ -174,13 +175,13 @@ def test_other_runs_keep_the_stage(
         ((TLS, TLS), True, TLS),
     ],
 )
-def test_stage_of_a_new_member(
+def test_new_member_gets_a_stage_compatible_with_the_others(
     others: tuple[TlsStage, ...], tls: bool, stage: TlsStage
 ) -> None:
     assert tls_stage.for_new_member([at(other) for other in others], tls) is stage
 
 
-def test_corrected_peer_urls() -> None:
+def test_peer_urls_are_corrected_if_a_running_member_mismatches() -> None:
     assert [tls_stage.corrected_peer_urls(at(stage)) for stage in TlsStage] == 4 * [
         None
     ]
@@ -192,7 +193,7 @@ def test_corrected_peer_urls() -> None:
     )
 
 
-def test_previous_stage_of_a_failed_member() -> None:
+def test_previous_stage_of_a_failed_member_comes_from_the_others() -> None:
     fallen = at(BOTH, running={}, conf=settings(PEERS))
     assert tls_stage.previous(fallen, [at(BOTH, "etcd02"), at(BOTH, "etcd03")]) is BOTH
     assert tls_stage.previous(fallen, [at(PEERS, "etcd02"), at(BOTH, "etcd03")]) is BOTH
@@ -279,7 +280,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
 @pytest.mark.parametrize(
     ("stages", "tls", "text", "rests"), STANDING.values(), ids=STANDING.keys()
 )
-def test_unfinished_change(
+def test_unfinished_change_is_described_with_the_next_step(
     stages: tuple[TlsStage | None, ...], tls: bool, text: str, rests: bool
 ) -> None:
     known: Mapping[str, TlsStage | None] = dict(zip(NAMES, stages, strict=True))
@@ -291,8 +292,8 @@ def test_unfinished_change(
     )
 
 
-def test_corrected_peer_urls_have_the_id_of_the_member() -> None:
-    """The member list is asked for the member's own id, not for its place in it."""
+def test_corrected_peer_urls_looks_up_the_member_by_id() -> None:
+    """The member's position in the list must not matter."""
     other = member("etcd02", peer_urls=("http://192.0.2.12:2380",))
     facts = at(TLS)
     assert number("etcd01") != other.id
@@ -304,7 +305,7 @@ def test_corrected_peer_urls_have_the_id_of_the_member() -> None:
     )
 
 
-def test_releases_that_serve_both_schemes() -> None:
+def test_only_fixed_releases_serve_both_schemes() -> None:
     versions = (
         "3.4.23",
         "3.4.25",

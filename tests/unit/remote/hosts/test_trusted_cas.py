@@ -1,5 +1,7 @@
-"""Copies of pki.dir from before, during and after a rotation of the CAs, and members
-that are as far or further."""
+"""Tests for using a copy of pki.dir from any stage of a CA rotation.
+
+The members may be at a different stage than the copy.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +38,7 @@ def read(directory: Path) -> MemberPki:
 
 
 def rotated(directory: Path, copies: Path) -> dict[str, MemberPki]:
-    """Rotate the CAs in ``directory``; returns the files for a member in a copy from each
-    stage."""
+    """Rotate the CAs in ``directory``, and return a member's files for each stage."""
     rollover = CaRollover(Keystore(directory, CONFIG.pki))
     steps = {
         BEFORE: lambda: None,
@@ -62,8 +63,10 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> dict[str, MemberPki]:
 def member(
     files: MemberPki, loaded: MemberPki | None = None, **known: Any
 ) -> HostFacts:
-    """A member with the CAs of ``files``, which has read those of ``loaded``, or the
-    same."""
+    """Return facts for a member that has the CAs from ``files`` on disk.
+
+    The process has loaded the CAs from ``loaded``, which defaults to ``files``.
+    """
 
     def cas(pki: MemberPki) -> dict[str, str]:
         return {
@@ -87,7 +90,7 @@ OTHER, OLDER = (
     "does not contain the CA in pki.dir",
     "with a newer copy of pki.dir than the one on the control machine",
 )
-REFUSED = {  # by the stage of the copy, and that of the members
+REFUSED = {  # keyed by the stage of the copy and the stage of the members
     (BEFORE, TRUST): OLDER,
     (BEFORE, LEAVES): OLDER,
     (BEFORE, RETIRE): OTHER,
@@ -130,7 +133,7 @@ def test_member_that_an_older_copy_has_cut_off_gets_the_new_files(
     assert not list(trusted_cas.pki_mismatch(down, pki[of_copy]))
     (reason,) = trusted_cas.member_has_stale_cas(down, pki[of_copy])
     assert reason.hint.endswith(": `inv deploy`")
-    # by inv distribute, which restarts nobody
+    # `inv distribute` sends the files but does not restart any member.
     sent = member(pki[of_copy], loaded=pki[BEFORE], unit=DOWN)
     assert not list(trusted_cas.new_ca_not_loaded(sent, pki[of_copy]))
     assert not list(
@@ -148,9 +151,9 @@ def test_files_of_an_older_copy_do_no_harm_until_a_restart(
 
 @pytest.mark.parametrize(("of_copy", "of_members"), [(TRUST, TRUST), (LEAVES, BEFORE)])
 def test_rotation_can_be_undone(tmp_path: Path, of_copy: str, of_members: str) -> None:
-    """docs/certificates.md#rotate-ca: the new CAs move to another folder in pki.dir.
+    """The new CAs move to another directory, as in docs/certificates.md#rotate-ca.
 
-    In stage 1, or if an older copy has taken all members back.
+    This is possible in stage 1, or if an older copy has reverted all members.
     """
     directory = tmp_path / "pki"
     make_ca(Keystore(directory, CONFIG.pki), NOW - timedelta(days=1))
@@ -164,11 +167,8 @@ def test_rotation_can_be_undone(tmp_path: Path, of_copy: str, of_members: str) -
 
 
 @pytest.mark.parametrize("age", [-9, 9], ids=["older", "newer"])
-def test_another_ca_of_the_user_may_be_removed(tmp_path: Path, age: int) -> None:
-    """A company trusts two of its CAs for a while.
-
-    Nobody knows which one came first.
-    """
+def test_second_user_provided_ca_may_be_removed(tmp_path: Path, age: int) -> None:
+    """A company may trust two of its CAs for a while, in an unknown order."""
     own, other = (
         CA.create(name, "ecdsa-p256", timedelta(days=99), NOW - timedelta(days=days))
         for name, days in (("Company CA", 10), ("Company CA 2026-12-20", 10 + age))
@@ -180,10 +180,10 @@ def test_another_ca_of_the_user_may_be_removed(tmp_path: Path, age: int) -> None
     assert not list(trusted_cas.pki_mismatch(member(read(tmp_path)), one))
 
 
-def test_second_rotation_after_the_first_old_cas_were_moved_away(
+def test_rotation_is_recognized_after_retired_cas_were_removed(
     tmp_path: Path,
 ) -> None:
-    """A host comes back from an image that was made during the second one."""
+    """A host is restored from an image that was taken during a second rotation."""
     directory = tmp_path / "pki"
     store = Keystore(directory, CONFIG.pki)
     make_ca(store, NOW - timedelta(days=9), " 2026-12-01")

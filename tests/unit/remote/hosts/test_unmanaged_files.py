@@ -1,4 +1,4 @@
-"""Which files on a host are older ones of ours, and which are somebody else's."""
+"""Tests for distinguishing outdated managed files from unmanaged ones."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def store(tmp_path: Path) -> Keystore:
 
 
 def outcome(store: Keystore, path: str, pem: bytes, **changed: Any) -> str:
-    """What happens to this file on a host that is as deployed otherwise."""
+    """Return how this file is handled on a host that has no other changes."""
     pki = store.member_files(MEMBER, NOW)
     want = DesiredHost(config(), MEMBER, serving(), TOKEN, pki)
     facts = facts_after(diff(desired.distribute(want), serving()), serving())
@@ -78,7 +78,7 @@ def test_upkeep_removes_no_ca(
         (COMPANY, (), 0, None, "deploy asks"),
     ],
 )
-def test_a_certificate(
+def test_upkeep_replaces_a_certificate_only_if_that_is_safe(
     store: Keystore,
     ca: CA | None,
     names: tuple[str, ...],
@@ -92,12 +92,12 @@ def test_a_certificate(
     assert outcome(store, paths.SERVER, pair.certificate_pem, is_ours=is_ours) == result
 
 
-def test_a_link_stays_and_an_empty_file_does_not(store: Keystore) -> None:
+def test_upkeep_keeps_a_symlink_but_replaces_an_empty_file(store: Keystore) -> None:
     assert outcome(store, paths.SERVER, b"", kind="link") == "deploy warns"
     assert outcome(store, paths.SERVER, b"", is_ours=False) == "upkeep replaces"
 
 
-def test_a_second_ca_is_for_clients_only_and_its_key_stays_here(
+def test_extra_ca_is_trusted_for_clients_only_and_sent_without_key(
     store: Keystore,
 ) -> None:
     file = store.directory / "trusted/company.crt"
@@ -112,7 +112,7 @@ def test_a_second_ca_is_for_clients_only_and_its_key_stays_here(
 
 
 @pytest.mark.linux
-def test_many_renewals_push_out_no_digest_of_another_file(tmp_path: Path) -> None:
+def test_many_renewals_do_not_evict_digests_of_other_files(tmp_path: Path) -> None:
     renewals = [f"{number}  server.pem" for number in range(400)]
     (tmp_path / "digests").write_text("\n".join(["0  etcd.conf", *renewals, ""]))
     (tmp_path / "peer.pem.etcdops-new").touch()

@@ -1,4 +1,4 @@
-"""Ctrl-C: when it stops a run, and what the message says."""
+"""Tests for when Ctrl-C stops a run, and for the resulting message."""
 
 from __future__ import annotations
 
@@ -60,14 +60,14 @@ def test_first_ctrl_c_waits_for_a_safe_point(
         interrupts.stop_if_interrupted()
     with pytest.raises(Interrupted) as caught:
         interrupts.stop_if_interrupted()
-    interrupts.stop_if_interrupted()  # an undo goes on
+    interrupts.stop_if_interrupted()  # does not raise again, so an undo can run
     assert interrupts.explain(caught.value, "inv restart") == (
         "interrupted: etcd02 restarted, etcd03, etcd01 not yet",
         "continue with: `inv restart`",
     )
 
 
-def test_a_wait_in_the_turn_of_a_member_can_have_safe_points(
+def test_wait_during_a_member_restart_can_allow_interrupts(
     interrupts: Interrupts,
 ) -> None:
     interrupts.planned = interrupts.has_touched_hosts = True
@@ -83,7 +83,9 @@ def test_a_wait_in_the_turn_of_a_member_can_have_safe_points(
     )
 
 
-def test_ctrl_c_is_deferred_again_after_such_a_wait(interrupts: Interrupts) -> None:
+def test_ctrl_c_is_deferred_again_after_an_interruptible_wait(
+    interrupts: Interrupts,
+) -> None:
     interrupts.planned = True
     with interrupts.defer():
         with interrupts.allow("etcd01 is still booting"):
@@ -106,7 +108,7 @@ def test_second_ctrl_c_stops_immediately(interrupts: Interrupts) -> None:
     )
 
 
-def test_undo_runs_to_its_end_after_the_second_ctrl_c(interrupts: Interrupts) -> None:
+def test_undo_completes_after_the_second_ctrl_c(interrupts: Interrupts) -> None:
     interrupts.planned = interrupts.has_touched_hosts = True
     with pytest.raises(KeyboardInterrupt):
         ctrl_c()
@@ -144,7 +146,7 @@ def test_second_ctrl_c_stops_an_undo_and_says_so(interrupts: Interrupts) -> None
     )
 
 
-def test_ctrl_c_stops_a_question_immediately(interrupts: Interrupts) -> None:
+def test_ctrl_c_stops_a_prompt_immediately(interrupts: Interrupts) -> None:
     interrupts.planned = True
     with pytest.raises(KeyboardInterrupt) as caught, interrupts.prompting():
         ctrl_c()
@@ -154,7 +156,7 @@ def test_ctrl_c_stops_a_question_immediately(interrupts: Interrupts) -> None:
     )
 
 
-def test_no_question_is_asked_after_ctrl_c(interrupts: Interrupts) -> None:
+def test_no_prompt_is_shown_after_ctrl_c(interrupts: Interrupts) -> None:
     interrupts.planned = True
     ctrl_c()
     with pytest.raises(Interrupted), interrupts.prompting():
@@ -175,7 +177,7 @@ def test_earlier_signal_handlers_are_restored() -> None:
 
 
 def test_ignored_signals_stay_ignored() -> None:
-    """As after nohup."""
+    """For example, nohup ignores SIGHUP."""
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         with Interrupts() as interrupts:
@@ -197,7 +199,7 @@ TEXT = (
 
 @pytest.fixture
 def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """A run for ``restore.undo``, to whose hosts nothing goes."""
+    """A run for ``restore.undo`` that does not contact any host."""
     run = Run(tmp_path / "config.yaml", yes=True, command="inv restore-undo")
     run.path.write_text(TEXT)
     old = OldCluster(
@@ -210,7 +212,7 @@ def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
 
 
 @pytest.mark.parametrize("presses", [1, 2])
-def test_members_with_restored_data_are_started_in_spite_of_ctrl_c(
+def test_restore_undo_starts_the_members_despite_one_ctrl_c(
     undo: Run, monkeypatch: pytest.MonkeyPatch, presses: int
 ) -> None:
     done = []
@@ -246,7 +248,7 @@ def test_members_with_restored_data_are_started_in_spite_of_ctrl_c(
         )
 
 
-def test_members_that_were_not_started_are_named(
+def test_restore_undo_names_members_that_are_still_stopped(
     undo: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(

@@ -1,6 +1,6 @@
-"""The lock of a changing run.
+"""Tests for the lock that a run holds while it changes the cluster.
 
-Each host is a folder of this machine; the scripts and flock are the real ones.
+Each host is a local directory; the lock scripts and flock are real.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def owner(run: str, **other: Any) -> LockOwner:
     )
 
 
-# What a host says
+# Parsing and messages
 
 
 @pytest.mark.parametrize(
@@ -63,13 +63,15 @@ def owner(run: str, **other: Any) -> LockOwner:
     ],
     ids=["held", "not for good yet", "not written yet", "another version's"],
 )
-def test_parse_held(line: str, expected: HeldLock) -> None:
+def test_held_line_is_parsed_into_its_owner_and_state(
+    line: str, expected: HeldLock
+) -> None:
     assert HeldLock.parse(line.split("\t")) == expected
 
 
 def test_control_characters_in_a_name_do_not_break_the_line() -> None:
     strange = owner("R", who="a\tb\nc\x1b[2J@d")
-    # the tabs alone
+    # The only tabs are the field separators.
     assert strange.line.count("\t") == 4 and strange.line.isprintable() is False
     assert LockOwner.parse("R", strange.line.split("\t")).who == "a?b?c?[2J@d"
     latin = os.fsdecode("J\xf6rg".encode("latin-1"))
@@ -151,7 +153,7 @@ def unreachable(*names: str) -> dict[str, OpsError]:
         "its only one",
     ],
 )
-def test_minority_warning(
+def test_minority_warning_is_given_if_no_majority_is_locked(
     names: list[str], away: dict[str, OpsError], words: str
 ) -> None:
     assert minority_warning(names, away) == (
@@ -159,10 +161,10 @@ def test_minority_warning(
     )
 
 
-def test_run_with_a_minority_of_the_hosts_warns_and_goes_on(
+def test_run_with_a_minority_of_the_hosts_warns_and_continues(
     machines: dict[str, Machine], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The warning is on standard error and in the record."""
+    """The warning appears on standard error and in the run record."""
     run = Run(tmp_path / "config.yaml", command="inv restart")
     machines["etcd02"].up = machines["etcd03"].up = False
     with run.locked_operation("restart"):
@@ -179,12 +181,12 @@ def test_run_with_a_minority_of_the_hosts_warns_and_goes_on(
     ]
 
 
-# Hosts
+# Fake hosts
 
 
 @dataclass
 class Machine:
-    """A host, whose /run is a folder and whose commands run on this machine."""
+    """A host whose commands run locally, with a directory in place of /run."""
 
     directory: Path
     up: bool = True
@@ -227,11 +229,10 @@ class Connection:
         self.machine = machine
         self.is_alive = True
         self.processes: list[subprocess.Popen[bytes]] = []
-        self.stuck: list[subprocess.Popen[bytes]] = []  # whose answers do not arrive
+        self.stuck: list[subprocess.Popen[bytes]] = []  # their output is dropped
 
     def close(self) -> None:
-        """Close the standard input of all processes, as sshd does when a connection
-        ends."""
+        """Close the stdin of all processes, as sshd does when a connection closes."""
         self.is_alive = False
         for process in self.processes:
             assert process.stdin
@@ -257,7 +258,7 @@ class Connection:
         assert process.stdin and process.stdout and process.stderr
 
         def feed(pipe: IO[bytes]) -> None:
-            # A broken pipe is closed here, too: else it fails again when it is freed.
+            # Close even a broken pipe, or it raises again when it is finalized.
             with contextlib.suppress(OSError, ValueError), pipe:
                 for chunk in (stdin,) if isinstance(stdin, bytes) else stdin:
                     pipe.write(chunk)
@@ -272,7 +273,7 @@ class Connection:
 
 
 class FakeHost:
-    """Stands for ``ssh.Host``: the connection of one run to a machine."""
+    """A fake ``ssh.Host``: one run's connection to a machine."""
 
     def __init__(self, name: str, machine: Machine, lock: Lock) -> None:
         self.name = self.key = name
@@ -294,7 +295,7 @@ class FakeHost:
         self.lock.hold(cast(Host, self), self.open())
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
-        """Run a command as ``ssh.Host`` does, after the check of the lock."""
+        """Run a command after checking the lock, as ``ssh.Host`` does."""
         text = self.machine.script(f"{self.lock.check_script}\n{script}")
         return subprocess.run(
             ["sh", "-c", text], capture_output=True, text=True, check=False
@@ -302,7 +303,7 @@ class FakeHost:
 
 
 class FakeFleet:
-    """Stands for ``ssh.Fleet``: the connections of one run to all machines."""
+    """A fake ``ssh.Fleet``: one run's connections to all machines."""
 
     def __init__(self, machines: dict[str, Machine], lock: Lock) -> None:
         self.ssh = SimpleNamespace(connect_timeout=1)
@@ -346,7 +347,7 @@ def machines(tmp_path: Path) -> Iterator[dict[str, Machine]]:
     yield made
     for machine in made.values():
         machine.kill()
-    # tests of stores and of real hosts must be alone
+    # The store and real-host tests require that no other threads are running.
     for thread in set(threading.enumerate()) - before:
         thread.join(30)
         assert not thread.is_alive(), thread
@@ -387,7 +388,7 @@ Make = Callable[..., FakeFleet]
 
 
 def take_soon(fleet: FakeFleet) -> None:
-    """Take the lock as soon as the hosts have noticed that the other run has ended."""
+    """Take the lock as soon as the hosts notice that the other run has exited."""
     deadline = time.monotonic() + 10
     while True:
         try:
@@ -478,7 +479,7 @@ def test_lock_is_released_when_the_connections_end(
     }
 
 
-def test_unreachable_host_is_skipped_but_a_locked_one_refuses_the_run(
+def test_unreachable_host_is_skipped_but_a_locked_one_refuses(
     machines: dict[str, Machine], run: Make
 ) -> None:
     machines["etcd01"].up = machines["etcd02"].up = False
@@ -495,10 +496,9 @@ def test_unreachable_host_is_skipped_but_a_locked_one_refuses_the_run(
 def test_silent_run_loses_the_lock_after_the_timeout(
     run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When it comes back, the next command on each host is refused, also without asking
-    for the lock first."""
+    """Each host rejects the run's next command, even if it skips ``hold_lock``."""
     monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
-    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 3600.0)  # it sleeps
+    monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 3600.0)  # as if suspended
     first = run("A")
     first.take()
     assert first.hosts["etcd01"].run("echo done").stdout == "done\n"
@@ -521,11 +521,11 @@ def test_silent_run_loses_the_lock_after_the_timeout(
         first.hosts["etcd03"].hold_lock()
     second.lock.release()
     with pytest.raises(LockLost):
-        first.hosts["etcd01"].hold_lock()  # over is over
+        first.hosts["etcd01"].hold_lock()  # the loss is permanent
     assert run("A").lock.hosts == []
 
 
-def test_run_goes_on_after_a_silence_if_nobody_took_the_lock(
+def test_silent_run_continues_if_no_other_run_took_the_lock(
     run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
@@ -560,7 +560,7 @@ def test_new_run_waits_for_a_command_of_an_earlier_run(
     assert said == ["waiting: a command from an earlier run is still running on etcd02"]
 
 
-def test_error_names_the_processes_that_do_not_end(
+def test_error_lists_the_pids_of_a_lingering_command(
     machines: dict[str, Machine], run: Make
 ) -> None:
     first = run("A")
@@ -587,7 +587,7 @@ def test_error_names_the_processes_that_do_not_end(
         leftover.wait()
 
 
-def test_locks_do_not_expire_while_another_host_is_waited_for(
+def test_locks_do_not_expire_while_waiting_for_another_host(
     machines: dict[str, Machine], run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
@@ -630,7 +630,7 @@ def test_running_canary_does_not_block_the_next_run(
     )
     try:
         assert canary.stdin
-        os.write(canary.stdin.fileno(), b"\n\n")  # no user, and no password
+        os.write(canary.stdin.fileno(), b"\n\n")  # empty user and password
         time.sleep(0.5)
         first.lock.release()
         said: list[str] = []
@@ -664,7 +664,7 @@ def test_hanging_logger_does_not_keep_the_lock(
     assert second.lock.hosts == ["etcd01", "etcd02", "etcd03"]
 
 
-def test_slow_host_gets_as_long_for_the_lock_as_for_a_login(
+def test_slow_host_gets_the_connect_timeout_to_grant_the_lock(
     machines: dict[str, Machine], run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lock_module, "RESPONSE_TIMEOUT", 0.1)
@@ -693,8 +693,7 @@ def refused(fleet: FakeFleet) -> bool:
 def test_refused_run_does_not_cost_the_owner_its_lock(
     machines: dict[str, Machine], run: Make
 ) -> None:
-    """One connection of A is gone for too long: B gets that host, but none of the
-    others."""
+    """Run A loses one connection, so B locks that host but none of the others."""
     first, second = run("A"), run("B")
     first.take()
     until(lambda: machines["etcd02"].read("beat") == "A\n")
@@ -728,8 +727,7 @@ def test_lost_lock_is_noticed_even_if_a_refused_run_came_later(
 def test_stalled_connection_is_replaced(
     machines: dict[str, Machine], run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The host still hears from the run, so the old connection has the lock until that
-    connection is ended."""
+    """Heartbeats still reach the host, so the old connection must be closed first."""
     monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 2.0)
     monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.3)
     first = run("A")
@@ -745,7 +743,7 @@ def test_stalled_connection_is_replaced(
     ]
 
 
-def test_stalled_connection_that_does_not_end_is_not_another_run(
+def test_stuck_connection_is_not_mistaken_for_another_run(
     run: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lock_module, "HEARTBEAT_TIMEOUT", 1.0)
@@ -797,13 +795,15 @@ def test_run_keeps_the_lock_after_a_reboot_of_a_host(
         run("B").take()
 
 
-def test_break_lock(run: Make, machines: dict[str, Machine]) -> None:
+def test_break_lock_takes_over_and_stops_the_previous_owner(
+    run: Make, machines: dict[str, Machine]
+) -> None:
     first, second = run("A"), run("B", break_lock=True)
     first.take()
     second.take()
     assert second.lock.hosts == ["etcd01", "etcd02", "etcd03"]
     assert first.hosts["etcd01"].run("echo done").returncode == 75
-    # it notices when its process there has ended, or it asks
+    # The run notices when its lock process exits or when it reacquires the lock.
     first.hosts["etcd01"].connection.is_alive = False
     with pytest.raises(LockLost):
         first.hosts["etcd01"].hold_lock()
@@ -813,7 +813,7 @@ def test_break_lock(run: Make, machines: dict[str, Machine]) -> None:
 
 
 def test_host_added_during_a_run_must_not_be_locked_by_another(run: Make) -> None:
-    """As with add-member, whose new host is not yet part of the cluster."""
+    """For example, add-member contacts a host that is not yet in the cluster."""
     first, other = run("A", only=("etcd01", "etcd02")), run("B", only=("etcd03",))
     other.take()
     first.take()

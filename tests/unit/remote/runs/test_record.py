@@ -1,4 +1,4 @@
-"""The record of a run, and what history shows of it."""
+"""Tests for the run record, and for how `inv history` shows it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def begin(directory: Path) -> Callable[..., RunRecord]:
     return make
 
 
-def test_record_is_private_and_written_at_once(
+def test_record_is_private_and_written_immediately(
     begin: Callable[..., RunRecord], directory: Path
 ) -> None:
     made = begin()
@@ -77,17 +77,17 @@ def test_record_is_private_and_written_at_once(
     }
 
 
-def test_record_of_a_killed_run(
+def test_record_of_a_killed_run_is_readable_and_marked(
     begin: Callable[..., RunRecord], directory: Path
 ) -> None:
     made = begin()
     call = made.call("etcd01", "apply")
     call.__enter__()
-    os.close(made._handle or 0)  # as the kernel does it
+    os.close(made._handle or 0)  # as the kernel does on exit
     made._ended = True
     (path,) = directory.iterdir()
     with path.open("a") as file:
-        file.write('{"event": "said", "te')  # half a line
+        file.write('{"event": "said", "te')  # a truncated line
     killed = past_run(path)
     assert killed and killed.state == "cut short"
     assert [event["event"] for event in reader.events(path)] == ["begin", "call"]
@@ -96,7 +96,7 @@ def test_record_of_a_killed_run(
 @pytest.mark.parametrize(
     "fault", ["read-only", "full at once", "full later", "a file in its place"]
 )
-def test_run_goes_on_if_the_record_cannot_be_written(
+def test_run_continues_if_the_record_cannot_be_written(
     fault: str, directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     said: list[str] = []
@@ -155,7 +155,7 @@ def test_old_records_are_deleted(
     )
 
 
-def test_large_record_leaves_out_remote_calls(
+def test_large_record_omits_remote_calls(
     begin: Callable[..., RunRecord], directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(record, "MAX_BYTES_WITH_CALLS", 1000)
@@ -171,7 +171,7 @@ def test_large_record_leaves_out_remote_calls(
     assert list(reader.events(path))[-1]["calls"] == 100
 
 
-def test_other_files_are_ignored(
+def test_files_that_are_not_records_are_ignored(
     begin: Callable[..., RunRecord], directory: Path
 ) -> None:
     begin().write("said", text="")
@@ -227,7 +227,7 @@ EVENTS = [
 ]
 
 
-def test_describe() -> None:
+def test_describe_formats_events_and_merges_similar_calls() -> None:
     assert list(describe(EVENTS, calls=False)) == [
         "     1.0 s  etcd01, etcd02  lock  0.50 s",
         "     1.5 s  lock held on etcd01, etcd02; not on etcd03: no answer",
@@ -289,7 +289,7 @@ def test_history_finds_a_run_by_a_part_of_its_id(
     ] == ["begin", "said", "end"]
 
 
-def test_history_without_records(
+def test_history_reports_when_there_are_no_records(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     history(Run(tmp_path / "config.yaml"), "", 20, calls=False)
@@ -301,7 +301,7 @@ def test_history_without_records(
 
 
 def test_record_has_the_output_and_the_error(tmp_path: Path) -> None:
-    """Also in the record: the plan, and how the run ended."""
+    """The record also contains the plan and the exit code."""
     run = Run(tmp_path / "config.yaml", command="inv gen-ca")
     with pytest.raises(OpsError), run.locked_operation("gen-ca"):
         run.ui.line("made")

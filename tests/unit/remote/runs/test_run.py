@@ -1,4 +1,4 @@
-"""Run: hints for errors, questions to the operator, and its configuration."""
+"""Tests for ``Run``: error hints, confirmation prompts and configuration changes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ LAB = paths.LAB / "config.yaml"
 
 
 def run_of(path: Path, **known: Any) -> Run:
-    """A run whose configuration need not be read."""
+    """Return a run with a preset configuration, so that ``path`` is not read."""
     run = Run(path, **known)
     run.config = config()
     return run
@@ -81,7 +81,7 @@ def test_explain_unreachable_names_the_configuration(
     assert getattr(explained, "errors", ()) == getattr(error, "errors", ())
 
 
-def test_more_words_keep_the_exit_code() -> None:
+def test_extend_error_keeps_the_exit_code() -> None:
     for error in (LockLost("stopped"), HostsFailed(AWAY), OpsError("no archive")):
         assert (
             extend_error(error, "some keys are back", hint="inv status").exit_code
@@ -104,14 +104,14 @@ def test_confirm_accepts_yes(
     monkeypatch.setattr("sys.stdin", Stdin(True))
     monkeypatch.setattr("builtins.input", lambda: answer)
     run_of(HERE).confirm("etcd stops on etcd01")
-    # nothing among the results
+    # The prompt must not appear on standard output.
     assert tuple(capsys.readouterr()) == (
         "",
         "etcd stops on etcd01. Continue? [yes/no] ",
     )
 
 
-def test_a_question_names_the_program_as_it_was_typed(
+def test_prompt_names_the_program_as_it_was_typed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(program_name, "NAME", "./inv")
@@ -123,7 +123,7 @@ def test_a_question_names_the_program_as_it_was_typed(
     )
 
 
-def test_a_question_shows_text_of_hosts_as_text(
+def test_prompt_escapes_control_characters_from_hosts(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sys.stdin", Stdin(True))
@@ -167,7 +167,7 @@ def test_confirm_without_a_terminal_needs_yes_flag(
     run_of(HERE, dry_run=True).confirm("etcd stops on etcd01")
 
 
-def test_answer_does_not_count_if_what_was_asked_has_changed(
+def test_confirmation_is_refused_if_hosts_or_config_changed(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     before, now = three(cut_short), three(cut_short)
@@ -196,9 +196,8 @@ def test_answer_does_not_count_if_what_was_asked_has_changed(
     run.confirm("etcd stops on etcd01")
 
 
-def test_a_run_that_reconnects_may_have_an_edited_configuration(tmp_path: Path) -> None:
-    """What it undoes after Ctrl-C must not fail because somebody is editing the
-    file."""
+def test_reconnect_does_not_reread_an_edited_configuration(tmp_path: Path) -> None:
+    """An undo after Ctrl-C must not fail because someone is editing the file."""
     path = tmp_path / "config.yaml"
     path.write_text(CONFIG)
     run = Run(path)
@@ -213,7 +212,9 @@ def test_a_run_that_reconnects_may_have_an_edited_configuration(tmp_path: Path) 
     assert not run.fleet.closed
 
 
-def test_no_password_is_given_by_ctrl_d(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_d_at_the_password_prompt_gives_an_empty_password(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("sys.stdin", Stdin(True))
     monkeypatch.setattr("etcdops.remote.runs.run.getpass", Mock(side_effect=EOFError))
     ask = password_prompt()
@@ -222,10 +223,10 @@ def test_no_password_is_given_by_ctrl_d(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize("changed", [True, False])
-def test_run_stops_if_its_configuration_changed_while_it_waited_for_the_lock(
+def test_run_stops_if_config_changed_while_waiting_for_the_lock(
     tmp_path: Path, changed: bool
 ) -> None:
-    """The run that had the lock may have changed the file."""
+    """The run that held the lock may have changed the file."""
     path = tmp_path / "config.yaml"
     path.write_text(CONFIG)
     run = Run(path)
@@ -246,13 +247,13 @@ def test_run_stops_if_its_configuration_changed_while_it_waited_for_the_lock(
         assert run.fleet
 
 
-def test_a_cluster_may_take_longer_to_start_than_a_command() -> None:
+def test_start_timeout_defaults_to_the_command_timeout() -> None:
     run = run_of(HERE)
     assert run.timeout == 120
     run.config = run.config.model_copy(
         update={"ssh": run.config.ssh.model_copy(update={"command_timeout": 30.0})}
     )
-    assert run.timeout == 30  # as in files from before there was a key for it
+    assert run.timeout == 30  # for configs that predate cluster.start_timeout
     cluster = run.config.cluster.model_copy(update={"start_timeout": 900.0})
     run.config = run.config.model_copy(update={"cluster": cluster})
     assert run.timeout == 900

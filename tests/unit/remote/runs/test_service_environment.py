@@ -1,4 +1,4 @@
-"""The variables that a service of this machine gets."""
+"""Tests for reading the environment of a service on the control machine."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ NAME=$'it\'s J\303\274rgen ü\\\n'
 """
 
 
-def test_quoted_values_of_the_manager(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quoted_values_from_systemd_are_decoded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(
         service_environment,
         "_systemctl",

@@ -1,4 +1,4 @@
-"""A dry run prints the steps of a plan, and a run does the same ones."""
+"""Tests that a dry run prints the same steps that a real run executes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def run_with(done: list[str], **options: bool) -> Run:
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_dry_run_prints_the_steps_and_does_none(
+def test_dry_run_prints_the_steps_without_executing_them(
     capsys: pytest.CaptureFixture[str], restarts: bool
 ) -> None:
     done: list[str] = []
@@ -58,14 +58,16 @@ def test_a_dry_run_prints_the_steps_and_does_none(
     assert done == ["warned"] * restarts
 
 
-def test_scripts_get_one_document(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_dry_run_prints_a_single_document(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     run = run_with([], dry_run=True, json=True)
     execute_plan(run, plan([]), document={"stage": "trust"}, effects=())
     assert json.loads(capsys.readouterr().out) == {"stage": "trust", "plan": LINES}
 
 
-def test_a_run_warns_and_asks_and_then_does_the_steps_in_order() -> None:
-    """A step without a host is not done."""
+def test_run_warns_confirms_and_then_executes_the_steps_in_order() -> None:
+    """A step that applies to no host is skipped."""
     done: list[str] = []
     execute_plan(
         run_with(done), plan(done), lambda: done.append("asked"), effects=RESTARTS
@@ -76,7 +78,7 @@ def test_a_run_warns_and_asks_and_then_does_the_steps_in_order() -> None:
     ]
 
 
-def test_no_step_is_done_if_the_operator_says_no() -> None:
+def test_no_step_is_executed_if_the_operator_declines() -> None:
     def say_no() -> None:
         raise Refused("not confirmed", kind="not-confirmed")
 

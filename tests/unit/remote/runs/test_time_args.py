@@ -1,4 +1,4 @@
-"""A time is read as it was meant, or refused."""
+"""Tests that a time argument is either interpreted correctly or rejected."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # a Sunday, 14:45 in Berlin
 
 @pytest.fixture(autouse=True)
 def laptop_in(monkeypatch):
-    """Moves this machine to a zone; it begins in Berlin."""
+    """A function that sets the local time zone, which is initially Europe/Berlin."""
 
     def move(zone):
         monkeypatch.setenv("TZ", zone)
@@ -47,18 +47,18 @@ TIMES = {
     "14:31": "2026-12-20 13:31:00",
     "9:05": "2026-12-20 08:05:00",
     "14:31:07": "2026-12-20 13:31:07",
-    "14:50": "2026-12-19 13:50:00",  # not today yet
+    "14:50": "2026-12-19 13:50:00",  # still in the future today
     "13:31Z": "2026-12-20 13:31:00",
     "14:31+02:00": "2026-12-20 12:31:00",
     "13:31 UTC": "2026-12-20 13:31:00",
     "08:31 America/New_York": "2026-12-20 13:31:00",
     "2026-12-20 14:31": "2026-12-20 13:31:00",
-    "2026-07-20 14:31": "2026-07-20 12:31:00",  # summer time
+    "2026-07-20 14:31": "2026-07-20 12:31:00",  # daylight saving time
     "2026-12-20T14:31": "2026-12-20 13:31:00",
     "2026-12-20 13:31Z": "2026-12-20 13:31:00",
     "2026-12-20 14:31 +0100": "2026-12-20 13:31:00",
     "2026-12-20 13:31 UTC": "2026-12-20 13:31:00",
-    "2026-07-20 14:31:00 CEST": "2026-07-20 12:31:00",  # as it prints them
+    "2026-07-20 14:31:00 CEST": "2026-07-20 12:31:00",  # as etcdops prints times
     "2026-12-20 14:31:00 CET": "2026-12-20 13:31:00",
     "2026-10-25 02:30 CET": "2026-10-25 01:30:00",
     "20261220T133102Z": "2026-12-20 13:31:02",  # as in the name of a backup
@@ -101,7 +101,7 @@ TIMES = {
 
 
 @pytest.mark.parametrize(("text", "expected"), TIMES.items())
-def test_a_time(text, expected):
+def test_supported_time_formats_are_parsed(text, expected):
     assert read(text) == expected
 
 
@@ -144,7 +144,7 @@ def test_a_time(text, expected):
         "1797773465123456789",
     ],
 )
-def test_what_people_paste(text):
+def test_timestamps_pasted_from_other_tools_are_parsed(text):
     assert read(text) == "2026-12-20 13:31:05"
 
 
@@ -189,7 +189,7 @@ def test_what_people_paste(text):
         "1000000123": "such as",  # a revision after a restore
     }.items(),
 )
-def test_what_is_refused(text, why):
+def test_ambiguous_or_invalid_time_is_rejected(text, why):
     with pytest.raises(UsageError) as refused:
         read(text)
     assert why in f"{refused.value.message}; {refused.value.hint}"
@@ -212,14 +212,16 @@ def test_what_is_refused(text, why):
         ("UTC", "01-01 00:10", "Dec 31 23:59:00", "2025-12-31 23:59"),
     ],
 )
-def test_on_another_laptop(laptop_in, zone, now, text, expected):
+def test_time_is_parsed_correctly_in_other_local_zones(
+    laptop_in, zone, now, text, expected
+):
     laptop_in(zone)
     assert read(text, datetime.fromisoformat(f"2026-{now}Z")) == f"{expected}:00"
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Europe/Berlin", "America/New_York"])
 @pytest.mark.parametrize("text", ["10:31 EST", "14:31 CET"])
-def test_winter_time_is_refused_in_july(laptop_in, zone, text):
+def test_standard_time_abbreviation_is_rejected_in_july(laptop_in, zone, text):
     laptop_in(zone)
     with pytest.raises(UsageError, match="is not in effect"):
         read(text, NOW.replace(month=7))
@@ -240,10 +242,8 @@ def test_winter_time_is_refused_in_july(laptop_in, zone, text):
         ),
     ],
 )
-def test_the_hint_for_an_hour_that_comes_twice_names_both_times(
-    zone, typed, ways, monkeypatch
-):
-    """Whoever copies one must not get a time of another zone."""
+def test_hint_for_a_repeated_hour_offers_both_times(zone, typed, ways, monkeypatch):
+    """Each suggestion must be in the time zone that the operator meant."""
     monkeypatch.setenv("TZ", zone)
     time.tzset()
     with pytest.raises(UsageError) as refused:
@@ -276,7 +276,7 @@ seconds = st.integers(1_600_000_000, 2_000_000_000)
 
 
 def test_a_time_that_a_program_wrote_is_never_misread(laptop_in):
-    """Whatever the zones of its host and of this machine are."""
+    """This holds for any combination of host and local time zones."""
     unclear = "because the clocks changed", "several time zones are called"
 
     @seed(60)
@@ -301,7 +301,7 @@ def test_a_time_that_a_program_wrote_is_never_misread(laptop_in):
         except UsageError as error:
             is_ambiguous = any(text in error.message for text in unclear)
             taken = second if is_ambiguous else error
-        # in Chicago and in Shanghai, CST is one's own zone
+        # In both Chicago and Shanghai, CST means the local time zone.
         is_namesake = suffix == " %Z" and laptop != host and text.endswith(" CST")
         assert taken == second or is_namesake, text
 
@@ -374,11 +374,11 @@ def test_any_text_is_a_time_in_the_past_or_refused(text):
         "may": False,
     }.items(),
 )
-def test_the_word_after_restore(word, expected):
+def test_is_time_distinguishes_times_from_other_restore_sources(word, expected):
     assert is_time(word) is expected
 
 
-def test_it_says_which_time_it_took(monkeypatch, capsys):
+def test_interpreted_time_is_reported_on_stderr(monkeypatch, capsys):
     run = Run(Path("config.yaml"), _fleet=Answering({}))
     monkeypatch.setattr(run, "now", lambda: NOW)
     parse_with_host_clocks(run, "14:50", "--since")

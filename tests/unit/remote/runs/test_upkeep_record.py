@@ -1,4 +1,4 @@
-"""Advice of the last upkeep is repeated until somebody has followed it."""
+"""Tests that advice from the last upkeep is repeated until it has been followed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ members: [{name: etcd01, address: 192.0.2.11}]
 """
 
 
-def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -> None:
+def test_advice_is_cleared_only_when_the_advised_task_succeeds(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_text(CONFIG)
     now = datetime.now(UTC)

@@ -1,4 +1,4 @@
-"""The time by the clocks of the hosts."""
+"""Tests for the clock that follows the hosts' time."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ def hours_ahead(clock: Clock) -> int:
     return round((clock.now() - datetime.now(UTC)) / timedelta(hours=1))
 
 
-def test_the_time_is_that_of_most_hosts() -> None:
-    """This machine may be a laptop that has slept."""
+def test_clock_follows_the_majority_of_hosts() -> None:
+    """The control machine may be a laptop whose clock is wrong after a suspend."""
     clock = Clock()
     assert hours_ahead(clock) == 0
     for host, ahead in (("etcd01", -9 * HOUR), ("etcd02", HOUR), ("etcd03", HOUR)):
@@ -25,10 +25,10 @@ def test_the_time_is_that_of_most_hosts() -> None:
     assert hours_ahead(clock) == 1
 
 
-def test_the_time_goes_on_when_this_machine_is_set_right(
+def test_clock_is_continuous_when_the_local_time_is_corrected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What was issued a moment ago must not be from the future."""
+    """A certificate that was just issued must not appear to be from the future."""
     clock = Clock()
     clock.record_offset("etcd01", -2 * HOUR)
     before, real = clock.now(), time.time

@@ -1,4 +1,4 @@
-"""Files on the wire: compression.py against the real pack.sh, in both directions."""
+"""Tests for compressed file transfer between compression.py and the real pack.sh."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from etcdops.remote.ssh.compression import BlockDecompressor, compress_file
 pytestmark = pytest.mark.linux
 
 BLOCK = 1 << 18
-TEXT = b"plain 5\nend\ngzip 7\n" * (BLOCK // 19 + 1)  # it looks like the headers
+TEXT = b"plain 5\nend\ngzip 7\n" * (BLOCK // 19 + 1)  # resembles block headers
 NOISE = random.Random(0).randbytes(BLOCK)
-FILES = {  # the content, and the most bytes that it may take on the wire
+FILES = {  # the content, and its maximum size on the wire
     "empty": (b"", 4),
     "one byte": (b"\n", 20),
     "text": (TEXT * 3, BLOCK // 10),
@@ -36,7 +36,7 @@ def shell(script: str, *words: object, stdin: bytes = b"") -> bytes:
 
 
 def unpacked(wire: bytes, step: int) -> bytes | None:
-    """None if it is not whole."""
+    """Decompress ``wire`` in chunks of ``step`` bytes; return None if incomplete."""
     pieces: list[bytes] = []
     unpacker = BlockDecompressor(pieces.append)
     for start in range(0, len(wire), step):
@@ -45,7 +45,7 @@ def unpacked(wire: bytes, step: int) -> bytes | None:
 
 
 @pytest.mark.parametrize(("content", "most"), FILES.values(), ids=FILES.keys())
-def test_to_a_host(
+def test_upload_is_compressed_and_arrives_intact(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes, most: int
 ) -> None:
     monkeypatch.setattr(compression, "BLOCK", BLOCK)
@@ -60,7 +60,9 @@ def test_to_a_host(
 
 
 @pytest.mark.parametrize(("content", "most"), FILES.values(), ids=FILES.keys())
-def test_from_a_host(tmp_path: Path, content: bytes, most: int) -> None:
+def test_download_is_compressed_and_arrives_intact(
+    tmp_path: Path, content: bytes, most: int
+) -> None:
     file = tmp_path / "a file"
     file.write_bytes(content)
     wire = shell('pack "$1" "$1"', file)
@@ -86,13 +88,13 @@ def test_the_size_of_several_files_is_known_from_the_first_byte(tmp_path: Path) 
     assert told[-1] == ("etcd01", size, size)
 
 
-def test_a_host_without_gzip_sends_all_plain(tmp_path: Path) -> None:
+def test_host_without_gzip_sends_uncompressed_blocks(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(TEXT)
     wire = shell('gzip() { return 127; }; pack "$1"', tmp_path / "file")
     assert unpacked(wire, 4096) == TEXT
 
 
-def test_a_block_may_unpack_to_many_chunks() -> None:
+def test_block_may_decompress_to_many_chunks() -> None:
     zeros = bytes(5 << 20)
     block = b"gzip %d\n%s" % (len(zeros), gzip.compress(zeros))
     assert unpacked(block * 2, 1 << 30) == zeros * 2
@@ -111,6 +113,6 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("wire", FAULTS.values(), ids=FAULTS.keys())
-def test_damage_is_noticed(wire: bytes) -> None:
+def test_damaged_stream_is_detected(wire: bytes) -> None:
     assert unpacked(wire, 1) is None
     assert unpacked(wire, 100) is None

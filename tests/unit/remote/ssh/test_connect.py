@@ -1,4 +1,4 @@
-"""What is said of a failed connection."""
+"""Tests for the explanation of a failed connection."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from etcdops.remote.ssh.connect import explain
 
 
 @pytest.mark.parametrize(("platform", "named"), [("darwin", True), ("linux", False)])
-def test_macos_may_forbid_the_local_network(
+def test_hint_mentions_local_network_permission_only_on_macos(
     monkeypatch: pytest.MonkeyPatch, platform: str, named: bool
 ) -> None:
     monkeypatch.setattr(sys, "platform", platform)

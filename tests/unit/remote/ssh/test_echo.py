@@ -1,4 +1,4 @@
-"""The lines of --echo."""
+"""Tests for the lines that --echo prints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Private SSH keys in each form that ssh reads."""
+"""Tests for loading private keys in each format that ssh supports."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ from etcdops.remote.ssh.login import EncryptedKeyError, InvalidKey, load_key
 EC = ec.generate_private_key(ec.SECP256R1())
 ED25519 = ed25519.Ed25519PrivateKey.generate()
 RSA = rsa.generate_private_key(65537, 2048)
-# What OpenSSL writes before a key: the name of its curve, as `openssl ecparam -genkey`
-# does
+# `openssl ecparam -genkey` writes the name of the curve before the key.
 PARAMETERS = (
     b"-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"
 )
@@ -40,7 +39,7 @@ PARAMETERS = (
         (ED25519, PrivateFormat.PKCS8, "ssh-ed25519"),
     ],
 )
-def test_every_form_is_read(
+def test_every_key_format_is_loaded(
     tmp_path: Path, key: ec.EllipticCurvePrivateKey, form: PrivateFormat, name: str
 ) -> None:
     path = tmp_path / "key"
@@ -82,7 +81,9 @@ def test_parameters_before_a_key_are_skipped(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_no_key_is_told(tmp_path: Path, text: str, reason: str) -> None:
+def test_invalid_or_missing_key_is_reported_with_the_reason(
+    tmp_path: Path, text: str, reason: str
+) -> None:
     (tmp_path / "key").write_text(text)
     with pytest.raises(InvalidKey, match=reason):
         load_key(tmp_path / "key")
@@ -90,7 +91,7 @@ def test_what_is_no_key_is_told(tmp_path: Path, text: str, reason: str) -> None:
         load_key(tmp_path / "other")
 
 
-def test_a_key_of_a_newer_type_is_not_called_invalid(tmp_path: Path) -> None:
+def test_key_of_an_unsupported_type_is_not_reported_as_invalid(tmp_path: Path) -> None:
     text = ED25519.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
     begin, *lines, end = text.splitlines()
     newer = base64.b64decode(b"".join(lines)).replace(b"ssh-ed25519", b"ssh-mldsa44")

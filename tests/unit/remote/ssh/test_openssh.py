@@ -1,4 +1,4 @@
-"""What `ssh -G` prints, as ssh itself means it."""
+"""Tests that the output of `ssh -G` is interpreted as ssh interprets it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from etcdops.remote.ssh.ssh_config import expand_path, tokens
     ],
     ids=["no setting", "none"],
 )
-def test_identity_file_none_leaves_out_the_usual_keys(
+def test_identity_file_none_skips_the_default_keys(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lines: str, tried: str
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -35,8 +35,13 @@ def test_identity_file_none_leaves_out_the_usual_keys(
     assert told == [tried]
 
 
-def test_the_digest_of_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`ssh -G -o ControlPath=%C -p 2222 ops@10.0.0.11` prints it on the host laptop."""
+def test_percent_c_expands_to_the_same_digest_as_in_ssh(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The expected digest comes from a real ssh on a machine named "laptop".
+
+    The command was `ssh -G -o ControlPath=%C -p 2222 ops@10.0.0.11`.
+    """
     monkeypatch.setattr(socket, "gethostname", lambda: "laptop")
     connection = SimpleNamespace(
         host="10.0.0.11", original_host="db1", port=2222, user="ops", ssh_config={}

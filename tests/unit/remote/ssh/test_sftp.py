@@ -1,4 +1,4 @@
-"""Files over SFTP, from servers that answer in unusual ways."""
+"""Tests for SFTP downloads from servers that respond in unusual ways."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from etcdops.remote.ssh.sftp import READ_AHEAD, Sftp
 
 
 class Server(SFTPClient):  # type: ignore[misc]
-    """A client whose requests are answered at once, the last one first, with 20,000
-    bytes at most."""
+    """A client with a built-in fake server that responds in reverse order.
+
+    Each read returns at most 20,000 bytes.
+    """
 
     def __init__(self, content: bytes) -> None:
         self.content = content
@@ -63,7 +65,7 @@ class Server(SFTPClient):  # type: ignore[misc]
         return self.answers.pop()
 
 
-def test_a_server_may_answer_in_any_order_and_with_less_than_was_asked_for() -> None:
+def test_download_handles_reordered_responses_and_short_reads() -> None:
     content = random.Random(0).randbytes(READ_AHEAD // 16 + 5)
     sftp = object.__new__(Sftp)
     sftp._client = Server(content)
