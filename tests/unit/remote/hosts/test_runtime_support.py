@@ -7,6 +7,9 @@ host.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 
 import pytest
@@ -14,6 +17,7 @@ import pytest
 from etcdops import paths
 from etcdops.cli.program import Inv
 from etcdops.cli.tasks import ns
+from etcdops.errors import WrongRuntime
 from etcdops.formats.etcd import runtime
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.script_report import parse_conf
@@ -47,6 +51,19 @@ REFUSED = [
     for kind, (record, _) in KINDS.items()
     if not runtime_support.is_supported(task, runtime.parse(parse_conf(record)))
 ]
+# These tasks have code of their own for some kinds of member.
+KIND_SPECIFIC = {"deploy", "restore"}
+
+
+def end_to_end_cases() -> Iterator[tuple[str, str]]:
+    """Yield each task with one kind that it refuses, cycling through the kinds.
+
+    Running a task on fake hosts is slow, and every unsupported kind is refused by
+    the same call when the host facts are read.
+    """
+    for number, (task, group) in enumerate(groupby(REFUSED, key=itemgetter(0))):
+        cases = list(group)
+        yield from cases if task in KIND_SPECIFIC else [cases[number % len(cases)]]
 
 
 @pytest.fixture(autouse=True)
@@ -88,8 +105,15 @@ def test_task_without_a_row_supports_only_the_managed_unit() -> None:
     )
 
 
+def test_refusal_names_the_kind_of_member_for_every_task() -> None:
+    for task, kind in REFUSED:
+        record, text = KINDS[kind]
+        with pytest.raises(WrongRuntime, match=text):
+            runtime_support.require(task, runtime.parse(parse_conf(record)), "etcd02")
+
+
 @pytest.mark.linux
-@pytest.mark.parametrize(("task", "kind"), REFUSED)
+@pytest.mark.parametrize(("task", "kind"), list(end_to_end_cases()))
 def test_unsupported_task_is_refused_before_changing_a_host(
     fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str], task: str, kind: str
 ) -> None:

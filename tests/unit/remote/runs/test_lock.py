@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 from typing import IO, Any, cast
+from unittest import mock
 
 import pytest
 
@@ -380,11 +381,18 @@ def run(
         )
 
     yield make
+    # ``machines`` kills whatever is left, so do not wait for hosts that hang.
+    monkeypatch.setattr(lock_module, "RELEASE_TIMEOUT", 0.1)
     for lock in locks:
         lock.release("the test is over")
 
 
 Make = Callable[..., FakeFleet]
+
+
+def without_release_wait() -> contextlib.AbstractContextManager[object]:
+    """Refuse a run immediately, without waiting for the lock's holder to exit."""
+    return mock.patch.object(lock_module, "RELEASE_WAIT", 0.0)
 
 
 def take_soon(fleet: FakeFleet) -> None:
@@ -433,13 +441,16 @@ def test_machine_with_two_addresses_is_locked_once(
     other.hold_lock()
     other.hold_lock()
     assert other.run("echo here").stdout == "here\n"
-    with pytest.raises(Refused):
-        run("B").take()
+    assert refused(run("B"))
     fleet.lock.release()
     take_soon(run("B"))
 
 
-def test_exactly_one_of_several_simultaneous_runs_gets_the_lock(run: Make) -> None:
+def test_exactly_one_of_several_simultaneous_runs_gets_the_lock(
+    run: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The two losers wait this long in every round before they are refused.
+    monkeypatch.setattr(lock_module, "RELEASE_WAIT", 0.5)
     for attempt in range(5):
         runs = [run(f"{attempt}{letter}") for letter in "ABC"]
         won: list[FakeFleet] = []
@@ -488,7 +499,10 @@ def test_unreachable_host_is_skipped_but_a_locked_one_refuses(
     assert alone.lock.hosts == ["etcd03"]
     machines["etcd01"].up = machines["etcd02"].up = True
     second = run("B")
-    with pytest.raises(Refused, match="another run has locked etcd03"):
+    with (
+        without_release_wait(),
+        pytest.raises(Refused, match="another run has locked etcd03"),
+    ):
         second.take()
     assert second.lock.hosts == []
 
@@ -685,7 +699,7 @@ def until(what: Callable[[], bool]) -> None:
 
 
 def refused(fleet: FakeFleet) -> bool:
-    with pytest.raises(Refused):
+    with without_release_wait(), pytest.raises(Refused):
         fleet.take()
     return True
 
@@ -791,7 +805,7 @@ def test_run_keeps_the_lock_after_a_reboot_of_a_host(
     first.hosts["etcd03"].connection.is_alive = False
     first.hosts["etcd03"].hold_lock()
     assert first.lock.hosts == ["etcd01", "etcd02", "etcd03"]
-    with pytest.raises(Refused, match="etcd01, etcd02, etcd03"):
+    with without_release_wait(), pytest.raises(Refused, match="etcd01, etcd02, etcd03"):
         run("B").take()
 
 
