@@ -53,8 +53,8 @@ def unhealthy_members(views: Views) -> list[Reason]:
     """
 
     def reasons_with(start: str) -> list[Reason]:
-        found = (why_unhealthy(name, views, start) for name in views.names)
-        return [reason for reason in found if reason]
+        reasons = (why_unhealthy(name, views, start) for name in views.names)
+        return [reason for reason in reasons if reason]
 
     reasons = reasons_with(START)
     if any(first_remedy(reason.hint) == DEPLOY for reason in reasons):
