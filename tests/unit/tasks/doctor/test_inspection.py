@@ -75,7 +75,7 @@ def test_empty_fields_of_an_answer_are_accepted() -> None:
             "h:_line_1:_/dev/tcp/192.0.2.1/2380:_Connection_refused",
             Connection("refused", "Connection refused"),
         ),
-        (124, "", Connection("blocked", "no answer within 2 s")),
+        (124, "", Connection("blocked", "no response within 2 s")),
         (
             1,
             "bash:_connect:_No_route_to_host",

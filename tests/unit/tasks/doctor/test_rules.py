@@ -261,7 +261,7 @@ def test_etcd_of_the_distribution_is_found_and_nothing_else(version: str) -> Non
             for result in apply(rules, hosts(host(running)))
         }
         assert (
-            "an etcd that etcdops did not set up runs here (/usr/bin/etcd, "
+            "runs an etcd that etcdops did not set up (/usr/bin/etcd, "
             in findings["machine"][0].message
         )
         assert findings["release"] == findings["pki"] == ()
@@ -294,7 +294,7 @@ def test_a_file_that_changes_the_unit_is_named() -> None:
         result.rule: result for result in apply(DOCTOR_RULES, cluster(host(fact)))
     }
     (finding,) = results["config"].findings
-    assert finding.message.startswith(f"{path} changes the unit of etcd")
+    assert finding.message.startswith(f"{path} overrides the etcd unit")
     assert f"mv {path} {path}.off" in finding.hint
 
 
@@ -375,14 +375,17 @@ def scheduled(name: str, armed: str = "active") -> HostFacts:
 BOTH = frozenset({address("etcd01"), address("etcd02")})
 RENEW = "to issue a new one: inv distribute; no restart is needed"
 REPLACE = (
-    "to replace it while the cluster serves, after which every client needs new files:"
-    " inv rotate-ca"
+    "to replace it without downtime, after which every client needs new files: inv"
+    " rotate-ca"
 )
-PUT_BACK = "use the newest copy of this cluster's pki folder; if it is lost: docs/certificates.md#if-pki-is-lost"
+PUT_BACK = (
+    "use the newest copy of this cluster's pki directory; if it is lost:"
+    " docs/certificates.md#if-pki-is-lost"
+)
 READ = "to make etcd read the file: inv restart; if etcd uses other files: inv deploy"
-MAKE_ONE = "to make one now: inv backup; to make them regularly: inv snapshot.schedule"
+MAKE_ONE = "to take one now: inv backup; to take them regularly: inv snapshot.schedule"
 AT_ONCE = "for the cause, on the hosts: journalctl -u etcdops-backup"
-SYNCHRONISE = "synchronise the clocks (chrony, systemd-timesyncd)"
+SYNCHRONISE = "synchronize the clocks (chrony, systemd-timesyncd)"
 RESET = "; afterwards, to reset this figure: inv restart etcd02"
 FASTER = f"use a faster disk, or one that no other busy program uses{RESET}"
 HEARTBEAT = (
@@ -419,20 +422,20 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(fresh("etcd02", systemd=219)),
         [
             (
-                "error etcd02: systemd 219 is too old, 239 is needed; use a host with a"
-                " newer one"
+                "error etcd02: systemd 219 is too old: 239 or later is required; use a"
+                " host with a newer systemd"
             ),
             (
-                "note etcd02: systemd 219 ignores some security settings of the unit;"
-                " 247 knows all; etcd runs anyway; on the host, systemd-analyze"
-                " security etcd.service lists them"
+                "note etcd02: systemd 219 ignores some of the unit's security"
+                " settings; version 247 supports them all; etcd runs anyway; on the"
+                " host, systemd-analyze security etcd.service lists them"
             ),
         ],
     ),
     "no systemd": (
         "machine",
         hosts(fresh("etcd02", systemd=0)),
-        ["error etcd02: systemd does not run here; use a host with systemd"],
+        ["error etcd02: systemd is not running; use a host with systemd"],
     ),
     "one machine twice": (
         "machine",
@@ -449,9 +452,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "names",
         cluster(host(healthy("etcd02"), hostname="etcd03.example.org")),
         [
-            "warning etcd02: its hostname is etcd03, the name of another member; if the"
-            " hosts are mixed up, correct 'address' or 'ssh' in config.yaml; else"
-            " rename the host"
+            "warning etcd02: its hostname is etcd03, the name of another member; if"
+            " the hosts are mixed up, correct 'address' or 'ssh' in config.yaml;"
+            " otherwise, rename the host"
         ],
     ),
     "any other name": ("names", cluster(host(healthy("etcd02"), hostname="db7")), []),
@@ -472,8 +475,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "clock",
         cluster(*(healthy(name, clock=(7200, 7200.1)) for name in NAMES)),
         [
-            "warning -: the clock of the control machine is 2 h behind those of the"
-            " hosts; set it, because client.renew and gen-ca date certificates by it;"
+            "warning -: the control machine's clock is 2 h behind the hosts' clocks;"
+            " correct it, because client.renew and gen-ca use it to date certificates;"
             " in WSL: sudo hwclock --hctosys"
         ],
     ),
@@ -485,8 +488,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "warning etcd02: 100.0 MiB free for its write-ahead log in /srv/log: a full"
-            " disk stops the member; free some space there, 256.0 MiB or more"
+            "warning etcd02: 100.0 MiB free for its WAL in /srv/log: a full disk stops"
+            " the member; keep at least 256.0 MiB free there"
         ],
     ),
     "data in memory": (
@@ -507,12 +510,12 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     ),
     "firewall before the peer port": (
         "reach",
-        hosts(connecting(2380, "blocked", "no answer within 2 s")),
+        hosts(connecting(2380, "blocked", "no response within 2 s")),
         [
-            "error etcd02: cannot reach etcd01 on port 2380: no answer within 2 s; open"
-            " port 2380 of etcd01 to the other members in every firewall between them"
-            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
-            " 2380 -j ACCEPT)"
+            "error etcd02: cannot reach etcd01 on port 2380: no response within 2 s;"
+            " open port 2380 of etcd01 to the other members in every firewall between"
+            " them (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp"
+            " --dport 2380 -j ACCEPT)"
         ],
     ),
     "firewall before the client port": (
@@ -527,13 +530,12 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     ),
     "only one direction is blocked": (
         "reach",
-        linked({("etcd02", "etcd01"): Connection("blocked", "no answer within 2 s")}),
+        linked({("etcd02", "etcd01"): Connection("blocked", "no response within 2 s")}),
         [
-            "error etcd02: cannot reach etcd01 on port 2380: no answer within 2 s; open"
-            " port 2380 of etcd01 to the other members in every firewall between them"
-            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
-            " 2380 -j ACCEPT);"
-            " until then: inv move-leader etcd03"
+            "error etcd02: cannot reach etcd01 on port 2380: no response within 2 s;"
+            " open port 2380 of etcd01 to the other members in every firewall between"
+            " them (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp"
+            " --dport 2380 -j ACCEPT); until then: inv move-leader etcd03"
         ],
     ),
     "large packets get lost": (
@@ -545,9 +547,10 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             }
         ),
         [
-            "error -: large packets get lost between etcd01 and etcd02, etcd01 and"
-            " etcd03, although they connect; set the same MTU on the whole way, and let"
-            " ICMP through every firewall; until then: inv move-leader etcd02"
+            "error -: large packets are dropped between etcd01 and etcd02, etcd01 and"
+            " etcd03, although connections succeed; set the same MTU along the entire"
+            " path, and allow ICMP through every firewall; until then: inv move-leader"
+            " etcd02"
         ],
     ),
     "one host is slow": (
@@ -559,9 +562,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             }
         ),
         [
-            "warning etcd01: answers the other hosts after 200 ms or more, and these"
-            " answer each other within 1 ms; check the network and the load of this"
-            " host; until then: inv move-leader etcd02"
+            "warning etcd01: takes at least 200 ms to respond to the other hosts,"
+            " which respond to each other within 1 ms; check the network and the load"
+            " of this host; until then: inv move-leader etcd02"
         ],
     ),
     "the whole network is slow": (
@@ -576,7 +579,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
                 healthy("etcd02"),
                 connections={
                     ("etcd01", 2380): Connection("open"),
-                    ("etcd03", 2380): Connection("blocked", "no answer within 2 s"),
+                    ("etcd03", 2380): Connection("blocked", "no response within 2 s"),
                 },
             ),
             AWAY,
@@ -593,8 +596,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "error etcd02: connects to etcd01 from 192.0.2.99, which its certificate"
-            " does not name, so etcd rejects it; add 192.0.2.99 to 'names' of etcd02 in"
+            "error etcd02: connects to etcd01 from 192.0.2.99, which is not in its"
+            " certificate, so etcd rejects it; add 192.0.2.99 to 'names' of etcd02 in"
             " config.yaml, then inv deploy"
         ],
     ),
@@ -607,18 +610,20 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "reach",
         hosts(host(fresh("etcd02"), connections={})),
         [
-            "note etcd02: its connections to the other hosts could not be tested: it"
-            " does not find them by name, is too slow, or has no bash with /dev/tcp;"
-            " test ports 2379 and 2380 of the others from this host by hand"
+            "note etcd02: could not test its connections to the other hosts: it may be"
+            " unable to resolve their names, be too slow, or have no bash with"
+            " /dev/tcp; test ports 2379 and 2380 of the other hosts manually from this"
+            " host"
         ],
     ),
     "bash without /dev/tcp": (
         "reach",
         hosts(connecting(2380, "unseen", "No such file or directory")),
         [
-            "note etcd02: its connections to the other hosts could not be tested: it"
-            " does not find them by name, is too slow, or has no bash with /dev/tcp;"
-            " test ports 2379 and 2380 of the others from this host by hand"
+            "note etcd02: could not test its connections to the other hosts: it may be"
+            " unable to resolve their names, be too slow, or have no bash with"
+            " /dev/tcp; test ports 2379 and 2380 of the other hosts manually from this"
+            " host"
         ],
     ),
     "a route that drops all packets": (
@@ -637,15 +642,15 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "error etcd02: restore 20260820T1 was interrupted here; run the same"
             " restore again to continue; to put the old data back: inv restore-undo;"
-            " if it was a recovery, or a host is lost for good, repeat: inv recover"
+            " if it was a recovery, or a host is permanently lost, repeat: inv recover"
         ],
     ),
     "emptied": (
         "data",
         cluster(stopped("etcd02", data="")),
         [
-            "error etcd02: has been a member, but /var/lib/etcd/default.etcd is empty"
-            " or not mounted; mount the disk; if the data is lost: inv replace-member"
+            "error etcd02: was a member, but /var/lib/etcd/default.etcd is empty or"
+            " not mounted; mount the disk; if the data is lost: inv replace-member"
             " etcd02"
         ],
     ),
@@ -659,8 +664,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             ),
         ),
         [
-            "note etcd02: kubeadm reset on this host would delete all in"
-            " /var/lib/etcd; there, always kubeadm reset"
+            "note etcd02: kubeadm reset on this host would delete everything in"
+            " /var/lib/etcd; on that host, always use kubeadm reset"
             " --skip-phases=remove-etcd-member"
         ],
     ),
@@ -668,9 +673,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "check disk",
         hosts(host(fresh("etcd02"), write_seconds=(0.020,) * 99 + (0.5,))),
         [
-            "warning etcd02: a write to its disk takes 20.0 ms, and the slowest of 100"
-            " took 500.0 ms; etcd needs 10 ms or less: put /var/lib/etcd on an SSD,"
-            " or check which other programs use the disk"
+            "warning etcd02: a typical write to its disk takes 20.0 ms, and the"
+            " slowest of 100 took 500.0 ms; etcd needs 10 ms or less: put"
+            " /var/lib/etcd on an SSD, or check which other programs use the disk"
         ],
     ),
     "disk that is slow at times": (
@@ -686,16 +691,16 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "check disk",
         hosts(host(fresh("etcd02"), write_seconds=())),
         [
-            "note etcd02: the speed of its disk could not be measured; check that it"
-            " has 1 MiB free"
+            "note etcd02: could not measure its disk latency; check that it has 1 MiB"
+            " free"
         ],
     ),
     "account of a person": (
         "check account",
         hosts(host(fresh("etcd02"), account="etcd:x:1001:1001::/home/etcd:/bin/bash")),
         [
-            "note etcd02: its user etcd can log in (/bin/bash); on the host: usermod"
-            " --shell /usr/sbin/nologin etcd"
+            "note etcd02: its user etcd has a login shell (/bin/bash); on the host:"
+            " usermod --shell /usr/sbin/nologin etcd"
         ],
     ),
     "account for a service": (
@@ -712,7 +717,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     "etcd stopped": (
         "service",
         cluster(stopped("etcd02")),
-        ["error etcd02: etcd does not run; inv start"],
+        ["error etcd02: etcd is not running; inv start"],
     ),
     "etcd without quorum": (
         "service",
@@ -747,7 +752,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "warning etcd02: etcd has stopped unexpectedly, and systemd has restarted"
             " it 7 times; for the cause, on the host: journalctl -u etcd; to reset"
-            " this number: inv restart"
+            " this count: inv restart"
         ],
     ),
     "crashed once": ("service", cluster(host(healthy("etcd02"), restarts=1)), []),
@@ -795,7 +800,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "error -: the members do not agree who is a member; inv members; on the"
+            "error -: the members disagree about the member list; inv members; on the"
             " host whose list is wrong: systemctl stop etcd"
         ],
     ),
@@ -856,16 +861,17 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "error -: no leader; inv status; if most members are lost for good, with"
-            " any writes that only they had: inv recover"
+            "error -: no leader; inv status; if most members are permanently lost,"
+            " along with any writes that only they had: inv recover"
         ],
     ),
     "another leader every minute": (
         "leader",
         with_metrics(leader_changes=21, uptime=1200.0),
         [
-            "warning etcd02: has seen 21 leaders in 20 min; a slow disk or network; see"
-            " the rules disk and peers, or raise election-timeout in config.yaml"
+            "warning etcd02: has seen 21 leaders in 20 min; the disk or network may be"
+            " slow; see the disk and peers checks, or raise election-timeout in"
+            " config.yaml"
         ],
     ),
     "as many leaders in a month": (
@@ -884,8 +890,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             healthy("etcd02", view=view("etcd02", status=status("etcd02", applied=10)))
         ),
         [
-            "error etcd02: 4990 entries behind; its disk is slow, or it has just"
-            " started; look again with inv status"
+            "error etcd02: 4990 entries behind; its disk may be slow, or it may have"
+            " just started; check again with inv status"
         ],
     ),
     "quota full": (
@@ -932,8 +938,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [
             "warning -: the members run different releases (etcd01: 3.6.16, etcd02:"
-            " 3.6.17, etcd03: 3.6.16); to finish an upgrade that was interrupted: inv"
-            " upgrade --to=3.6.17; otherwise: inv deploy"
+            " 3.6.17, etcd03: 3.6.16); to finish an interrupted upgrade: inv upgrade"
+            " --to=3.6.17; otherwise: inv deploy"
         ],
     ),
     "downgrade is not finished": (
@@ -975,8 +981,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [
             "error -: etcd 3.5.1 loses data when a member is killed under load (etcd"
-            " issue 13766, fixed in 3.5.3); to the newest release of 3.5: inv upgrade"
-            " --to=RELEASE"
+            " issue 13766, fixed in 3.5.3); to upgrade to the newest release of 3.5:"
+            " inv upgrade --to=RELEASE"
         ],
     ),
     "release with flaws": (
@@ -995,24 +1001,24 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
                 " also have: inv upgrade 3.5.36"
             ),
             (
-                "warning -: etcd 3.5.22 has security holes (GHSA-6vch: TLS handshakes"
-                " without end; GHSA-xg4h: watches); to get the fix, which newer"
+                "warning -: etcd 3.5.22 has vulnerabilities (GHSA-6vch: unbounded TLS"
+                " handshakes; GHSA-xg4h: watches); to get the fix, which newer"
                 " releases also have: inv upgrade 3.5.36"
             ),
             (
-                "warning -: etcd 3.5.22 may not start after a power cut if it has just"
-                " received a snapshot (etcd issue 22340); to get the fix, which newer"
-                " releases also have: inv upgrade 3.5.36"
+                "warning -: etcd 3.5.22 may fail to start after a power failure if it"
+                " has just received a snapshot (etcd issue 22340); to get the fix,"
+                " which newer releases also have: inv upgrade 3.5.36"
             ),
             (
-                "warning -: etcd 3.5.22 can give a wrong hash of its data while it"
+                "warning -: etcd 3.5.22 can report a wrong hash of its data while it"
                 " receives a snapshot; to get the fix, which newer releases also have:"
                 " inv upgrade 3.5.36"
             ),
             (
-                "warning -: etcd 3.5.22 lets any user turn authentication off while"
-                " the quota is full (etcd pull request 22386); to get the fix, which"
-                " newer releases also have: inv upgrade 3.5.36"
+                "warning -: etcd 3.5.22 lets any user disable authentication while the"
+                " quota is full (etcd pull request 22386); to get the fix, which newer"
+                " releases also have: inv upgrade 3.5.36"
             ),
         ],
     ),
@@ -1021,12 +1027,12 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(config=config("3.6.14")),
         [
             (
-                "warning -: etcd 3.6.14 may not start after a power cut if it has just"
-                " received a snapshot (etcd issue 22340); to get the fix, which newer"
-                " releases also have: inv config cluster.version 3.6.16"
+                "warning -: etcd 3.6.14 may fail to start after a power failure if it"
+                " has just received a snapshot (etcd issue 22340); to get the fix,"
+                " which newer releases also have: inv config cluster.version 3.6.16"
             ),
             (
-                "warning -: etcd 3.6.14 can give a wrong hash of its data while it"
+                "warning -: etcd 3.6.14 can report a wrong hash of its data while it"
                 " receives a snapshot; to get the fix, which newer releases also have:"
                 " inv config cluster.version 3.6.16"
             ),
@@ -1051,7 +1057,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [
             "note -: 3.4 gets no more bug fixes (its support ended in June 2026); to"
-            " see the way to a newer one: inv upgrade --to=RELEASE --plan"
+            " see the upgrade path: inv upgrade --to=RELEASE --plan"
         ],
     ),
     "release that cannot be had": (
@@ -1082,16 +1088,16 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "database",
         cluster(database(db_size=2000 * MIB, db_in_use=1999 * MIB)),
         [
-            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; to free space,"
-            " unless the keys themselves fill it: inv space"
+            "error etcd02: uses 2.0 GiB of its 2.0 GiB quota; to free space, unless"
+            " the keys themselves fill it: inv space"
         ],
     ),
     "own quota nearly full": (
         "database",
         cluster(database(quota=100 * MIB, db_size=97 * MIB, db_in_use=96 * MIB)),
         [
-            "error etcd02: takes 97.0 MiB of its quota of 100.0 MiB; to free space,"
-            " unless the keys themselves fill it: inv space"
+            "error etcd02: uses 97.0 MiB of its 100.0 MiB quota; to free space, unless"
+            " the keys themselves fill it: inv space"
         ],
     ),
     "no quota": (
@@ -1103,9 +1109,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "database",
         cluster(database(free=GIB, db_size=48 * MIB, db_in_use=48 * MIB)),
         [
-            "warning etcd02: 1.0 GiB free on the disk, and its database may grow by"
-            " 2.0 GiB: a full disk stops the member, a full quota only its writes;"
-            f" {SPACE}"
+            "warning etcd02: 1.0 GiB free on the disk, but its database may grow by"
+            " 2.0 GiB: a full disk stops the member, while a full quota only blocks"
+            f" writes; {SPACE}"
         ],
     ),
     # figures
@@ -1113,24 +1119,24 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "disk",
         with_metrics(p99={"wal fsync": histogram(ms8=900, ms32=100)}),
         [
-            "note etcd02: p99 of wal fsync is 30 ms since its start, 10 ms or less is"
-            " good; " + FASTER
+            "note etcd02: p99 of wal fsync is 30 ms since etcd started (recommended:"
+            " at most 10 ms); " + FASTER
         ],
     ),
     "very slow log": (
         "disk",
         with_metrics(p99={"wal fsync": histogram(ms8=900, ms1024=100)}),
         [
-            "warning etcd02: p99 of wal fsync is 922 ms since its start, 10 ms or less"
-            " is good; " + FASTER
+            "warning etcd02: p99 of wal fsync is 922 ms since etcd started"
+            " (recommended: at most 10 ms); " + FASTER
         ],
     ),
     "slow commits": (
         "disk",
         with_metrics(p99={"backend commit": histogram(ms8=900, ms64=100)}),
         [
-            "note etcd02: p99 of backend commit is 58 ms since its start, 25 ms or less"
-            " is good; " + FASTER
+            "note etcd02: p99 of backend commit is 58 ms since etcd started"
+            " (recommended: at most 25 ms); " + FASTER
         ],
     ),
     "overloaded host": (
@@ -1144,9 +1150,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "warning etcd02: p99 of wal fsync is 600 ms since its start, 10 ms or less"
-            " is good; its host has a load of 100 on 2 processors: stop other programs"
-            " there, or give it more processors" + RESET
+            "warning etcd02: p99 of wal fsync is 600 ms since etcd started"
+            " (recommended: at most 10 ms); its host has a load of 100 on 2"
+            " processors: stop other programs there, or give it more processors" + RESET
         ],
     ),
     "a setting without effect": (
@@ -1163,7 +1169,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(*on_all(rejecting(PLAIN_HTTP))),
         [
             "warning -: rejected 3 connections from 10.0.0.7, the last 5 s ago: tls:"
-            " first record does not look like a TLS handshake; write https:// in that"
+            " first record does not look like a TLS handshake; use https:// in that"
             " client's endpoints"
         ],
     ),
@@ -1184,7 +1190,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "disk",
         cluster(host(healthy("etcd02"), metrics=None, metrics_error="x")),
         [
-            "note etcd02: its metrics could not be read: x; check AllowTcpForwarding in"
+            "note etcd02: could not read its metrics: x; check AllowTcpForwarding in"
             " its sshd_config, and listen-metrics-urls in cluster.settings"
         ],
     ),
@@ -1192,8 +1198,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "peers",
         with_metrics(p99={"round trip to its peers": histogram(ms128=900, ms256=100)}),
         [
-            "warning etcd02: p99 of round trip to its peers is 243 ms since its start,"
-            " 50 ms or less is good; " + HEARTBEAT
+            "warning etcd02: p99 of round trip to its peers is 243 ms since etcd"
+            " started (recommended: at most 50 ms); " + HEARTBEAT
         ],
     ),
     "one client has most of the slow requests": (
@@ -1206,7 +1212,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [
             "note -: 120 requests took more than 300 ms in the last hour, 90 of them"
-            " from 192.0.2.7; to see for which keys: inv who"
+            " from 192.0.2.7; to see the keys involved: inv who"
         ],
     ),
     "few slow requests": (
@@ -1218,8 +1224,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "peers",
         with_metrics(open_files=900, max_files=1000),
         [
-            "warning etcd02: has 900 of 1000 files open; check which clients open so"
-            " many connections; or raise LimitNOFILE in cluster.unit, then inv deploy"
+            "warning etcd02: has 900 of 1000 files open; check which clients have so"
+            " many connections open; or raise LimitNOFILE in cluster.unit, then inv"
+            " deploy"
         ],
     ),
     # certificates
@@ -1263,8 +1270,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "certificates",
         on_disk(WRONG_PEER, paths.SERVER),
         [
-            "error etcd02: /etc/etcd/ssl/server.pem is not for 192.0.2.12, but for "
-            f"{', '.join(inspect(WRONG_PEER.encode()).sans)}; {RENEW}"
+            "error etcd02: /etc/etcd/ssl/server.pem is not valid for 192.0.2.12 (it"
+            f" covers {', '.join(inspect(WRONG_PEER.encode()).sans)}); {RENEW}"
         ],
     ),
     "the second one is for another address": (
@@ -1276,14 +1283,17 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "error etcd02: /etc/etcd/ssl/peer.pem is not for 192.0.2.12, but for "
-            f"{', '.join(inspect(WRONG_PEER.encode()).sans)}; {RENEW}"
+            "error etcd02: /etc/etcd/ssl/peer.pem is not valid for 192.0.2.12 (it"
+            f" covers {', '.join(inspect(WRONG_PEER.encode()).sans)}); {RENEW}"
         ],
     ),
     "no certificate": (
         "certificates",
         on_disk("rubbish"),
-        [f"error etcd02: /etc/etcd/ssl/peer.pem holds no certificate; {RENEW}"],
+        [
+            "error etcd02: /etc/etcd/ssl/peer.pem does not contain a certificate;"
+            f" {RENEW}"
+        ],
     ),
     "CA ends soon": (
         "certificates",
@@ -1297,7 +1307,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "served",
         shown(HandshakeResult(OTHER_PAIR)),
         [
-            "warning etcd02: port 2380 shows another certificate than the one in"
+            "warning etcd02: port 2380 serves a different certificate from the one in"
             " /etc/etcd/ssl/peer.pem: valid from 2026-05-12 to 2026-11-28, days left:"
             " 100; " + READ
         ],
@@ -1306,26 +1316,27 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "served",
         shown(HandshakeResult(ENDED)),
         [
-            "error etcd02: port 2380 shows another certificate than the one in"
+            "error etcd02: port 2380 serves a different certificate from the one in"
             " /etc/etcd/ssl/peer.pem: valid from 2025-10-24 to 2026-08-19, days left:"
             " -1; " + READ
         ],
     ),
     "none is served": (
         "served",
-        shown(HandshakeResult(trouble="it closed the connection in the TLS handshake")),
+        shown(
+            HandshakeResult(trouble="it closed the connection during the TLS handshake")
+        ),
         [
-            "warning etcd02: port 2380 shows no certificate: it closed the connection"
-            " in the TLS handshake; inv status"
+            "warning etcd02: port 2380 did not present a certificate: it closed the"
+            " connection during the TLS handshake; inv status"
         ],
     ),
     "ports that cannot be seen": (
         "served",
         shown(HandshakeResult(unseen="its sshd does not allow forwarding")),
         [
-            "note etcd02: the certificates on its ports could not be read: its sshd"
-            " does not allow forwarding; set AllowTcpForwarding local in its"
-            " sshd_config"
+            "note etcd02: could not read the certificates on its ports: its sshd does"
+            " not allow forwarding; set AllowTcpForwarding local in its sshd_config"
         ],
     ),
     "another CA": (
@@ -1340,8 +1351,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "pki",
         cluster(pki_error=UsageError("pki/ca.pem: is not a PEM certificate")),
         [
-            "error -: pki/ca.pem: is not a PEM certificate; put the pki folder of this"
-            " cluster back"
+            "error -: pki/ca.pem: is not a PEM certificate; restore this cluster's pki"
+            " directory"
         ],
     ),
     "pki.dir is gone": (
@@ -1353,8 +1364,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             ]
         ),
         [
-            "error -: without pki/ca.pem and pki/peer-ca.pem this cluster gets no new"
-            f" certificates; {PUT_BACK}"
+            "error -: cannot issue certificates for this cluster without pki/ca.pem"
+            f" and pki/peer-ca.pem; {PUT_BACK}"
         ],
     ),
     "pki.dir is empty, and no host answers": (
@@ -1364,8 +1375,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             pki_items=[FileAction("ca.pem", "make", "x")],
         ),
         [
-            "note -: files that are missing in pki: 1; if the cluster is new, create"
-            f" them: inv deploy; else {PUT_BACK}"
+            "note -: files missing from pki: 1; if the cluster is new, create them:"
+            f" inv deploy; otherwise, {PUT_BACK}"
         ],
     ),
     "operator's certificate is due": (
@@ -1389,13 +1400,13 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
                 FileAction(
                     "client-key.pem",
                     "tighten",
-                    "others can read it: mode 0644 becomes 0600",
+                    "other users can access it, so mode 0644 becomes 0600",
                 )
             ]
         ),
         [
-            "warning -: pki/client-key.pem: others can read it: mode 0644 becomes"
-            " 0600; to correct it: inv distribute"
+            "warning -: pki/client-key.pem: other users can access it, so mode 0644"
+            " becomes 0600; to correct it: inv distribute"
         ],
     ),
     "a certificate of an application ends": (
@@ -1420,9 +1431,9 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "trust",
         cluster(peers_accept_client_certificates=True),
         [
-            "note -: one CA signs for clients and members, so a client's certificate"
-            " is also accepted between members; to create a CA for each, after which"
-            " every client needs new files: inv rotate-ca"
+            "note -: clients and members share one CA, so the peer ports also accept"
+            " client certificates; to create separate CAs, after which every client"
+            " needs new files: inv rotate-ca"
         ],
     ),
     "a paused Patroni without a node": (
@@ -1435,10 +1446,13 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             ]
         ),
         [
-            "error -: Patroni /a/b: nothing was heard of any node; it is paused; patronictl -c /etc/patroni/config.yml list b",
+            (
+                "error -: Patroni /a/b: no report from any node; it is paused;"
+                " patronictl -c /etc/patroni/config.yml list b"
+            ),
             "warning -: Patroni /a/b: restart Patroni on every node, which may have"
-            " the newest commits; then, or if a node is lost for good, see what"
-            " follows: inv doctor; ",
+            " the newest commits; after that, or if a node is permanently lost, see"
+            " the next steps: inv doctor; ",
         ],
     ),
     "Patroni without a node": (
@@ -1452,7 +1466,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "applications",
         cluster(postgres=[], kubernetes=Kubernetes("/registry/", ())),
         [
-            "warning -: Kubernetes: no API server renews its lease in etcd;"
+            "warning -: Kubernetes: no API server is renewing its lease in etcd;"
             f" {NO_API_SERVER_HINT}"
         ],
     ),
@@ -1478,17 +1492,16 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "warning etcd02: it has 79090 watchers, and takes 175.0 MiB of memory; its"
-            " clients are on its own host; restart the client that does not close its"
-            " watches"
+            "warning etcd02: it has 79090 watchers and uses 175.0 MiB of memory; its"
+            " clients are on its own host; restart the client that is leaking watches"
         ],
     ),
     "a member that has left": (
         "revoked",
         cluster(former_members=["etcd04"]),
         [
-            "warning -: etcd04 is no member, and its certificates in pki still give"
-            " access; to revoke them, and set any data on its host aside: inv"
+            "warning -: etcd04 is not a member, but its certificates in pki still"
+            " grant access; to revoke them and set aside any data on its host: inv"
             " remove-member etcd04"
         ],
     ),
@@ -1507,16 +1520,16 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             },
         ),
         [
-            "error etcd01: /etc/etcd/ssl/revoked.crl is missing or is not that in"
-            " pki.dir; without it etcd refuses everybody; to put it back without a"
-            " restart: inv distribute"
+            "error etcd01: /etc/etcd/ssl/revoked.crl is missing or differs from the"
+            " list in pki.dir; without it, etcd rejects all clients; to restore it"
+            " without a restart: inv distribute"
         ],
     ),
     "leaves are being replaced": (
         "pki",
         cluster(leaf_rotation_started=NOW - timedelta(hours=1)),
         [
-            "warning -: a rotation of all certificates, begun on"
+            "warning -: a rotation of all certificates, started at"
             f" {NOW - timedelta(hours=1):%Y-%m-%d %H:%M} UTC, is not finished; to"
             " finish it: inv rotate-certs"
         ],
@@ -1545,7 +1558,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     "store away": (
         "backup",
         cluster(store_error=HostError("no route", hint="is it up?")),
-        ["warning -: the backup store cannot be read: no route; is it up?"],
+        ["warning -: could not read the backup store: no route; is it up?"],
     ),
     "schedule missed": (
         "backup",
@@ -1556,8 +1569,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "backup",
         cluster(*on_all(lambda name: scheduled(name, "inactive")), newest_backup=None),
         [
-            f"warning {name}: the timer of its scheduled backups does not run; inv"
-            " snapshot.schedule"
+            f"warning {name}: its backup timer is not active; inv snapshot.schedule"
             for name in NAMES
         ]
         + ["warning -: there is no backup, and one is due every 6 h; " + AT_ONCE],
@@ -1570,8 +1582,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "note etcd02: the script for its scheduled backups is from another version"
-            " of etcdops; to install the current one: inv snapshot.schedule"
+            "note etcd02: its scheduled backup script is from a different version of"
+            " etcdops; to install the current one: inv snapshot.schedule"
         ],
     ),
     "backups that tell nobody": (
@@ -1586,8 +1598,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             ),
         ),
         [
-            "warning etcd02: its scheduled backups do not follow 'notify' in"
-            " config.yaml yet; inv snapshot.schedule"
+            "warning etcd02: its scheduled backups do not use the current 'notify'"
+            " settings in config.yaml yet; inv snapshot.schedule"
         ],
     ),
     "a URL for notices that is missing": (
@@ -1619,16 +1631,16 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [
             (
-                "warning -: the last upkeep left clients to you: copy the new files;"
-                " then inv upkeep"
+                "warning -: the upkeep job clients needs attention: copy the new"
+                " files; then inv upkeep"
             ),
             (
-                "warning -: the last upkeep left drill to you: no room; free"
-                " some space; then inv upkeep"
+                "warning -: the upkeep job drill needs attention: no room; free some"
+                " space; then inv upkeep"
             ),
             (
-                "warning -: upkeep has not run by itself for 3 d; to repair its timer:"
-                " inv upkeep.schedule"
+                "warning -: upkeep has not run automatically for 3 d; to repair its"
+                " timer: inv upkeep.schedule"
             ),
         ],
     ),
@@ -1648,19 +1660,21 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "error -: writes are missing, because old data has come back, for example"
-            " after a VM snapshot rollback: the cluster is at revision 106, but"
-            " was at 211 before (data of etcd03); inv restore etcd03"
+            "error -: writes are missing because the cluster has reverted to older"
+            " data, for example after a VM snapshot rollback: the cluster is at"
+            " revision 106, but had previously reached 211 (data of etcd03); inv"
+            " restore etcd03"
         ],
     ),
     "nobody has decided where the folder is kept": (
         "folder",
         cluster(stored={"a backup": None}),
         [
-            "note -: no backup has this folder: if it is lost with the hosts, all"
-            " settings are lost, and every client needs a new certificate; set"
-            " backup.age, then inv config backup.include_folder true; or set that to"
-            " false, and copy the folder after each change"
+            "note -: the backups do not include the project directory: if it is lost"
+            " along with the hosts, all settings are lost, and every client needs a"
+            " new certificate; set backup.age, then inv config backup.include_folder"
+            " true; or set that to false, and copy the directory yourself after each"
+            " change"
         ],
     ),
     "no backup of nothing": ("backup", hosts(newest_backup=None), []),

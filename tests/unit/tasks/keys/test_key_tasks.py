@@ -16,7 +16,15 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, OpsError, Refused, Unreachable, UsageError
+from etcdops.errors import (
+    CommandTimeout,
+    ConnectionLost,
+    HostError,
+    OpsError,
+    Refused,
+    Unreachable,
+    UsageError,
+)
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.remote import ssh
 from etcdops.remote.cluster import cluster_etcdctl
@@ -31,12 +39,10 @@ from tests.unit.fleet import Answer, Fleet, ended, run_of
 
 pytestmark = pytest.mark.linux
 
-LOST = HostError(
-    "the connection was lost while a command ran", hint="look", host="etcd01"
+LOST = ConnectionLost(
+    "the connection was lost while a command was running", hint="look", host="etcd01"
 )
-SLOW = HostError(
-    "stopped, because it took longer than 5 s", hint="limit", host="etcd01"
-)
+SLOW = CommandTimeout("no answer within 5 s", hint="limit", host="etcd01")
 
 
 @pytest.mark.parametrize(
@@ -75,7 +81,7 @@ def test_error_says_that_a_write_may_have_happened(
     with pytest.raises(OpsError) as caught:
         write(run_of(Fleet(answer)))
     assert caught.value.message.endswith(" may or may not have happened")
-    assert caught.value.hint == "to see it: `inv get '/a b'`"
+    assert caught.value.hint == "to check: `inv get '/a b'`"
     assert caught.value.exit_code == code
 
 
@@ -87,11 +93,11 @@ def test_the_way_to_look_after_an_uncertain_write_can_be_typed() -> None:
 
     assert (
         hint(lambda run: key_tasks.put(run, "00ff", "1", in_hex=True))
-        == "to see it: `inv get 00ff --hex`"
+        == "to check: `inv get 00ff --hex`"
     )
     assert (
         hint(lambda run: key_tasks.put(run, "2f61", "1", in_hex=True))
-        == "to see it: `inv get /a`"
+        == "to check: `inv get /a`"
     )
 
 
@@ -143,7 +149,7 @@ def test_put_says_that_a_line_break_is_part_of_the_value(
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text)))
     monkeypatch.setattr(KeyClient, "send", lambda *_: {"header": {"revision": 5}})
     key_tasks.put(run_of(Fleet(ended(""))), "/a", "-")
-    assert ("the value ends with a line break" in capsys.readouterr().err) is warned
+    assert ("the value ends with a newline" in capsys.readouterr().err) is warned
 
 
 def test_put_shows_the_key_as_it_was_written(
@@ -157,7 +163,7 @@ def test_put_shows_the_key_as_it_was_written(
 
 def test_an_empty_time_never_means_for_ever() -> None:
     """As of a script whose variable is not set."""
-    with pytest.raises(UsageError, match="--ttl is a time"):
+    with pytest.raises(UsageError, match="--ttl must be a duration"):
         key_tasks.put(run_of(Fleet(ended(""))), "/a", "1", "")
 
 
@@ -167,7 +173,7 @@ def test_the_way_to_look_after_an_uncertain_put_with_a_lease(
     monkeypatch.setattr(key_tasks, "_grant_lease", lambda *_: "7")
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(Fleet(LOST)), "/a", "1", "1h")
-    assert caught.value.hint == "to see it: `inv get /a`"
+    assert caught.value.hint == "to check: `inv get /a`"
 
 
 def test_a_document_says_which_keys_had_a_lease(
@@ -242,7 +248,7 @@ def test_a_document_gives_text_back_or_warns(
     assert read_document(path, False)[b"/a"].value == rb"C:\x86\tool"
     assert not said.err
     key_tasks.show_all(run, [KeyValue(b"/a", b"C:\x86", 1)], in_hex=False)
-    assert "1 key with bytes that are no text" in capsys.readouterr().err
+    assert "1 key with binary data" in capsys.readouterr().err
 
 
 TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's own limit
@@ -258,7 +264,7 @@ TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's ow
         ("Error: etcdserver: request is too large", "max-request-bytes"),
         (
             f"{TOO_LARGE}trying to send message larger than max (3145746 vs. 2097152)",
-            "needs etcd 3.6",
+            "require etcd 3.6",
         ),
     ],
 )
@@ -367,7 +373,7 @@ def test_a_key_that_cannot_be_typed_is_no_place_to_go_on_from(
 
 @pytest.mark.parametrize("text", ["/a", "2f6", "0x2f"])
 def test_key_that_is_not_hexadecimal_is_refused(text: str) -> None:
-    with pytest.raises(UsageError, match="no hexadecimal number"):
+    with pytest.raises(UsageError, match="not a sequence of hexadecimal bytes"):
         key_tasks.get(run_of(Fleet(ended(""))), text, in_hex=True)
 
 
@@ -420,7 +426,7 @@ def test_a_script_is_told_how_many_keys_would_be_deleted(
 def test_an_empty_prefix_deletes_nothing(requests: list[tuple[Any, ...]]) -> None:
     run = run_of(Fleet(ended("")))
     run.yes = True
-    with pytest.raises(UsageError, match="every key begins so"):
+    with pytest.raises(UsageError, match="it matches every key"):
         key_tasks.delete(run, "", prefix=True)
     assert requests == []
 
@@ -536,7 +542,7 @@ def test_request_returns_the_answer_of_etcd() -> None:
     ],
 )
 def test_unexpected_output_is_an_error(said: str) -> None:
-    with pytest.raises(OpsError, match="etcdctl ended with 0"):
+    with pytest.raises(OpsError, match="etcdctl exited with code 0"):
         key_tasks.get(run_of(Fleet(CommandResult(0, said, "", 0.0))), "/a")
 
 
@@ -623,7 +629,7 @@ def test_a_new_password_is_not_shown_while_it_is_typed(
         words = ["user", "passwd", "root", "--interactive=false"]
         assert sent == [words, b"secret\n"]
     else:
-        with pytest.raises(UsageError, match="the passwords differ"):
+        with pytest.raises(UsageError, match="the passwords are empty or do not match"):
             etcdctl_task.etcdctl(run)
 
 
@@ -638,5 +644,5 @@ def test_a_survivor_that_waits_for_its_peers_is_no_quorum(
     fake_hosts["etcd01"].program("etcdctl", etcdctl)
     fake_hosts["etcd01"].put("/etc/systemd/system/etcd.service")
     fake_hosts["etcd02"].is_reachable = fake_hosts["etcd03"].is_reachable = False
-    with pytest.raises(OpsError, match=r"no quorum: .* etcd02, etcd03 cannot be"):
+    with pytest.raises(OpsError, match=r"no quorum: .* etcd02, etcd03 could not be"):
         key_tasks.get(fake_hosts.run(), "/a")

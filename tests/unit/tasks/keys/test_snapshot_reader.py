@@ -24,13 +24,13 @@ from tests.unit import snapshots
 def test_a_file_that_is_written_meanwhile(tmp_path: Path) -> None:
     file = snapshots.put(tmp_path / "db", snapshots.content("3.6.16"))
     reading = open_reader(Run(tmp_path / "none"), Source(str(file)))
-    with pytest.raises(OpsError, match="was changed while it was read"), reading:
+    with pytest.raises(OpsError, match="changed while it was being read"), reading:
         os.utime(file, (1, 1))
 
 
 def test_a_compacted_revision(tmp_path: Path) -> None:
     source = Source(str(snapshots.GOLDEN / "deleted-3.7.3.db.gz"), revision=1)
-    with pytest.raises(OpsError, match="has only the revisions"):
+    with pytest.raises(OpsError, match="has only revisions"):
         open_reader(Run(tmp_path / "none"), source).__enter__()
 
 
@@ -39,14 +39,14 @@ def test_no_wrong_secret_opens_a_value(provider: str) -> None:
     """Some of them give aescbc a valid padding."""
     keys = [EncryptionKey(provider, "a", number.to_bytes(32)) for number in range(999)]
     entry = KeyValue(b"/a", keys[0].header + bytes(64), 1)
-    with pytest.raises(OpsError, match="has another secret under that name"):
+    with pytest.raises(OpsError, match="has a different secret under that name"):
         decrypt(entry, keys)
     with pytest.raises(OpsError, match="has no such key"):
         decrypt(entry, [])
 
 
 def test_a_kms_is_named() -> None:
-    with pytest.raises(OpsError, match="provider kms and the key vault, which only"):
+    with pytest.raises(OpsError, match="provider kms and key vault, which only"):
         decrypt(KeyValue(b"/a", b"k8s:enc:kms:v2:vault:\n\x01", 1), [])
 
 

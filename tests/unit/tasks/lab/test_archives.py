@@ -236,7 +236,7 @@ def test_a_failing_tool_is_named(
 def test_a_version_that_nobody_has(machine: Machine) -> None:
     machine.lose("go")
     with pytest.raises(
-        UsageError, match=r"this machine cannot get etcd 3\.6\.1$"
+        UsageError, match=r"etcd 3\.6\.1 is not available on this machine$"
     ) as caught:
         obtain_etcd("3.6.1", machine.said.append)
     assert caught.value.hint.endswith("3.5.16, 3.5.30")
@@ -273,7 +273,7 @@ def test_an_old_one_that_is_here_is_not_enough(machine: Machine) -> None:
 
 def test_nothing_at_all(machine: Machine) -> None:
     machine.lose("go", "apt-get")
-    with pytest.raises(OpsError, match="no etcd at all") as caught:
+    with pytest.raises(OpsError, match="could not get etcd from either") as caught:
         archives.newest(machine.said.append)
     assert "release.archive" in caught.value.hint
 

@@ -17,7 +17,7 @@ NO_RUN: Any = None
 @pytest.mark.parametrize(
     ("processor", "file", "reason"),
     [
-        ("arm64", "Vagrantfile", "for x86_64"),
+        ("arm64", "Vagrantfile", "requires x86_64"),
         ("x86_64", "README.md", "no Vagrantfile"),
         ("x86_64", "Vagrantfile", "only Debian and Ubuntu"),
     ],

@@ -112,7 +112,7 @@ def test_a_lab_keeps_its_engine(computer: Computer) -> None:
     computer.install_engine("docker")
     computer.has_lab("docker")
     assert choose_engine().name == choose_engine("docker").name == "docker"
-    with pytest.raises(Refused, match="docker runs it"):
+    with pytest.raises(Refused, match="it uses docker"):
         choose_engine("podman")
     # its hosts cannot be seen now, so no other engine may say that there are none
     computer.install_stopped("docker")
@@ -160,7 +160,7 @@ def test_a_python_for_another_processor_is_refused(
 ) -> None:
     computer.install_engine(name)
     monkeypatch.setattr(platform, "machine", lambda: "x86_64")
-    with pytest.raises(Refused, match="this Python on amd64"):
+    with pytest.raises(Refused, match="this Python is built for amd64"):
         choose_engine()
 
 

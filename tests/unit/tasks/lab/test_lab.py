@@ -56,10 +56,13 @@ def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
     ("act", "says"),
     [
         (lab_tasks.off, "etcd02 is off; to start it again: inv lab.on etcd02"),
-        (lab_tasks.on, "etcd02 is on and answers"),
+        (lab_tasks.on, "etcd02 is on and responding"),
         (
             lab_tasks.cut,
-            "etcd02 runs without a network; to connect it again: inv lab.heal etcd02",
+            (
+                "etcd02 is running but disconnected from the network; to reconnect it:"
+                " inv lab.heal etcd02"
+            ),
         ),
         (lab_tasks.heal, "etcd02 is connected to the network again"),
     ],
@@ -115,7 +118,7 @@ def test_down(lab: Lab, capsys: pytest.CaptureFixture[str]) -> None:
     assert lab.done == [("down",)]
     assert (
         capsys.readouterr().out
-        == "the hosts are deleted; the image and the folder lab/ stay\n"
+        == "deleted the hosts; the image and the lab/ directory are kept\n"
     )
 
 

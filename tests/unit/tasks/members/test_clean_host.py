@@ -27,7 +27,7 @@ def test_host_of_another_member_is_not_cleaned() -> None:
     foreign = serving("etcd03", running={}, executable="/usr/bin/etcd")
     assert (
         skip_reason(config(), foreign)
-        == "runs an etcd that etcdops did not set up (/usr/bin/etcd)"
+        == "is running an etcd that etcdops did not set up (/usr/bin/etcd)"
     )
 
 
@@ -59,5 +59,5 @@ def test_a_host_that_cannot_be_cleaned_stops_nothing(
         serving("etcd02", paths=paths),
     )
     said = capsys.readouterr().err
-    assert "Read-only file system; so its etcd may still be installed" in said
+    assert "Read-only file system; etcd may still be installed on that host" in said
     assert plain(clean_host.MANUAL_CLEANUP) in said

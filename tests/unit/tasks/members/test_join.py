@@ -197,7 +197,7 @@ def on_release(name: str, version: str) -> HostFacts:
     return runs(name, executable=f"/opt/etcd/{version}/etcd")
 
 
-OTHERS = "{}: runs etcd {}, but config.yaml asks for 3.6.16"
+OTHERS = "{}: runs etcd {}, but config.yaml specifies 3.6.16"
 RELEASES = {
     "an upgrade has brought one further": (("3.7.3", "3.6.16", "3.6.16"), []),
     "and all but one": (("3.7.3", "3.7.3", "3.6.16"), []),
@@ -243,14 +243,14 @@ HOSTS: dict[str, tuple[HostFacts, str]] = {
         ),
         "",
     ),
-    "the new one's": (THERE, "has an address that leads to the new member's own host"),
+    "the new one's": (THERE, "its address now points to the new member's host"),
     "the new one's, before it was known": (
         replace(THERE, identity={}),
-        "has an address that leads to the new member's own host",
+        "its address now points to the new member's host",
     ),
     "a member's, which has started anew": (
         replace(THERE, boot_id="b"),
-        "has an address that leads to the host of 3, a member of the cluster",
+        "its address now points to the host of member 3",
     ),
 }
 
@@ -278,7 +278,7 @@ def test_host_of_another_member_is_not_cleaned_as_that_of_the_replaced_one(
     monkeypatch.setattr(Join, "steps", lambda self, undone: [])
     where = "etcd03 (192.0.2.13)"
     cleaning = [
-        f"{where}  systemctl disable --now etcd, and the timers beside it",
+        f"{where}  systemctl disable --now etcd and its timers",
         f"{where}  set {paths.DATA_DIR} aside",
         f"{where}  remove {paths.IDENTITY}",
     ]
@@ -325,11 +325,11 @@ def test_plan_to_move_a_member(alone: bool) -> None:
     [
         (
             fresh("etcd04", data="files"),
-            "/var/lib/etcd/default.etcd contains files that are not etcd's",
+            "/var/lib/etcd/default.etcd contains files that do not belong to etcd",
         ),
         (
             cut_short("etcd04", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "x"}),
-            "/var/lib/etcd/default.etcd holds data of another cluster",
+            "/var/lib/etcd/default.etcd holds data from a different cluster",
         ),
         (
             cut_short("etcd04", identity={**identity("etcd04"), "cluster": "b"}),
@@ -424,13 +424,13 @@ def test_survey_names_the_members_with_a_quorum_and_the_leader_first() -> None:
 @pytest.mark.parametrize(
     ("answer", "outcome"),
     [
-        (Unreachable("no route"), "no other member says"),
+        (Unreachable("no route"), "no other member reported"),
         # without a quorum, its list may be an old one
-        (view("etcd01", healthy=False), "no other member says"),
-        (view("etcd01", members=None), "no other member says"),
+        (view("etcd01", healthy=False), "no other member reported"),
+        (view("etcd01", members=None), "no other member reported"),
         (
             view("etcd01", members=(*map(plain, NAMES), plain("etcd04"))),
-            "etcd04 is a voter already",
+            "etcd04 is already a voter",
         ),
         (view("etcd01", members=tuple(map(plain, NAMES))), "cleaned"),
         (FULL, "cleaned"),

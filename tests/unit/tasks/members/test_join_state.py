@@ -49,12 +49,12 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
     "its host was another member, which has left": (
         (),
         cut_short("etcd04", identity=identity("etcd09")),
-        JoinState(clean_first="what is left of member etcd09"),
+        JoinState(clean_first="the leftovers of member etcd09"),
     ),
     "its first start was interrupted, and somebody removed it": (
         (),
         cut_short("etcd04"),
-        JoinState(clean_first="the data of an attempt that was interrupted"),
+        JoinState(clean_first="the data from an interrupted attempt"),
     ),
     "added, not started": (
         (unstarted("etcd04", learner=True),),
@@ -71,7 +71,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
         fresh("etcd04"),
         JoinState(
             remove_first=unstarted("etcd04", peer_urls=(HTTP,)),
-            misconfiguration=f"was added at {HTTP} instead of {URL}, and has never started",
+            misconfiguration=f"it was added at {HTTP} instead of {URL} and has never started",
         ),
     ),
     "added, and its start was interrupted": (
@@ -79,7 +79,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
         cut_short("etcd04"),
         JoinState(
             remove_first=unstarted("etcd04", learner=True),
-            clean_first="the data of an attempt that was interrupted",
+            clean_first="the data from an interrupted attempt",
         ),
     ),
     "learner that runs": ((learner(),), serving("etcd04"), JoinState(listed=learner())),
@@ -88,7 +88,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
         cut_short("etcd04"),
         JoinState(
             remove_first=learner(),
-            clean_first="the data of an attempt that was interrupted",
+            clean_first="the data from an interrupted attempt",
         ),
     ),
     "learner that lost its data": (
@@ -99,7 +99,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
     "learner whose host runs as somebody else": (
         (learner(),),
         serving("etcd04", view=view("etcd04", status=status("etcd09"))),
-        JoinState(remove_first=learner(), clean_first="what is left of member etcd04"),
+        JoinState(remove_first=learner(), clean_first="the leftovers of member etcd04"),
     ),
     "promoted already": (
         (member("etcd04"),),
@@ -116,7 +116,7 @@ def test_entry_of_a_new_member(way: str) -> None:
     assert expected.is_voter == (way == "promoted already")
 
 
-ONE = "and etcd adds one member at a time"
+ONE = "and etcd can add only one member at a time"
 WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
     "another learner": (
         (member("etcd05", learner=True),),
@@ -138,21 +138,24 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
         (replace(member("etcd04"), name="old"),),
         "etcd04: 192.0.2.14 is the address of member old",
         (
-            "choose another address; or, to replace old by it:"
-            " `inv replace-member old --with=etcd04`"
+            "choose a different address; or, to replace old with this member: `inv"
+            " replace-member old --with=etcd04`"
         ),
     ),
     "its name is a member's": (
         (member("etcd04", peer_urls=("https://192.0.2.99:2380",)),),
-        "etcd04: the cluster has a member of this name at https://192.0.2.99:2380",
         (
-            "choose another name; or, if its host has a new address:"
-            " `inv move-member etcd04 --address=192.0.2.14`"
+            "etcd04: the cluster already has a member with this name at"
+            " https://192.0.2.99:2380"
+        ),
+        (
+            "choose a different name; or, if its host has a new address: `inv"
+            " move-member etcd04 --address=192.0.2.14`"
         ),
     ),
     "a voter that does not run": (
         (member("etcd04"),),
-        "etcd04: is a voter, but its etcd does not run on this host",
+        "etcd04: is a voter, but its etcd is not running on this host",
         (
             "on the host: `systemctl start etcd`; if its data is lost:"
             " `inv replace-member etcd04`"
@@ -184,14 +187,14 @@ def test_entry_is_refused(wall: str) -> None:
 def test_data_on_a_mount_point_is_refused(data: str) -> None:
     there = cut_short("etcd04", mounted=True, data=data)
     with pytest.raises(
-        Refused, match="is a mount point, so the data in it cannot be moved away"
+        Refused, match="is a mount point, so its data cannot be set aside"
     ):
         find_join_state(config(), THREE, NEW, there)
     with pytest.raises(Refused, match="is a mount point"):
         find_join_state(config(), (*THREE, learner()), NEW, there)
     emptied = fresh("etcd04", mounted=True, identity=identity("etcd04"))
     assert find_join_state(config(), THREE, NEW, emptied) == JoinState(
-        clean_first="what is left of member etcd04"
+        clean_first="the leftovers of member etcd04"
     )
     assert find_join_state(
         config(), (*THREE, learner()), NEW, serving("etcd04", mounted=True)

@@ -83,7 +83,7 @@ def remove(
     done = lambda members: len(members) == 2  # noqa: E731
     return (
         member_list.change(
-            run, NAMES[:2], ("remove", "1"), done, "does not remove etcd03"
+            run, NAMES[:2], ("remove", "1"), done, "could not remove etcd03"
         ),
         said,
         clock,
@@ -138,7 +138,7 @@ def test_temporary_error_is_retried_until_the_time_is_up(
         remove(monkeypatch, cluster)
     assert (
         str(caught.value)
-        == "etcd01: does not remove etcd03: etcdserver: unhealthy cluster"
+        == "etcd01: could not remove etcd03: etcdserver: unhealthy cluster"
     )
     assert cluster.given == pytest.approx(
         member_list.RETRY_TIMEOUT / health_gate.POLL_INTERVAL, abs=2
@@ -158,7 +158,7 @@ def test_change_by_the_last_attempt_counts(monkeypatch: pytest.MonkeyPatch) -> N
 def test_other_error_is_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster("etcdserver: too many learner members in cluster", works=10**6)
     with pytest.raises(
-        HostError, match="etcd01: does not remove etcd03: etcdserver: too many learner"
+        HostError, match="etcd01: could not remove etcd03: etcdserver: too many learner"
     ):
         remove(monkeypatch, cluster)
     assert cluster.given == 1

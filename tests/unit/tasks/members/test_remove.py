@@ -34,8 +34,8 @@ from tests.unit.fleet import Answering, Fleet, ended, run_of
             (1, 2),
             1,
             (
-                "only 1 of the 2 voters that would be left can commit, and 2 must: the"
-                " cluster would stop"
+                "only 1 of the 2 voters that would remain can commit, but a quorum"
+                " needs 2, so the cluster would stop"
             ),
         ),
         (2, (), (1, 2), 2, ""),
@@ -45,8 +45,8 @@ from tests.unit.fleet import Answering, Fleet, ended, run_of
             (1,),
             1,
             (
-                "only 0 of the 1 voter that would be left can commit, and 1 must: the"
-                " cluster would stop"
+                "only 0 of the 1 voter that would remain can commit, but a quorum"
+                " needs 1, so the cluster would stop"
             ),
         ),
         (1, (), (1,), 1, "it is the only voter, and a cluster needs at least one"),
@@ -58,8 +58,8 @@ from tests.unit.fleet import Answering, Fleet, ended, run_of
             (1, 2, 4),
             2,
             (
-                "only 1 of the 2 voters that would be left can commit, and 2 must: the"
-                " cluster would stop"
+                "only 1 of the 2 voters that would remain can commit, but a quorum"
+                " needs 2, so the cluster would stop"
             ),
         ),
         (5, (), (1, 2, 3, 4), 1, ""),
@@ -70,8 +70,8 @@ from tests.unit.fleet import Answering, Fleet, ended, run_of
             (1, 2, 3),
             1,
             (
-                "only 2 of the 4 voters that would be left can commit, and 3 must: the"
-                " cluster would stop"
+                "only 2 of the 4 voters that would remain can commit, but a quorum"
+                " needs 3, so the cluster would stop"
             ),
         ),
     ],
@@ -90,7 +90,7 @@ def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
     refused = pytest.raises(Refused) if words else nullcontext()
     with refused as caught:
         require_removable(survey, healthy, cluster[gone - 1], "gone")
-    assert not caught or caught.value.message == f"must not be removed: {words}"
+    assert not caught or caught.value.message == f"cannot be removed: {words}"
 
 
 def test_member_that_hangs_since_the_question_counts_as_down() -> None:
@@ -100,7 +100,7 @@ def test_member_that_hangs_since_the_question_counts_as_down() -> None:
     require_still_removable(run, survey, member("etcd01"), "etcd01")
     now["etcd03"] = View(False)
     with pytest.raises(
-        Refused, match="etcd01: must not be removed: only 1 of the 2 voters"
+        Refused, match="etcd01: cannot be removed: only 1 of the 2 voters"
     ):
         require_still_removable(run, survey, member("etcd01"), "etcd01")
 
@@ -108,7 +108,8 @@ def test_member_that_hangs_since_the_question_counts_as_down() -> None:
 def test_host_that_does_not_answer_is_not_cleaned() -> None:
     survey = ClusterSurvey(HostResults({"etcd03": Unreachable("no route")}), ())
     assert (
-        _cleanup_skip_reason(config(), survey, "etcd03") == "does not answer (no route)"
+        _cleanup_skip_reason(config(), survey, "etcd03")
+        == "is not responding (no route)"
     )
 
 
@@ -121,7 +122,7 @@ def test_a_member_without_a_name_is_not_passed_over() -> None:
     run: Any = run_of(Fleet(ended("")))
     run._fleet = Answering({name: view(name, members=listed) for name in NAMES})
     with pytest.raises(
-        Refused, match="no member is called etcd04, and one has never started"
+        Refused, match="no member is named etcd04, but one has never started"
     ) as caught:
         remove_member(run, "etcd04")
     assert caught.value.hint == (

@@ -50,7 +50,7 @@ def test_second_lost_member(version: str, healthy: set[int], is_refused: bool) -
     if not is_refused:
         replace._refuse_if_others_are_down(join, REST)
         return
-    words = r"etcd 3\.5\.16 accepts no new member while another one is down: etcd05"
+    words = r"etcd 3\.5\.16 cannot add a member while another is down: etcd05"
     with pytest.raises(Refused, match=words) as caught:
         replace._refuse_if_others_are_down(join, REST)
     order = (
@@ -76,7 +76,7 @@ def test_another_host_has_other_addresses(
     monkeypatch.setattr(
         replace.edit_config, "replace_member", lambda config, old, new: None
     )
-    words = "has more addresses than one" if is_refused else "it is the only member"
+    words = "has several addresses" if is_refused else "it is the only member"
     with pytest.raises(Refused, match=words):
         replace.replace_member(run, "etcd01", "", "192.0.2.99", "")
 
@@ -88,7 +88,7 @@ def test_a_new_member_needs_a_peer_address_if_the_others_have_one() -> None:
         )
     )
     run: Any = SimpleNamespace(names=asked.names, config=asked)
-    with pytest.raises(UsageError, match="etcd02 needs one, too"):
+    with pytest.raises(UsageError, match="etcd02 needs one too"):
         add.add_member(run, "etcd02", "192.0.2.12", "")
 
 

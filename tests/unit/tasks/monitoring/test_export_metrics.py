@@ -28,10 +28,10 @@ CASES = {
     "exporter\tprometheus-node\nexists\tyes\n" + FOLDER: "",
     "exists\tyes\n" + FOLDER: "",  # in a container, and named in config.yaml
     "exporter\tnode_exporter\n" + FOLDER: "/srv/metrics does not exist",
-    "exporter\tnode_exporter\ntextfiles\t": "node-exporter does not run, or reads no files",
-    "textfiles\t": "node-exporter does not run, or reads no files",
+    "exporter\tnode_exporter\ntextfiles\t": "node-exporter is not running, or has no textfile directory",
+    "textfiles\t": "node-exporter is not running, or has no textfile directory",
     "exporter\tnode_exporter\ntextfiles\t/srv/50%n": (
-        "node-exporter reads '/srv/50%n', which no unit of ours can name"
+        "node-exporter reads '/srv/50%n', which etcdops cannot use in a systemd unit"
     ),
 }
 

@@ -234,7 +234,7 @@ def test_files_of_others_are_not_replaced(tmp_path: Path) -> None:
     other = tmp_path / "etc"
     other.mkdir()
     (other / "prometheus.yml").write_text("mine")
-    with pytest.raises(Refused, match="has other files"):
+    with pytest.raises(Refused, match="contains unrelated files"):
         write(str(other))
     assert (other / "prometheus.yml").read_text() == "mine"
     # as a killed run leaves it

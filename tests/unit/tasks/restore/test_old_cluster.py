@@ -34,10 +34,10 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
     [
         # They would serve the old data beside the restored one.
         (without("etcd02", "etcd03", rest=ALONE), "inv recover"),
-        (without("etcd03", rest=ALONE), "take them out of config.yaml"),
-        (without(*NAMES, rest=ALONE), "take them out of config.yaml"),
+        (without("etcd03", rest=ALONE), "remove them from config.yaml"),
+        (without(*NAMES, rest=ALONE), "remove them from config.yaml"),
         # recover would have nothing to recover.
-        (without("etcd02", "etcd03", rest=fresh()), "take them out of config.yaml"),
+        (without("etcd02", "etcd03", rest=fresh()), "remove them from config.yaml"),
         # This cluster can do without them.
         (without("etcd03", rest=serving()), "inv remove-member etcd03"),
     ],
@@ -46,7 +46,7 @@ def test_a_quorum_of_the_old_cluster_is_not_left_out(
     old: OldCluster, advice: str
 ) -> None:
     hint = lost_hosts_hint(config(), old)
-    ways = {"inv recover", "take them out of config.yaml", "inv remove-member etcd03"}
+    ways = {"inv recover", "remove them from config.yaml", "inv remove-member etcd03"}
     assert {way for way in ways if way in hint} == {advice}
 
 

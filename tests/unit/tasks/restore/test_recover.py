@@ -207,7 +207,7 @@ def test_data_that_exceeds_the_quota_is_refused(
     )
     with pytest.raises(Refused, match="nothing was changed") as refused:
         recover.recover(run)
-    assert "etcd would refuse every write" in refused.value.reasons[0].message
+    assert "etcd would reject every write" in refused.value.reasons[0].message
     assert output[-2:] == done
 
 
@@ -243,8 +243,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     run.dry_run = True
     recover.recover(run)
     assert (
-        output.pop()
-        == "etcd01  cancel the recovery that was interrupted; systemctl start etcd"
+        output.pop() == "etcd01  cancel the interrupted recovery; systemctl start etcd"
     )
     run.dry_run = False
     done: list[str] = []
@@ -264,8 +263,8 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     recover.recover(run)
     assert done[0] == "etcd01 ('resume', 'recover')"
     assert output[-1] == (
-        "the recovery that was interrupted is cancelled, and etcd starts on"
-        " etcd01: `inv status`"
+        "the interrupted recovery is canceled, and etcd is starting on etcd01: `inv"
+        " status`"
     )
     assert "stopped" not in output
 
@@ -276,12 +275,15 @@ def test_refused_if_enough_members_have_their_data(
     set_hosts(monkeypatch, reachable(cut_short("etcd01"), cut_short("etcd02")))
     with pytest.raises(Refused) as caught:
         recover.recover(run)
-    words = "etcd01, etcd02 have their data, and 2 of 3 are a quorum: nothing is lost"
+    words = (
+        "nothing is lost: the data is still on etcd01, etcd02, and a quorum needs 2 of"
+        " 3 members"
+    )
     assert [reason.message for reason in caught.value.reasons] == [words]
     assert (
-        "members that config.yaml lacks, such as one that add-member was adding"
-        in caught.value.reasons[0].hint
-    )
+        "members that are missing from config.yaml, perhaps from an interrupted"
+        " add-member"
+    ) in caught.value.reasons[0].hint
 
 
 def damaged(
@@ -302,11 +304,11 @@ def test_damaged_data_is_set_aside_and_not_used(
     monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
     recover.recover(run)
     assert questions == [
-        "Give up the data of etcd01, the data of etcd02 and make a new cluster"
+        "Abandon the data of etcd01, the data of etcd02 and create a new cluster"
         " etcd-cluster from the data of etcd03"
     ]
     why = (
-        "its data is damaged (failed to open database: invalid database), and will be"
+        "its data is damaged (failed to open database: invalid database) and will be"
         " set aside"
     )
     assert output[:3] == [
@@ -327,10 +329,10 @@ def test_refused_if_etcd_may_start_once_another_cause_is_corrected(
     (reason,) = caught.value.reasons
     assert (
         reason.message
-        == "etcd does not start on etcd01 (no space left on device), etcd02 (no space"
-        " left on device), and the data there may be good"
+        == "etcd fails to start on etcd01 (no space left on device), etcd02 (no space"
+        " left on device), but the data there may be intact"
     )
-    assert "correct the cause, then `inv start`" in reason.hint
+    assert "fix the cause, then `inv start`" in reason.hint
 
 
 def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(
@@ -375,7 +377,7 @@ def test_new_addresses_are_no_loss(
     questions: list[str] = []
     monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
     recover.recover(run)
-    what = "Make a new cluster etcd-cluster from the data of etcd01, etcd02, etcd03"
+    what = "Create a new cluster etcd-cluster from the data of etcd01, etcd02, etcd03"
     assert questions == [what]
     assert output[:3] == [
         "survivors with data: etcd01, etcd02, etcd03; needed for a quorum: 2",

@@ -140,7 +140,7 @@ SEALED = RestoreState(swapped=(ID,), sealed=(ID,))
 BLOCKED = RestoreState(swapped=(ID,), blocked_by=ID)
 FINISHED = [
     f"{ID} set aside on {list(NAMES)}",
-    f"restore {ID} was interrupted in its last step, and is complete now",
+    f"restore {ID} was interrupted in its last step and is now complete",
 ]
 SUCCEEDED = {
     "sealed": dict.fromkeys(NAMES, SEALED),
@@ -201,7 +201,9 @@ def test_member_that_another_restore_keeps_down_is_not_restored(
 def test_another_snapshot_is_only_restored_by_the_next_command(
     restore_again: Callable[..., None], output: list[str], case: str
 ) -> None:
-    with pytest.raises(Refused, match="asked is another snapshot") as caught:
+    with pytest.raises(
+        Refused, match="asked was not restored, .* used a different snapshot"
+    ) as caught:
         restore_again(SUCCEEDED[case], sha="ffffffff")
     assert output == FINISHED
     assert caught.value.hint.startswith("to restore it, run the same command again")
@@ -222,9 +224,8 @@ def test_recorded_restore_is_kept_if_a_member_is_slow(
         restore_again(SUCCEEDED["recorded"], unhealthy="etcd03: starts")
     assert output == []
     assert (
-        f"run this again to complete restore {ID}; or `inv restore-undo`"
-        in caught.value.hint
-    )
+        f"run the same command again to complete restore {ID}; or `inv restore-undo`"
+    ) in caught.value.hint
 
 
 NOT_SUCCEEDED = {
@@ -276,7 +277,7 @@ def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
     run._fleet = Answering({})
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(restore.old_cluster, "read", lambda run: old)
-    with pytest.raises(UsageError, match="--at=10m means a later time now"):
+    with pytest.raises(UsageError, match="--at=10m now refers to a later time"):
         restore.restore(run, None, **USUAL | {"at": "10m"})
 
 
@@ -362,8 +363,8 @@ def test_undo_starts_the_other_members_if_a_host_fails(
         "etcd03: No space left on device"
     ]
     assert caught.value.hint.startswith(
-        "etcd01, etcd02: the old data is back, and etcd was started; correct the"
-        " error, then finish with `inv restore-undo`"
+        "etcd01, etcd02: the old data is back, and etcd was started; fix the error,"
+        " then finish with `inv restore-undo`"
     )
 
 
@@ -390,7 +391,7 @@ def test_message_if_a_restore_fails_before_the_cluster_is_stopped(
     monkeypatch.setattr(restore.DataSwap, "plan", plan)
     with pytest.raises(Started):
         restore_again(dict.fromkeys(NAMES, state), passes_check=True)
-    assert output == ["the new files are deleted again; nothing was restored"]
+    assert output == ["deleted the staged files; nothing was restored"]
 
 
 @pytest.mark.parametrize(
@@ -541,7 +542,7 @@ def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
 ) -> None:
     chosen(5, 4, ("a", 50))
     assert (
-        "warning: that is on timeline a, which is not the present"
+        "warning: that point is on timeline a, which is not the current one"
         in capsys.readouterr().err
     )
 
@@ -549,7 +550,7 @@ def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
 def test_without_a_log_the_users_are_said_to_stay(chosen: Any, capsys: Any) -> None:
     chosen(5, 99)
     said = capsys.readouterr().err
-    assert "warning: only the keys go back; users, roles" in said
+    assert "warning: only the keys are reverted; users, roles" in said
     assert "-rescue.db in store" in said  # before the cluster drops that history
 
 

@@ -76,7 +76,7 @@ def test_too_many_keys_for_the_memory_are_refused(
     monkeypatch.setattr(historical_keys, "MAX_SIZE", 20)
     again = [at("/a", "0123456789")] * 5
     assert len(live_keys(again)) == 1
-    with pytest.raises(UsageError, match="these keys and their values have more than"):
+    with pytest.raises(UsageError, match="these keys and their values exceed"):
         live_keys([*again, at("/b", "0123456789")])
 
 
@@ -203,10 +203,10 @@ def test_only_missing_keys_are_written(
     said = capsys.readouterr()
     assert said.out == "1 key restored\n"
     assert (
-        "latest has 4 keys: 1 missing now, 1 with another value now, 1 the same, 1 with"
-        " a lease" in said.err
+        "latest has 4 keys: 1 missing, 1 with a different value, 1 unchanged, 1 with a"
+        " lease" in said.err
     )
-    assert "--overwrite writes that of " in said.err
+    assert "use --overwrite to restore the values from " in said.err
     assert {key: pair.value for key, pair in cluster.keys.items()} == {
         b"/a": b"1",
         b"/b": b"new",
@@ -220,8 +220,8 @@ def test_only_missing_keys_are_written(
     said = capsys.readouterr()
     assert said.out == "1 key restored\nnothing to do\n"
     assert (
-        "if keys are missing, they were deleted before that; to take them from"
-        " elsewhere, add --snapshot" in said.err
+        "any keys that are still missing were deleted earlier; to use a different"
+        " source, add --snapshot" in said.err
     )
 
 
@@ -233,7 +233,7 @@ def test_keys_are_as_they_were_right_before_they_were_deleted(
     cluster = Cluster(before=before)
     restore(monkeypatch, cluster, [at("/price", "10")])
     said = capsys.readouterr()
-    assert "revision 7 (right before they were deleted) has 2 keys" in said.err
+    assert "revision 7 (just before they were deleted) has 2 keys" in said.err
     assert {key: pair.value for key, pair in cluster.keys.items()} == {
         b"/new": b"5",
         b"/price": b"99",
@@ -335,11 +335,16 @@ def test_keys_that_change_in_the_meantime_are_kept(
     monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     cluster = Cluster(meanwhile=[at("/5", "an application's", 50)])
-    with pytest.raises(OpsError, match="not complete: 9 keys written") as raised:
+    with pytest.raises(
+        OpsError, match="the restore is incomplete: 9 keys written"
+    ) as raised:
         restore(monkeypatch, cluster, [at(f"/{number}", "old") for number in range(10)])
     assert not capsys.readouterr().out
     (reason,) = raised.value.reasons
-    assert reason.message == "1 key changed in the meantime: kept; the first is /5"
+    assert (
+        reason.message
+        == "skipped 1 key that changed during the restore; the first is /5"
+    )
     assert [pair.value for pair in cluster.keys.values()].count(b"old") == 9
     assert cluster.keys[b"/5"].value == b"an application's"
 
@@ -348,7 +353,7 @@ def test_a_backup_without_such_keys_is_an_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with pytest.raises(
-        OpsError, match="latest has no key that begins with /"
+        OpsError, match="latest has no key that starts with /"
     ) as caught:
         restore(monkeypatch, Cluster(), [])
     assert "inv snapshot.list" in caught.value.hint
@@ -362,7 +367,7 @@ def test_the_command_for_what_was_deleted_before_the_backup(
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
     run = run_of(Fleet(ended("")))
     run.config = snapshots.config(tmp_path)
-    with pytest.raises(OpsError, match="has no key that begins with") as caught:
+    with pytest.raises(OpsError, match="has no key that starts with") as caught:
         call(run, "/registry/pods/default/pod-29", str(path))
     assert caught.value.hint.endswith(
         f"`inv restore-keys /registry/pods/default/pod-29 --snapshot={path}"
@@ -372,7 +377,7 @@ def test_the_command_for_what_was_deleted_before_the_backup(
 
 @pytest.mark.parametrize("revision", ["0", "-1", "latest", "4711x", "٣"])
 def test_revision_that_is_none_never_means_the_newest_backup(revision: str) -> None:
-    with pytest.raises(UsageError, match="--revision is the number of a revision"):
+    with pytest.raises(UsageError, match="--revision must be a revision number"):
         call(run_of(Fleet(ended(""))), revision=revision)
 
 
@@ -389,7 +394,7 @@ def test_only_the_key_itself(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flag", "message"), {"at": "is a time", "to": "--to is empty"}.items()
+    ("flag", "message"), {"at": "must be a time", "to": "--to is empty"}.items()
 )
 def test_an_empty_flag_is_not_one_that_was_left_out(flag: str, message: str) -> None:
     """As of a script whose variable is not set: the present keys would be written, and
@@ -425,7 +430,7 @@ def test_keys_from_a_document(tmp_path: Path) -> None:
         ('[{"key": "/a", "value": 5}]', "is not the output of get"),
         ('[{"key": "/a", "value": "\udcfc"}]', "is not the output of get"),
         ("key: x", "is not the output of get"),
-        (r'[{"key": "/a", "value": "\\xff"}]', "bytes that are no text"),
+        (r'[{"key": "/a", "value": "\\xff"}]', "may contain binary data"),
     ],
 )
 def test_a_document_that_cannot_be_restored(
@@ -439,7 +444,7 @@ def test_a_document_that_cannot_be_restored(
 
 def test_a_document_has_no_other_moment() -> None:
     """The values of its own moment would be written."""
-    with pytest.raises(UsageError, match="the keys of one point in time only"):
+    with pytest.raises(UsageError, match="the keys from a single point in time"):
         call(run_of(Fleet(ended(""))), snapshot="app.json", revision="5")
 
 
@@ -451,6 +456,6 @@ def test_a_folder_is_answered_with_the_file_in_it(
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
     run = run_of(Fleet(ended("")))
     run.config = snapshots.config(tmp_path)
-    with pytest.raises(UsageError, match="is a folder") as caught:
+    with pytest.raises(UsageError, match="is a directory") as caught:
         call(run, "/", str(tmp_path))
-    assert caught.value.hint == f"name the file in it, such as {path}"
+    assert caught.value.hint == f"pass a file in it, such as {path}"

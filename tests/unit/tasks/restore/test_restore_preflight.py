@@ -56,25 +56,25 @@ def test_snapshot_of_the_same_minor_or_the_one_before_fits(
         (
             "3.7.3",
             "3.6.16",
-            "etcd 3.7.3, newer than 3.6.16",
+            "etcd 3.7.3, and the older etcd 3.6.16 may not be able to read it",
             "set cluster.version to a 3.7 release",
         ),
         (
             "3.6.16",
             "3.4.23",
-            "etcd 3.6.16, newer than 3.4.23",
+            "etcd 3.6.16, and the older etcd 3.4.23 may not be able to read it",
             "set cluster.version to a 3.6 release",
         ),
         (
             "3.4.23",
             "3.6.16",
-            "too old for 3.6.16, which can read data of 3.5 or newer",
+            "too old: etcd 3.6.16 requires data from 3.5 or newer",
             "set cluster.version to 3.5.x",
         ),
         (
             "3.5.30",
             "3.7.3",
-            "too old for 3.7.3, which can read data of 3.6 or newer",
+            "too old: etcd 3.7.3 requires data from 3.6 or newer",
             "set cluster.version to 3.6.x",
         ),
     ],
@@ -89,11 +89,11 @@ def test_snapshot_of_another_minor_is_refused(
 
 def test_snapshot_of_another_cluster_needs_its_name() -> None:
     (reason,) = reasons("3.6.16", of("3.6.16", "prod"))
-    assert "the snapshot is of the cluster prod, not of etcd-cluster" in reason
+    assert "the snapshot is from cluster prod, not etcd-cluster" in reason
     assert "--of-cluster=prod" in reason
     assert reasons("3.6.16", of("3.6.16", "prod"), "prod") == []
     (reason,) = reasons("3.6.16", of("3.6.16"), "prod")
-    assert "of the cluster etcd-cluster, not of prod" in reason
+    assert "from cluster etcd-cluster, not prod" in reason
     assert len(reasons("3.4.23", of("3.6.16", "prod"))) == 2  # every reason at once
 
 
@@ -108,7 +108,7 @@ def test_version_without_a_manifest_is_read_from_the_database(
     assert reasons(name, None, snapshot=info(name)) == []
     if name != "3.4.23":
         (reason,) = reasons("3.4.23", None, snapshot=info(name))
-        assert f"the snapshot is of etcd {agreed}" in reason
+        assert f"the snapshot is from etcd {agreed}" in reason
 
 
 def test_a_release_that_we_do_not_know_needs_a_newer_etcdops() -> None:
@@ -138,7 +138,9 @@ def test_snapshot_that_exceeds_the_quota_is_refused(
     config = build.config(settings=settings)
     large = replace(info(), size=size)
     (reason,) = restore_preflight.incompatible_snapshot(config, large, None, "")
-    assert f"the data has {format_size(size)}, and with a quota of " in reason.message
+    assert (
+        f"the data takes up {format_size(size)}, so with a quota of " in reason.message
+    )
     assert (
         reason.hint
         == "set quota-backend-bytes under cluster.settings in config.yaml, for example"
@@ -173,5 +175,5 @@ def test_mount_point_cannot_be_renamed() -> None:
         run_of(*NAMES), OldCluster(facts)
     )
     assert [str(reason) for reason in reasons] == [
-        "etcd02: /var/lib/etcd/default.etcd is a mount point, and cannot be renamed"
+        "etcd02: /var/lib/etcd/default.etcd is a mount point and cannot be renamed"
     ]

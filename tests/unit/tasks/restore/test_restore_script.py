@@ -227,8 +227,8 @@ def test_only_the_member_itself_counts_as_running_etcd(
             [
                 "`inv restore-undo`",
                 (
-                    "if it was a recovery, or a host is lost for good, repeat:"
-                    " `inv recover`"
+                    "if it was a recovery, or a host is permanently lost, repeat: `inv"
+                    " recover`"
                 ),
             ],
         ),

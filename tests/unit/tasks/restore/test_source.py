@@ -63,9 +63,9 @@ def test_latest_is_never_a_file(run: Run) -> None:
 @pytest.mark.parametrize(
     ("word", "revision", "message"),
     [
-        ("", None, "'' names no backup"),
-        ("", "7", "'' names no backup"),
-        ("10m", "7", "exclude each other"),
+        ("", None, "'' is not a backup name"),
+        ("", "7", "'' is not a backup name"),
+        ("10m", "7", "are mutually exclusive"),
         ("~nobody-of-this-name/a.db", None, "is not a valid file name"),
     ],
 )

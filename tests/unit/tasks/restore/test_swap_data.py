@@ -58,7 +58,7 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     monkeypatch.setattr(Run, "reconnect", lambda run: None)
     monkeypatch.setattr(swap_data, "start_members", start_members)
     monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: new)
-    monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, look: new)
+    monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, poll: new)
     monkeypatch.setattr(
         swap_data.compare_data, "query_member_data", lambda *_: SimpleNamespace(hash=1)
     )
@@ -102,7 +102,9 @@ def test_old_data_is_put_back_if_the_new_cluster_fails(
         *on_each("undo"),
         f"start {','.join(sorted(NAMES, key=lambda name: name == 'etcd01'))}",
     ]
-    assert caught.value.hint == "the old data is back, and the old cluster (c1) serves"
+    assert (
+        caught.value.hint == "the old data is back, and the old cluster (c1) is serving"
+    )
 
 
 def test_old_data_gets_time_by_its_size(
@@ -129,7 +131,8 @@ def test_members_that_still_run_in_the_old_cluster_are_an_error(swap: DataSwap) 
     )
     with pytest.raises(
         OpsError,
-        match=r"nothing was restored: the members still run in the old cluster \(c2\)",
+        match=r"nothing was restored: the members are still running in the old cluster"
+        r" \(c2\)",
     ):
         replace(swap, old=OldCluster(old)).start_new_cluster()
 

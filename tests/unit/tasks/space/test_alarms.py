@@ -166,7 +166,7 @@ def test_recover_is_refused_if_a_member_has_a_quorum(
     )
     hosts = recover.OldCluster(facts)
     (finding,) = recover.quorum_not_lost(run_of(dict.fromkeys(NAMES)), hosts)
-    assert finding.message == "etcd02 can commit: the cluster has its quorum"
+    assert finding.message == "the cluster still has a quorum: etcd02 can commit"
     facts["etcd02"] = serving("etcd02", view=DOWN)
     assert not [*recover.quorum_not_lost(run_of(dict.fromkeys(NAMES)), hosts)]
 
@@ -234,11 +234,11 @@ def test_lost_member_can_be_removed_while_the_quota_is_full() -> None:
     survey = survey_cluster(full)
     assert survey.healthy_ids == {1, 2}
     assert survey.others("etcd03") == ["etcd01", "etcd02"]
-    with pytest.raises(Refused, match="no other member can commit"):
+    with pytest.raises(Refused, match="no other member has a quorum"):
         survey_cluster(lambda name: DOWN)
 
 
-OTHERS = "the alarm CORRUPT is raised; of the members other than etcd03,"
+OTHERS = "a CORRUPT alarm is active; among the members other than etcd03,"
 DIFFER = {
     "the one that goes, which is stopped": ({"e1": 7, "e2": 7, "e3": None}, ""),
     "nobody any more": ({"e1": 7, "e2": 7, "e3": 7}, ""),
@@ -252,13 +252,13 @@ DIFFER = {
     ),
     "one does not tell": (
         {"e1": 7, "e2": None, "e3": None},
-        f"{OTHERS} etcd02 gave no",
+        f"{OTHERS} etcd02 reported no",
     ),
     "the one that goes, which serves": (
         {"e1": 7, "e2": 7, "e3": 8},
         (
-            "etcd03: the alarm CORRUPT is raised, and this member serves other data"
-            " than etcd01, etcd02"
+            "etcd03: a CORRUPT alarm is active, and this member's data differs from"
+            " the data on etcd01, etcd02"
         ),
     ),
 }
@@ -346,7 +346,7 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
 
     lost = (
         "`inv start`; if etcd03 is lost, first `inv replace-member etcd03`; or, to"
-        " continue with one copy of the data fewer: `inv remove-member etcd03`"
+        " continue with one less copy of the data: `inv remove-member etcd03`"
     )
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": serving("etcd02"), "etcd03": AWAY})
@@ -395,11 +395,11 @@ def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
         # a follower, as ever
         assert create.snapshot_cluster(run, views, Path("x")) == taken
         assert (
-            "the alarm CORRUPT is raised, and is also in the backup, which has the"
-            " data of " in run.ui.said[0]
+            "the CORRUPT alarm is raised and will be in the backup, which has the data"
+            " from " in run.ui.said[0]
         )
     else:
-        with pytest.raises(Unhealthy, match="no majority has the same data"):
+        with pytest.raises(Unhealthy, match="no majority of members has the same data"):
             create.snapshot_cluster(run, views, Path("x"))
 
 
@@ -472,7 +472,7 @@ def test_a_restore_goes_on_without_a_last_snapshot(
     run.warn_and_continue = lambda *words: left.append(words)
     restore.save_last_snapshot(backups, state)
     ((warning, to_do),) = left
-    assert warning.startswith("no last snapshot: etcd02: no room")
+    assert warning.startswith("could not save a final snapshot: etcd02: no room")
     assert "--set-aside" in to_do.hint
     # it is taken once more where the old data had to be put back first
     assert not path.exists()

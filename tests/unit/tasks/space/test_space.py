@@ -51,19 +51,25 @@ COMPARED = {
     "one of three": (
         holding(7, 7, 8),
         Comparison(9, (E1, E2), (E3,)),
-        "etcd03 holds other data than etcd01, etcd02, the majority, at revision 9",
+        (
+            "etcd03 holds different data from the majority (etcd01, etcd02) at"
+            " revision 9"
+        ),
     ),
     "the first of three": (
         holding(8, 7, 7),
         Comparison(9, (E2, E3), (E1,)),
-        "etcd01 holds other data than etcd02, etcd03, the majority, at revision 9",
+        (
+            "etcd01 holds different data from the majority (etcd02, etcd03) at"
+            " revision 9"
+        ),
     ),
     "two of five": (
         holding(7, 8, 7, 9, 7),
         Comparison(9, (E1, E3, E5), (E2, E4)),
         (
-            "etcd02, etcd04 hold other data than etcd01, etcd03, etcd05, the majority,"
-            " at revision 9"
+            "etcd02, etcd04 hold different data from the majority (etcd01, etcd03,"
+            " etcd05) at revision 9"
         ),
     ),
     "each its own": (
@@ -95,17 +101,17 @@ COMPARED = {
     "one away, and two agree": (
         holding(7, 7, AWAY),
         Comparison(9, (E1, E2), (), (E3,)),
-        "etcd03 gave no hash of its data at revision 9",
+        "etcd03 reported no data hash at revision 9",
     ),
     "one silent": (
         holding(7, None, 7),
         Comparison(9, (E1, E3), (), (E2,)),
-        "etcd02 gave no hash of its data at revision 9",
+        "etcd02 reported no data hash at revision 9",
     ),
     "all silent": (
         holding(None, AWAY),
         Comparison(9, silent=(E1, E2)),
-        "etcd01, etcd02 gave no hash of its data at revision 9",
+        "etcd01, etcd02 reported no data hash at revision 9",
     ),
     "a hash of zero is one": (holding(0, 0, 0), Comparison(9, (E1, E2, E3)), ""),
 }
@@ -170,7 +176,7 @@ def test_database_near_its_quota_is_too_full() -> None:
         "etcd03": DatabaseSize(1000 * MIB, 0, 0, 0),
     }
     assert members_near_quota(sizes) == {
-        "etcd02": "takes 96.0 MiB of its quota of 100.0 MiB"
+        "etcd02": "uses 96.0 MiB of its 100.0 MiB quota"
     }
 
 
@@ -195,13 +201,13 @@ def test_an_alarm_about_different_data_never_ends_unnoticed() -> None:
         0, "memberID:1 alarm:NOSPACE\nmemberID:2 alarm:CORRUPT\n", "", 0.0
     )
     host = SimpleNamespace(run_with_credentials=lambda script, **_: ended)
-    with pytest.raises(HostError, match="CORRUPT was raised at the same moment"):
+    with pytest.raises(HostError, match="CORRUPT alarm was raised at the same moment"):
         _disarm_nospace(host)
 
 
 @pytest.mark.parametrize(
     ("used", "words"),
-    [(79, ""), (92, "the keys themselves take 92 % of the quota; to find the largest")],
+    [(79, ""), (92, "the keys alone use 92 % of the quota; to find the largest")],
 )
 def test_keys_that_nearly_fill_the_quota_are_named(used: int, words: str) -> None:
     sizes = {

@@ -121,14 +121,14 @@ def test_status_names_why_the_pod_ends(host: FakeHost, capsys: Any) -> None:
         f"{LOGS}/3.log", line(10, level="panic", msg="x", error="invalid database")
     )
     said = inv(capsys, "status").err
-    assert "its data is damaged (x: invalid database); docs/kubernetes.md" in said
+    assert "its data is damaged (x: invalid database); see docs/kubernetes.md" in said
     host.put(f"{LOGS}/4.log", line(11, level="fatal", msg="no such flag"))
     said = inv(capsys, "status").err
-    assert "does not start: no such flag; inv logs etcd01 --errors" in said
+    assert "fails to start: no such flag; inv logs etcd01 --errors" in said
     for number in (3, 4):  # from before a restore has put the manifest back
         os.utime(host.path(f"{LOGS}/{number}.log"), (0, 0))
     host.put("/etc/kubernetes/manifests/etcd.yaml")
-    assert "does not answer" in inv(capsys, "status").err
+    assert "is not responding" in inv(capsys, "status").err
 
 
 def test_no_advice_names_a_refused_task() -> None:

@@ -146,24 +146,27 @@ NO_QUORUM = View(healthy=False, error="context deadline exceeded")
         (
             [view("etcd01"), view("etcd02"), AWAY],
             None,
-            "prod serves, but is not healthy: 2 of 3 members, etcd 3.7.4, no backup yet",
+            (
+                "prod is serving but unhealthy: 2 of 3 members, etcd 3.7.4, no backup"
+                " yet"
+            ),
         ),
         (
             [NO_QUORUM] * 3,
             None,
-            "prod is down: nobody can write: 0 of 3 members, no backup yet",
+            "prod is down and cannot accept writes: 0 of 3 members, no backup yet",
         ),
         (
             [View(healthy=False, error="Active Alarm(s): NOSPACE")] * 3,
             timedelta(hours=2),
-            "prod refuses all writes, because its quota is full: 0 of 3 members, last"
+            "prod rejects all writes because its quota is full: 0 of 3 members, last"
             " backup 2 h ago",
         ),
-        ([AWAY] * 3, None, "prod does not answer: 0 of 3 members, no backup yet"),
+        ([AWAY] * 3, None, "prod is not responding: 0 of 3 members, no backup yet"),
         (
             [silent(is_new=True), silent(), silent()],
             None,
-            "prod is down: nobody can write: 0 of 3 members, no backup yet",
+            "prod is down and cannot accept writes: 0 of 3 members, no backup yet",
         ),
         (
             [silent(is_new=True)] * 3,
@@ -218,7 +221,7 @@ def test_a_new_folder_learns_of_the_last_backup_from_the_store(
         status.status(fake_hosts.run(snapshots.config(tmp_path)))
     shown = capsys.readouterr().out
     assert "last backup 5 h ago" in shown
-    assert f"a restore brings back revision {backup.revision} of " in shown
+    assert f"a restore would recover revision {backup.revision} from " in shown
     assert "would be lost" not in shown
 
 

@@ -134,8 +134,8 @@ def test_old_release_is_not_put_back_if_the_cluster_may_have_the_new_version(
     error, done = given_up(UP, others)
     assert done == ["stop", "start"]
     assert (
-        str(error) == "etcd01: did not come back with etcd 3.6.16: broken; "
-        "the cluster version is 3.6, or may be: etcd 3.5.35 is not put back"
+        str(error) == "etcd01: did not come back with etcd 3.6.16: broken; the cluster"
+        " version may already be 3.6: not rolling back to etcd 3.5.35"
     )
     assert "systemctl start etcd" in error.hint
 
@@ -144,7 +144,7 @@ def test_old_release_is_not_put_back_if_the_member_cannot_be_stopped(
     given_up: Any,
 ) -> None:
     error, done = given_up(UP, OLD, stops=False)
-    assert "is not put back" in str(error)
+    assert "not rolling back to etcd 3.5.35" in str(error)
     assert "put back" not in done
 
 
@@ -167,7 +167,7 @@ def test_old_release_is_put_back_if_it_can_start(
 ) -> None:
     error, done = given_up(change, logs, rest)
     assert done == [*first, "put back"]
-    assert f"it is back to etcd {change.start}" in str(error)
+    assert f"rolled back to etcd {change.start}" in str(error)
 
 
 def test_members_that_have_the_new_release_do_not_keep_the_old_cluster_version(
@@ -347,7 +347,7 @@ def test_restart_error_has_the_hint_of_its_cause(
 def test_failed_rollback_is_reported(given_up: Any) -> None:
     error, _ = given_up(UP, OLD, back=MUTE)
     assert str(error).endswith(
-        "; and putting it back to etcd 3.5.35 failed: cannot be reached"
+        "; the rollback to etcd 3.5.35 also failed: cannot be reached"
     )
 
 
@@ -356,10 +356,13 @@ def test_failed_rollback_is_reported(given_up: Any) -> None:
     [
         (
             view(LAST, status=status(LAST, version=UP.end)),
-            "not healthy after the restart of etcd01: etcd02: no route; etcd03 not",
+            (
+                "the cluster is not healthy after restarting etcd01: etcd02: no route;"
+                " etcd03 not"
+            ),
         ),
         (view(LAST, status=status(LAST, version=UP.start)), "given up"),
-        (View(error="etcd does not answer"), "given up"),
+        (View(error="etcd is not responding"), "given up"),
         (MUTE, "given up"),
     ],
     ids=["runs", "runs the old one", "does not commit", "cannot be asked"],
@@ -395,8 +398,8 @@ def test_member_is_put_back_only_if_it_does_not_serve_with_the_new_release(
         (
             Unhealthy("etcd03: no route"),
             (
-                "5 not healthy after the restart of etcd02: etcd03: no route; etcd01"
-                " not changed"
+                "5 the cluster is not healthy after restarting etcd02: etcd03: no"
+                " route; etcd01 not changed"
             ),
         ),
         (

@@ -105,7 +105,7 @@ def test_member_that_is_down_with_the_new_release_is_an_error(again: Any) -> Non
 
 
 def test_member_that_is_not_healthy_is_an_error(again: Any) -> None:
-    with pytest.raises(Unhealthy, match="etcd02: etcd does not answer"):
+    with pytest.raises(Unhealthy, match="etcd02: etcd is not responding"):
         again(three(serving), {**WELL, "etcd02": View()})
 
 
@@ -143,7 +143,9 @@ def test_the_next_release_is_named_with_all_later_ones(capsys: Any) -> None:
 def test_after_the_newest_patch_only_newer_releases_are_named(
     running: str, minors: list[str]
 ) -> None:
-    with pytest.raises(UsageError, match=f"no release of .* after {running}") as caught:
+    with pytest.raises(
+        UsageError, match=f"knows of no .* release after {running}"
+    ) as caught:
         next_release(running, [running])
     assert re.findall(r"\d[\d.]+", caught.value.hint) == [
         LATEST_PATCHES[one] for one in minors
@@ -207,7 +209,7 @@ def test_refusal_at_a_later_step_says_which_release_all_members_run(
     if at:
         assert (
             caught.value.message
-            == "all members run 3.6.16 now, and the next step was refused: etcd01:"
+            == "all members now run 3.6.16, but the next step was refused: etcd01:"
             " unknown flag"
         )
         assert caught.value.hint == "mend it"
@@ -237,7 +239,7 @@ def test_dry_run_has_the_changes_of_every_step(
     document = json.loads(capsys.readouterr().out)
     assert [hop["to"] for hop in document["hops"]] == ["3.6.16", "3.7.3"]
     lines = [line for line in document["plan"] if line.startswith(("etcd02", "here"))]
-    assert "to begin a new WAL" in lines.pop(1)
+    assert "to start a new WAL" in lines.pop(1)
     assert lines[1] == "etcd02  /opt/etcd/current -> 3.6.16  (pointed to 3.5.35)"
     assert "(compaction-batch-limit 500, " in lines[2]
     assert lines[5:] == [
@@ -245,7 +247,7 @@ def test_dry_run_has_the_changes_of_every_step(
         "here  config.yaml: cluster.version 3.6.16",
         "etcd02  /opt/etcd/3.7.3/  (new)",
         "here  inv backup",
-        "etcd02  systemctl restart etcd  (to begin a new WAL, if it has an old one)",
+        ("etcd02  systemctl restart etcd  (to start a new WAL, if it has an old one)"),
         "etcd02  /opt/etcd/current -> 3.7.3  (pointed to 3.6.16)",
         "etcd02  /etc/etcd/etcd.conf  (changed)",
         "etcd02  /etc/systemd/system/etcd.service  (changed)",
@@ -285,7 +287,7 @@ def test_every_release_on_the_way_is_named(
 def test_an_upgrade_that_has_begun_is_finished_or_taken_back(again: Any) -> None:
     """A restore with a backup from before it would lose writes."""
     ahead = serving("etcd01", executable="/opt/etcd/3.7.3/etcd")
-    with pytest.raises(Refused, match=r"some members run 3\.7\.3 already") as caught:
+    with pytest.raises(Refused, match=r"some members already run 3\.7\.3") as caught:
         again(three(serving, ahead), WELL)
     assert caught.value.hint == "`inv upgrade --to=3.7.3`; or `inv downgrade`"
 

@@ -97,8 +97,11 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
         look(cluster=sized(1800, 1740), done={"space": NOW - HOUR, "drill": NOW}),
         {},
     ),
-    "no backup": (look(backups=[]), {"backup": "there is none yet"}),
-    "an old backup": (look(backups=[at(22)]), {"backup": "the newest is 22 h old"}),
+    "no backup": (look(backups=[]), {"backup": "there is no backup yet"}),
+    "an old backup": (
+        look(backups=[at(22)]),
+        {"backup": "the newest backup is 22 h old"},
+    ),
     "a backup that the next run makes": (look(backups=[at(20)]), {}),
     "a backup on a host": (
         look(
@@ -123,11 +126,11 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
     ),
     "no drill for long": (
         look(done={"drill": NOW - 31 * 24 * HOUR}),
-        {"drill": "the last one was 31 d ago"},
+        {"drill": "the last test restore was 31 d ago"},
     ),
     "no drill without the secret key": (
         look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={}),
-        {"drill-key": "it is the first one by upkeep on this machine"},
+        {"drill-key": "upkeep has not run a test restore on this machine yet"},
     ),
     "old data that nobody wants to lose": (
         look(old_data={"x": NOW - 999 * 24 * HOUR}),
@@ -213,7 +216,7 @@ def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_o
         )
         known = {"hosts": HostResults({"etcd01": host})}
         reminded = look(cluster=known, done={"expiring": NOW - HOUR})
-        with pytest.raises(Unhealthy, match=f"etcd01: {path} ends on 2026-12-"):
+        with pytest.raises(Unhealthy, match=f"etcd01: {path} expires on 2026-12-"):
             due_jobs.expiring_due(reminded)
         renewed = [FileAction("members/etcd01/server.pem", "renew", "days left: 18")]
         assert (
@@ -246,7 +249,7 @@ def full(
     )
 
 
-KEYS_FILL_IT = f"{STILL_FULL}, so the alarm NOSPACE stays; delete some keys"
+KEYS_FILL_IT = f"{STILL_FULL}, so the NOSPACE alarm remains; delete some keys"
 
 
 def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_fill_the_quota() -> (
@@ -269,7 +272,7 @@ def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_f
     ids=["a day later", "some are deleted", "the quota is larger", "another error"],
 )
 def test_space_is_made_if_that_may_help(state: UpkeepState) -> None:
-    assert due_jobs.space_due(state) == "the alarm NOSPACE is raised"
+    assert due_jobs.space_due(state) == "active alarm: NOSPACE"
 
 
 def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypatch):
@@ -291,7 +294,7 @@ def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypa
 def test_clocks_that_were_ahead_put_off_no_job() -> None:
     state = look(done={"drill": NOW + timedelta(days=365)})
     assert not state.was_done("drill", within=HOUR)
-    assert drill_due(state, "drill") == "the last one is dated in the future"
+    assert drill_due(state, "drill") == "the last test restore is dated in the future"
 
 
 def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
@@ -307,14 +310,17 @@ def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
 def test_what_upkeep_has_left_is_said_once() -> None:
     failed = {
         "scrub": "error: a.db is damaged; delete it; then inv upkeep",
-        "follower": "error: it does not run: the WAL archive ends 70 s ago; start it",
+        "follower": (
+            "error: backup --follow is not archiving: the newest archived WAL is 70 s"
+            " old; start it"
+        ),
     }
     last = UpkeepRecord(began=NOW, ended=NOW, exit_code=5, failed=failed)
-    behind = Reason("the WAL archive ends 3 min ago")
+    behind = Reason("the newest archived WAL is 3 min old")
     (left,) = last.reasons(NOW, [behind])
     assert left.text == (
-        "the last upkeep left scrub to you: a.db is damaged; delete it; then"
-        " `inv upkeep`"
+        "the upkeep job scrub needs attention: a.db is damaged; delete it; then `inv"
+        " upkeep`"
     )
     assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]
 

@@ -53,7 +53,7 @@ def test_command_gets_a_failure_only_and_as_text(
     assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [
         ("mail", SHOWN)
     ]
-    assert tell("fail", command="exit 3") == ["notify.command ended with exit code 3"]
+    assert tell("fail", command="exit 3") == ["notify.command failed with exit code 3"]
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_service_that_fails_is_a_warning(
     monkeypatch.setattr(urllib.request, "urlopen", answer)
     monkeypatch.setattr(notify, "HTTP_TIMEOUT", 1.0)
     assert tell("fail", url=f"{URL}/{service}") == [
-        f"notify.url was not reached: {problem}"
+        f"could not reach notify.url: {problem}"
     ]
 
 
@@ -119,7 +119,7 @@ def test_the_warning_is_the_same_if_the_socket_times_out_first(monkeypatch) -> N
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     with socket.create_server(("127.0.0.1", 0)) as silent:
         warnings = tell("fail", url=f"http://127.0.0.1:{silent.getsockname()[1]}/key")
-    assert warnings == ["notify.url was not reached: no answer within 1 s"]
+    assert warnings == ["could not reach notify.url: no answer within 1 s"]
 
 
 @pytest.fixture
@@ -144,7 +144,7 @@ def test_a_url_outside_of_the_configuration(
     assert (tmp_path / "mail").read_text() == SHOWN
     store(f'{URL}"')
     (invalid,) = tell("fail", url=where)
-    assert "no valid URL" in invalid
+    assert "does not contain a valid URL" in invalid
     assert "SECRET" not in invalid
     store(f"{URL}/{{job}}\r\n")
     assert tell("fail", url=where) == []

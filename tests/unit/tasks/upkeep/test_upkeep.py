@@ -58,13 +58,13 @@ def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) ->
     )
     run: Any = SimpleNamespace(dry_run=False, config=config(), connect=connect)
     errors = [
-        UsageError("etcd wants a password for root"),
+        UsageError("etcd requires a password for root"),
         Refused("config.yaml was changed", kind="config-changed"),
     ]
     for _ in range(2):
         with pytest.raises(OpsError):
             upkeep.upkeep(run)
-    assert told == [("fail", "etcd wants a password for root")]
+    assert told == [("fail", "etcd requires a password for root")]
 
 
 def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -> None:

@@ -113,8 +113,8 @@ def test_since_a_revision_or_a_time(
     ("since", "message"),
     [
         ("2026-11-22 15:00", "a.db ends at 2026-11-22 14:40:00 .*, before that time"),
-        ("38", "a.db has not reached revision 38, only 36"),
-        ("1798259417", "a.db has not reached revision 1798259417, only 36"),
+        ("38", "a.db has only reached revision 36, not 38"),
+        ("1798259417", "a.db has only reached revision 36, not 1798259417"),
     ],
 )
 def test_a_backup_cannot_tell_what_happened_after_it(
@@ -138,7 +138,7 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
     )
     assert older_backup_hint(seen, backups[2:]) == ""
     assert older_backup_hint(replace(seen, after=0), backups) == ""
-    looked = "looked at all changes after revision 50"
+    looked = "examined all changes after revision 50"
     assert describe_span(seen, AtRevision(51), "more") == looked
     said = describe_span(seen, AtRevision(40), "more")
     assert said.startswith(f"{looked}, since 2026-11-22 14:40:00 ")
@@ -146,7 +146,7 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
 
 
 def test_since_that_is_no_time(tmp_path: Path, capsys: Any) -> None:
-    with pytest.raises(UsageError, match="--since is a time, not 'noon'"):
+    with pytest.raises(UsageError, match="--since must be a time, not 'noon'"):
         show(tmp_path, capsys, since="noon")
 
 

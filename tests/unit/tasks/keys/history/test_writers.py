@@ -63,9 +63,9 @@ def test_what_a_change_says() -> None:
     assert str(Writer("application", "shop", "etcd02")) == "shop through etcd02"
     assert (
         str(Writer("gateway", "etcd01", ""))
-        == "somebody with the certificate of etcd01"
+        == "a client with the certificate of etcd01"
     )
-    assert str(Writer("lease", "", "etcd02")) == "the end of a lease"
+    assert str(Writer("lease", "", "etcd02")) == "a lease ending"
     assert str(UNKNOWN) == "an unknown client"
 
 
