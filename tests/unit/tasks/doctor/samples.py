@@ -1,4 +1,4 @@
-"""Certificates and metrics of members, as `doctor` reads them."""
+"""Sample member certificates and metrics for the `doctor` tests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def leaf(
     end: timedelta = 300 * DAY,
     at: str = "",
 ) -> str:
-    """A certificate (PEM) of one of the members, valid from and to so long from now."""
+    """Return a member's PEM certificate; ``start`` and ``end`` are relative to NOW."""
     authority = CA.create("ca", "ecdsa-p256", 9999 * DAY, NOW - 1000 * DAY)
     request = LeafRequest("server", name, (at or address(name),))
     return authority.issue(
@@ -30,7 +30,7 @@ GOOD = {name: leaf(name) for name in NAMES}
 
 
 def histogram(**counts: int) -> float:
-    """How long 99 of 100 events took. ``ms8=5``: five events that took up to 8 ms."""
+    """Return the p99 of a histogram. ``ms8=5`` means five events of up to 8 ms."""
     total, buckets = 0, []
     for name, count in counts.items():
         total += count

@@ -1,5 +1,4 @@
-"""The state of a host as doctor reads it, its metrics, and the keys of the JSON
-documents."""
+"""Parsing of host reports and metrics for `doctor`, and its JSON fields."""
 
 from __future__ import annotations
 
@@ -33,15 +32,14 @@ JSON = Path(__file__).resolve().parents[4] / "docs" / "json.md"
 
 
 def answer(*rows: str) -> HostInspection:
-    """Parse rows whose fields are separated by spaces; '_' stands for a space in a
-    field."""
+    """Parse rows of space-separated fields; '_' stands for a space within a field."""
     return parse(
         Report("\n".join(row.replace(" ", "\t").replace("_", " ") for row in rows)),
         fresh(),
     )
 
 
-def test_answer_of_a_host_is_parsed() -> None:
+def test_host_report_is_parsed() -> None:
     host = answer(
         "hostname etcd01",
         "account etcd:x:9:9::/:/bin/sh",
@@ -56,7 +54,7 @@ def test_answer_of_a_host_is_parsed() -> None:
     ]
 
 
-def test_empty_fields_of_an_answer_are_accepted() -> None:
+def test_empty_report_fields_are_accepted() -> None:
     host = answer("hostname h", "account ", "restarts ", "filesystem ")
     assert host == HostInspection(**vars(fresh()), hostname="h")
 
@@ -91,7 +89,7 @@ def test_empty_fields_of_an_answer_are_accepted() -> None:
             "h:_/dev/tcp/a/1:_No_such_file_or_directory",
             Connection("unseen", "No such file or directory"),
         ),
-        # the cause is not a firewall
+        # A failed name lookup is not caused by a firewall.
         (
             1,
             "bash:_line_1:_etcd02.example:_Name_or_service_not_known",
@@ -99,7 +97,7 @@ def test_empty_fields_of_an_answer_are_accepted() -> None:
         ),
     ],
 )
-def test_result_of_a_connection_attempt(
+def test_connection_attempt_is_classified(
     code: int, said: str, reach: Connection
 ) -> None:
     assert answer(f"reach etcd02 2380 {code} {said}").connections == {
@@ -112,11 +110,11 @@ def test_result_of_a_connection_attempt(
     [
         ("2500", Connection("open", seconds=0.0025)),
         ("2500_lost", Connection("lossy", seconds=0.0025)),
-        ("0", Connection("open")),  # bash 4 has no clock that is exact enough
-        ("", Connection("open")),  # etcd does not answer, or bash is missing
+        ("0", Connection("open")),  # bash 4 has no precise clock
+        ("", Connection("open")),  # no response from etcd, or no bash
     ],
 )
-def test_large_packets(exchange: str, reach: Connection) -> None:
+def test_large_packet_exchange_is_parsed(exchange: str, reach: Connection) -> None:
     tried = answer("reach etcd02 2380 0 ", f"exchange etcd02 2380 {exchange}")
     assert tried.connections == {("etcd02", 2380): reach}
 
@@ -142,7 +140,7 @@ process_start_time_seconds 1.7953e+09
 
 def test_metrics_are_parsed() -> None:
     metrics = etcd_metrics.parse_metrics(TEXT, 1_795_300_060.0)
-    # those to both peers are enough to tell
+    # The round trips to both peers add up to enough samples.
     assert metrics.p99 == {"wal fsync": 0.002, "round trip to its peers": 0.0001}
     assert (metrics.leader_changes, metrics.uptime) == (3, 60)
     assert (metrics.open_files, metrics.max_files) == (25, 65536)
@@ -158,12 +156,14 @@ def test_metrics_are_parsed() -> None:
     [
         (((1.0, 50), (2.0, 100), (float("inf"), 100)), 1.98),
         (((1.0, 100), (2.0, 100), (float("inf"), 100)), 0.99),
-        (((1.0, 50), (float("inf"), 100)), 1.0),  # no more is known of it
+        (((1.0, 50), (float("inf"), 100)), 1.0),  # the last bucket has no bound
         (((1.0, MIN_SAMPLES - 1), (float("inf"), MIN_SAMPLES - 1)), None),
         ((), None),
     ],
 )
-def test_p99_of_a_histogram(buckets: Any, value: float | None) -> None:
+def test_p99_is_interpolated_from_histogram_buckets(
+    buckets: Any, value: float | None
+) -> None:
     expected = value if value is None else pytest.approx(value)
     assert etcd_metrics.percentile_99(buckets) == expected
 
@@ -194,7 +194,7 @@ def test_p99_of_a_histogram(buckets: Any, value: float | None) -> None:
         ("3.8.0-alpha.0", []),
     ],
 )
-def test_known_bugs_of_a_release_name_the_fixed_one(
+def test_known_bugs_name_the_release_with_the_fix(
     version: str, fixed: list[str]
 ) -> None:
     assert [flaw.fixed_in for flaw in known_bugs(version)] == fixed
@@ -203,7 +203,9 @@ def test_known_bugs_of_a_release_name_the_fixed_one(
 @pytest.mark.parametrize(
     ("version", "accepts"), [("3.5.31", True), ("3.5.32", False), ("3.6.13", False)]
 )
-def test_a_bug_of_a_setting_counts_only_with_it(version: str, accepts: bool) -> None:
+def test_setting_specific_bug_applies_only_with_that_setting(
+    version: str, accepts: bool
+) -> None:
     bugs = {bug.what for bug in known_bugs(version, {"listen-client-http-urls": ""})}
     assert (ACCEPTS_REVOKED in bugs) is accepts
     assert ACCEPTS_REVOKED not in {bug.what for bug in known_bugs(version)}
@@ -216,7 +218,7 @@ def documented(section: str) -> str:
 @pytest.mark.parametrize(
     "step", [doctor.doctor, check_hosts.check], ids=["doctor", "check"]
 )
-def test_every_key_of_json_is_documented(
+def test_every_json_field_is_documented(
     step: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     facts = serving("etcd01")
@@ -259,10 +261,10 @@ def test_every_key_of_json_is_documented(
     assert [name for name in sorted(names) if f"`{name}`" not in text] == []
 
 
-def test_as_many_errors_are_counted_as_the_table_shows(
+def test_error_count_matches_the_table_rows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """One line says that nothing is deployed on three hosts."""
+    """A single row reports that nothing is deployed on three hosts."""
     fleet = Answering({name: examined(fresh(name)) for name in NAMES})
     run: Any = SimpleNamespace(
         now=Clock().now,

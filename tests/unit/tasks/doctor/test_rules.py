@@ -1,5 +1,4 @@
-"""What each rule of doctor and check finds, in the words that the operator reads, and
-that it finds nothing else."""
+"""The exact findings of each `doctor` and `check` rule, as the operator sees them."""
 
 from __future__ import annotations
 
@@ -109,8 +108,10 @@ def without_last_backup():
 
 
 def host(facts: HostFacts, **known: Any) -> HostInspection:
-    """A host on which nothing is wrong; if a member runs there, it serves its
-    certificates and metrics."""
+    """Return a host without problems.
+
+    If a member runs on it, the member serves its certificates and metrics.
+    """
     name = facts.name
     usual: dict[str, Any] = {
         "hostname": name,
@@ -140,7 +141,7 @@ def host(facts: HostFacts, **known: Any) -> HostInspection:
 
 
 def healthy(name: str, **known: Any) -> HostFacts:
-    """A member that runs, with all that the rules look at."""
+    """Return a running member with all the facts that the rules inspect."""
     return serving(
         name, **{"paths": CURRENT, "ca_files": {paths.CLIENT_CA: AUTHORITY}, **known}
     )
@@ -151,7 +152,7 @@ def cluster(
     config: Config = USUAL,
     **known: Any,
 ) -> Inspection:
-    """Three healthy members; ``others`` replace those of the same name."""
+    """Return three healthy members; ``others`` replace members by name."""
     states: dict[str, HostInspection | OpsError] = {
         name: host(healthy(name)) for name in NAMES
     }
@@ -171,7 +172,7 @@ def cluster(
 
 
 def hosts(*others: HostInspection | HostFacts | HostError, **known: Any) -> Inspection:
-    """Three new hosts; ``others`` replace those of the same name."""
+    """Return three new hosts; ``others`` replace hosts by name."""
     return cluster(*(host(fresh(name)) for name in NAMES), *others, **known)
 
 
@@ -216,19 +217,19 @@ def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
     )
 
 
-def test_what_is_not_known_yet_is_not_ok() -> None:
+def test_undetermined_result_is_not_shown_as_ok() -> None:
     (result,) = apply({"disk": lambda _: iter([NotKnownYet("too early")])}, cluster())
     assert result.lines == [("unseen", "disk", "too early")]
 
 
-def test_a_slow_answer_is_not_taken_for_a_clock_that_differs() -> None:
+def test_slow_response_is_not_mistaken_for_clock_skew() -> None:
     fast = [healthy(name, clock=(-0.1, 0.1)) for name in NAMES[1:]]
     checkup = cluster(healthy(NAMES[0], clock=(-1.0, 5.0)), *fast)
     (result,) = apply({"clock": DOCTOR_RULES["clock"]}, checkup)
     assert result.lines == [("ok", "clock", "at most 6000 ms apart")]
 
 
-def test_doctor_finds_only_that_etcd_does_not_run_on_new_hosts() -> None:
+def test_only_the_service_rule_fails_on_new_hosts() -> None:
     ill = {result.rule for result in apply(DOCTOR_RULES, hosts()) if result.findings}
     assert ill == {"service"}
     unseen = {
@@ -240,9 +241,8 @@ def test_doctor_finds_only_that_etcd_does_not_run_on_new_hosts() -> None:
 
 
 @pytest.mark.parametrize("version", ["", "3.7.0-rc.1"])
-def test_etcd_of_the_distribution_is_found_and_nothing_else(version: str) -> None:
-    """Debian's package starts one as soon as it is installed: plain http, and no
-    setting in its environment."""
+def test_distribution_etcd_is_reported_without_spurious_findings(version: str) -> None:
+    """Debian's package starts etcd on installation, with plain HTTP and defaults."""
     own = {
         "unit": replace(ACTIVE, fragment="/lib/systemd/system/etcd.service"),
         "executable": "/usr/bin/etcd",
@@ -267,7 +267,7 @@ def test_etcd_of_the_distribution_is_found_and_nothing_else(version: str) -> Non
         assert findings["release"] == findings["pki"] == ()
 
 
-def test_only_one_rule_reports_hosts_that_do_not_answer() -> None:
+def test_only_one_rule_reports_unreachable_hosts() -> None:
     away = [HostError("no route", hint="is it up?", host=name) for name in NAMES]
     for rules in (DOCTOR_RULES, CHECK_RULES):
         results = apply(rules, cluster(*away))
@@ -287,7 +287,7 @@ def test_only_one_rule_reports_hosts_that_do_not_answer() -> None:
         } == {""}
 
 
-def test_a_file_that_changes_the_unit_is_named() -> None:
+def test_unit_drop_in_is_reported() -> None:
     path = "/etc/systemd/system/etcd.service.d/override.conf"
     fact = healthy("etcd02", unit=replace(ACTIVE, drop_ins=(path,)))
     results = {
@@ -299,7 +299,7 @@ def test_a_file_that_changes_the_unit_is_named() -> None:
 
 
 def with_metrics(**known: Any) -> Inspection:
-    """A cluster whose second member has these metrics."""
+    """Return a cluster in which etcd02 has the given metrics."""
     return cluster(host(healthy("etcd02"), metrics=replace(FIGURES, **known)))
 
 
@@ -334,7 +334,7 @@ def shown(served: HandshakeResult) -> Inspection:
 
 
 def linked(others: Mapping[tuple[str, str], Connection]) -> Inspection:
-    """Three members that reach each other in 2 ms, but for these connections."""
+    """Return three members with 2 ms connections, except for those in ``others``."""
     usual = Connection("open", seconds=0.002)
     return cluster(
         *(
@@ -352,19 +352,19 @@ def linked(others: Mapping[tuple[str, str], Connection]) -> Inspection:
 
 
 def connecting(port: int, *result: str) -> HostInspection:
-    """A new host with this result of its attempt to reach the first member."""
+    """Return a new host whose attempt to connect to etcd01 had ``result``."""
     return host(fresh("etcd02"), connections={("etcd01", port): Connection(*result)})
 
 
 def wanting(pki: MemberPki | None = None, **known: Any) -> Inspection:
-    """A cluster of which the desired state of the second member is known."""
+    """Return a cluster in which the desired state of etcd02 is known."""
     facts = healthy("etcd02", **known)
     want = DesiredHost(config(), config().member("etcd02"), facts, TOKEN, pki)
     return cluster(facts, desired={"etcd02": want})
 
 
 def scheduled(name: str, armed: str = "active") -> HostFacts:
-    """A member whose schedule was made three days ago and has not made any backup."""
+    """Return a member whose three-day-old schedule has not produced a backup."""
     head = f"now={int(NOW.timestamp())}\nsince={int((NOW - 3 * DAY).timestamp())}\nevery=21600\nfuture="
     text = f"{head}\ntimer={armed}\nservice=inactive"
     return healthy(
@@ -404,7 +404,7 @@ OTHER_PAIR = leaf("etcd02", -100 * DAY, 100 * DAY)
 
 FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     # hosts
-    "host away": (
+    "unreachable host": (
         "hosts",
         cluster(AWAY),
         ["error etcd03: 192.0.2.13:22: no answer within 10 s; is the host up?"],
@@ -480,7 +480,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " in WSL: sudo hwclock --hctosys"
         ],
     ),
-    "a disk for the log that is nearly full": (
+    "nearly full WAL disk": (
         "room",
         hosts(
             host(
@@ -508,7 +508,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " (nfs); etcd needs a local disk: mount one at /var/lib/etcd"
         ],
     ),
-    "firewall before the peer port": (
+    "firewall blocks the peer port": (
         "reach",
         hosts(connecting(2380, "blocked", "no response within 2 s")),
         [
@@ -518,7 +518,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " --dport 2380 -j ACCEPT)"
         ],
     ),
-    "firewall before the client port": (
+    "firewall blocks the client port": (
         "reach",
         hosts(connecting(2379, "blocked", "No route to host")),
         [
@@ -572,7 +572,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         linked(dict.fromkeys(permutations(NAMES, 2), Connection("open", seconds=0.4))),
         [],
     ),
-    "a host that is away is not behind a firewall": (
+    "an unreachable host is not blamed on a firewall": (
         "reach",
         cluster(
             host(
@@ -636,7 +636,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " 2380 -j ACCEPT)"
         ],
     ),
-    "restore cut short": (
+    "interrupted restore": (
         "data",
         cluster(interrupted(healthy("etcd02"), "20260820T1")),
         [
@@ -654,7 +654,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " etcd02"
         ],
     ),
-    "a bad release is told once": ("data", hosts(config=config("3.5.1")), []),
+    "a bad release is reported once": ("data", hosts(config=config("3.5.1")), []),
     "kubeadm reset": (
         "data",
         cluster(
@@ -724,7 +724,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(healthy("etcd02", view=View(False, error="context deadline exceeded"))),
         [f"error etcd02: context deadline exceeded; {JOURNAL}"],
     ),
-    "an alarm is no illness of a member": (
+    "an alarm is not a service failure": (
         "service",
         cluster(
             healthy(
@@ -734,7 +734,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [],
     ),
-    "authentication is on, and we are nobody": (
+    "authentication is on, but no user is set": (
         "service",
         cluster(
             host(
@@ -756,7 +756,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ],
     ),
     "crashed once": ("service", cluster(host(healthy("etcd02"), restarts=1)), []),
-    "a log is deleted under its member": (
+    "WAL deleted under a running member": (
         "restart",
         cluster(
             healthy("etcd02", next_start=RestartState(data_dir=DATA, lost=("log",)))
@@ -790,7 +790,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(stopped("etcd02", unit=UnitFact())),
         ["warning etcd02: etcd does not start at boot: its unit is missing; inv start"],
     ),
-    "no unit where nothing is": ("boot", hosts(), []),
+    "no unit on new hosts": ("boot", hosts(), []),
     "lists differ": (
         "membership",
         cluster(
@@ -1046,7 +1046,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " issue 13766, fixed in 3.5.3); set cluster.version to a newer release"
         ],
     ),
-    "end of a line": (
+    "end of support": (
         "release",
         cluster(
             *on_all(
@@ -1060,7 +1060,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " see the upgrade path: inv upgrade --to=RELEASE --plan"
         ],
     ),
-    "release that cannot be had": (
+    "unavailable release": (
         "check release",
         hosts(
             release_errors=[
@@ -1114,8 +1114,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             f" writes; {SPACE}"
         ],
     ),
-    # figures
-    "slow log": (
+    # metrics
+    "slow WAL": (
         "disk",
         with_metrics(p99={"wal fsync": histogram(ms8=900, ms32=100)}),
         [
@@ -1123,7 +1123,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " at most 10 ms); " + FASTER
         ],
     ),
-    "very slow log": (
+    "very slow WAL": (
         "disk",
         with_metrics(p99={"wal fsync": histogram(ms8=900, ms1024=100)}),
         [
@@ -1164,7 +1164,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         ["warning etcd02: a has no effect: b; c"],
     ),
-    "a client that tries again and again": (
+    "a client that keeps retrying": (
         "rejected",
         cluster(*on_all(rejecting(PLAIN_HTTP))),
         [
@@ -1173,7 +1173,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " client's endpoints"
         ],
     ),
-    "a client that was mended": (
+    "a client that was fixed": (
         "rejected",
         cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="?", last=NOW - DAY / 144)))),
         [
@@ -1181,12 +1181,12 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " that client's TLS settings: docs/etcd-errors.md#tls-fails"
         ],
     ),
-    "too few to tell": (
+    "too few samples": (
         "disk",
         with_metrics(p99={"wal fsync": histogram(ms1024=99)}),
         [],
     ),
-    "no figures": (
+    "no metrics": (
         "disk",
         cluster(host(healthy("etcd02"), metrics=None, metrics_error="x")),
         [
@@ -1230,12 +1230,12 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ],
     ),
     # certificates
-    "ended": (
+    "expired": (
         "certificates",
         on_disk(ENDED),
         [f"error etcd02: /etc/etcd/ssl/peer.pem expired on 2026-08-19; {RENEW}"],
     ),
-    "ends soon": (
+    "expires soon": (
         "certificates",
         on_disk(SOON),
         [
@@ -1243,7 +1243,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             f" 20; {RENEW}"
         ],
     ),
-    "ends soon, and kubeadm renews it": (
+    "expires soon, and kubeadm renews it": (
         "certificates",
         cluster(
             healthy(
@@ -1257,7 +1257,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             f" days left: 20; {runtime.KubeadmPods.change_hint}"
         ],
     ),
-    "begins later": (
+    "not valid yet": (
         "certificates",
         on_disk(LATER),
         [
@@ -1295,7 +1295,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             f" {RENEW}"
         ],
     ),
-    "CA ends soon": (
+    "CA expires soon": (
         "certificates",
         cluster(healthy("etcd02", ca_files={paths.PEER_CA: OLD})),
         [
@@ -1303,7 +1303,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " 2027-01-17, days left: 150; " + REPLACE
         ],
     ),
-    "another one is served": (
+    "a different certificate is served": (
         "served",
         shown(HandshakeResult(OTHER_PAIR)),
         [
@@ -1312,7 +1312,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " 100; " + READ
         ],
     ),
-    "one that has ended is served": (
+    "an expired certificate is served": (
         "served",
         shown(HandshakeResult(ENDED)),
         [
@@ -1409,7 +1409,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " becomes 0600; to correct it: inv distribute"
         ],
     ),
-    "a certificate of an application ends": (
+    "an application certificate expires": (
         "clients",
         cluster(
             client_items={
@@ -1475,7 +1475,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="open /etc/etcd/ssl/a")))),
         [],
     ),
-    "a replaced host knocks at the peer port": (
+    "a replaced host connects to the peer port": (
         "rejected",
         cluster(rejecting(replace(PLAIN_HTTP, is_at_peer_port=True))("etcd01")),
         [
@@ -1534,7 +1534,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " finish it: inv rotate-certs"
         ],
     ),
-    "nothing is made yet": (
+    "no certificates yet": (
         "pki",
         hosts(
             pki_items=[
@@ -1555,7 +1555,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(newest_backup=snapshots.manifest(taken=NOW - 3 * DAY)),
         ["warning -: the newest backup in backups is 3 d old; " + MAKE_ONE],
     ),
-    "store away": (
+    "unreachable store": (
         "backup",
         cluster(store_error=HostError("no route", hint="is it up?")),
         ["warning -: could not read the backup store: no route; is it up?"],
@@ -1586,7 +1586,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " etcdops; to install the current one: inv snapshot.schedule"
         ],
     ),
-    "backups that tell nobody": (
+    "backups without notifications": (
         "backup",
         cluster(
             healthy(
@@ -1666,7 +1666,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " restore etcd03"
         ],
     ),
-    "nobody has decided where the folder is kept": (
+    "include_folder is not set": (
         "folder",
         cluster(stored={"a backup": None}),
         [
@@ -1677,12 +1677,14 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " change"
         ],
     ),
-    "no backup of nothing": ("backup", hosts(newest_backup=None), []),
+    "no backup without a cluster": ("backup", hosts(newest_backup=None), []),
 }
 
 
 @pytest.mark.parametrize(("rule", "seen", "expected"), FOUND.values(), ids=FOUND.keys())
-def test_rule_finds(rule: str, seen: Inspection, expected: list[str]) -> None:
+def test_rule_reports_exactly_the_expected_findings(
+    rule: str, seen: Inspection, expected: list[str]
+) -> None:
     assert said(rule, seen) == [plain(line) for line in expected]
 
 
@@ -1693,7 +1695,7 @@ def test_every_rule_has_a_case() -> None:
     assert tried | {"config"} >= {*DOCTOR_RULES, *CHECK_RULES}
 
 
-def test_difference_from_config_yaml_is_found() -> None:
+def test_drift_from_config_yaml_is_reported() -> None:
     (line,) = said("config", wanting())
     assert line.startswith(
         "warning etcd02: differs from config.yaml: /opt/etcd/  (new), "
@@ -1701,11 +1703,11 @@ def test_difference_from_config_yaml_is_found() -> None:
     assert line.endswith(
         " more; inv deploy; to see all changes first: inv deploy --dry-run"
     )
-    # boot says that
+    # A disabled unit is reported by the boot rule instead.
     assert said("config", wanting(unit=replace(ACTIVE, enabled="disabled"))) == [line]
 
 
-def test_finding_of_two_rules_is_shown_once() -> None:
+def test_finding_shared_by_two_rules_is_shown_once() -> None:
     one = Finding("error", "x", "etcd01", "y")
     rules: dict[str, Rule] = {
         "first": lambda _: iter((one, one, "well")),

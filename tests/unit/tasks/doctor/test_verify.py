@@ -1,4 +1,4 @@
-"""verify: what its checks need."""
+"""Requirements of the checks that `inv verify` runs."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
 from etcdops.tasks.doctor import verify
 
 
-def test_the_checks_need_no_password_of_etcd(
+def test_checks_need_no_etcd_password(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever has typed it for `inv verify` cannot type it again, because pytest reads
-    no standard input."""
+    """The password cannot be typed again, because pytest does not read stdin."""
     file = tmp_path / "config.yaml"
     file.write_text(
         "cluster: {name: lab, version: 3.6.16}\nmembers: [{name: m1, address:"

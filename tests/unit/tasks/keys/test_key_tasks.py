@@ -85,7 +85,7 @@ def test_error_says_that_a_write_may_have_happened(
     assert caught.value.exit_code == code
 
 
-def test_the_way_to_look_after_an_uncertain_write_can_be_typed() -> None:
+def test_uncertain_write_hint_uses_hex_only_if_needed() -> None:
     def hint(write: Callable[[Run], None]) -> str:
         with pytest.raises(OpsError) as caught:
             write(run_of(Fleet(LOST)))
@@ -101,7 +101,7 @@ def test_the_way_to_look_after_an_uncertain_write_can_be_typed() -> None:
     )
 
 
-def test_error_of_a_write_without_a_quorum_has_no_log() -> None:
+def test_timed_out_write_error_omits_the_etcdctl_log() -> None:
     said = ssh.CommandKilled(
         "stopped, because it took longer than 30 s",
         '{"level":"warn"}\n{"level":"warn"}\n',
@@ -130,7 +130,9 @@ AWAY = Unreachable("no answer within 10 s", host="etcd01")
     ],
     ids=["no space", "permission", "no host answers"],
 )
-def test_error_of_a_write_that_has_not_happened(fleet: Fleet, code: int) -> None:
+def test_definite_write_failure_is_not_reported_as_uncertain(
+    fleet: Fleet, code: int
+) -> None:
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(fleet), "/a", "1")
     assert "may or may not" not in str(caught.value)
@@ -140,7 +142,7 @@ def test_error_of_a_write_that_has_not_happened(fleet: Fleet, code: int) -> None
 @pytest.mark.parametrize(
     ("text", "warned"), [(b"secret\n", True), (b"secret", False), (b"a\nb\n", False)]
 )
-def test_put_says_that_a_line_break_is_part_of_the_value(
+def test_put_warns_about_a_trailing_newline(
     text: bytes,
     warned: bool,
     monkeypatch: pytest.MonkeyPatch,
@@ -155,19 +157,19 @@ def test_put_says_that_a_line_break_is_part_of_the_value(
 def test_put_shows_the_key_as_it_was_written(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Messages of ours say where docs/ is, but this is the user's own text."""
+    """Paths in docs/ are rewritten in messages, but not in the user's own text."""
     monkeypatch.setattr(KeyClient, "send", lambda *_: {"header": {"revision": 5}})
     key_tasks.put(run_of(Fleet(ended(""))), "docs/night.md", "1")
     assert capsys.readouterr().out == "docs/night.md set at revision 5\n"
 
 
-def test_an_empty_time_never_means_for_ever() -> None:
-    """As of a script whose variable is not set."""
+def test_empty_ttl_is_a_usage_error() -> None:
+    """An unset variable in a script must not create a key that never expires."""
     with pytest.raises(UsageError, match="--ttl must be a duration"):
         key_tasks.put(run_of(Fleet(ended(""))), "/a", "1", "")
 
 
-def test_the_way_to_look_after_an_uncertain_put_with_a_lease(
+def test_uncertain_put_with_a_lease_hints_at_get(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(key_tasks, "_grant_lease", lambda *_: "7")
@@ -176,10 +178,10 @@ def test_the_way_to_look_after_an_uncertain_put_with_a_lease(
     assert caught.value.hint == "to check: `inv get /a`"
 
 
-def test_a_document_says_which_keys_had_a_lease(
+def test_json_output_marks_keys_with_a_lease(
     monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
-    """restore-keys would write them without one, and they would stay for ever."""
+    """Otherwise, restore-keys would write them as keys that never expire."""
     stored = [KeyValue(b"/a", b"1", 5), KeyValue(b"/leader", b"me", 6, lease=77)]
     monkeypatch.setattr(KeyClient, "read", lambda *_: iter(stored))
     run = run_of(Fleet(ended("")))
@@ -195,7 +197,7 @@ def test_a_document_says_which_keys_had_a_lease(
 def test_watch_ends_with_the_connection(
     monkeypatch: pytest.MonkeyPatch, prefix: str
 ) -> None:
-    """Also if the prefix is a word of etcdctl."""
+    """The prefix must not be mistaken for an etcdctl subcommand."""
     scripts: list[str] = []
 
     def run_etcdctl(*_: Any, script: str, **__: Any) -> Any:
@@ -232,12 +234,12 @@ def test_watch_escapes_only_for_a_terminal(
 
 
 @pytest.mark.parametrize("get", [key_tasks.get, key_tasks.get_all])
-def test_a_negative_revision_is_not_the_present(get: Callable[..., None]) -> None:
+def test_negative_revision_is_a_usage_error(get: Callable[..., None]) -> None:
     with pytest.raises(UsageError, match="such as 4711, not -1"):
         get(run_of(Fleet(ended(""))), "/a", -1)
 
 
-def test_a_document_gives_text_back_or_warns(
+def test_json_output_round_trips_text_and_warns_about_binary(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run = Run(Path("config.yaml"), json=True)
@@ -268,13 +270,13 @@ TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's ow
         ),
     ],
 )
-def test_an_error_names_the_way_out(said: str, hint: str) -> None:
+def test_put_error_hint_suggests_a_remedy(said: str, hint: str) -> None:
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(Fleet(ended(said))), "/a", "1")
     assert hint in caught.value.hint
 
 
-def test_error_of_a_read() -> None:
+def test_read_error_hints_at_status() -> None:
     with pytest.raises(OpsError) as caught:
         key_tasks.get(run_of(Fleet(ended("Error: context deadline exceeded"))), "/a")
     assert (caught.value.message, caught.value.hint) == (
@@ -289,13 +291,15 @@ def test_error_of_a_read() -> None:
         (b"", b"", (b"\0", b"\0")),
         (b"/a/", b"", (b"/a/", b"/a0")),
         (b"/a/", b"/a/7", (b"/a/7\0", b"/a0")),
-        (b"/a/", b"/", (b"/a/", b"/a0")),  # before the first: from there
+        (b"/a/", b"/", (b"/a/", b"/a0")),  # before the prefix, so it has no effect
         (b"", b"/a", (b"/a\0", b"\0")),
         (b"a\xff", b"", (b"a\xff", b"b")),
         (b"\xff\xff", b"", (b"\xff\xff", b"\0")),
     ],
 )
-def test_key_range(prefix: bytes, after: bytes, expected: tuple[bytes, bytes]) -> None:
+def test_key_range_covers_the_prefix_after_the_given_key(
+    prefix: bytes, after: bytes, expected: tuple[bytes, bytes]
+) -> None:
     assert key_tasks._key_range(prefix, after) == expected
 
 
@@ -311,7 +315,7 @@ def test_key_range(prefix: bytes, after: bytes, expected: tuple[bytes, bytes]) -
         (0, "h", [3], "", 0),
     ],
 )
-def test_keys_come_in_pages(
+def test_keys_are_listed_in_pages(
     limit: int,
     after: str,
     asked: list[int],
@@ -350,7 +354,7 @@ def test_keys_come_in_pages(
     }
 
 
-def test_a_key_that_cannot_be_typed_is_no_place_to_go_on_from(
+def test_paging_hint_uses_hex_for_a_binary_key(
     monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     page = {"kvs": [{"key": base64.b64encode(b"a\xff").decode()}], "count": 2}
@@ -379,7 +383,7 @@ def test_key_that_is_not_hexadecimal_is_refused(text: str) -> None:
 
 @pytest.fixture
 def requests(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
-    """What is sent to an etcd that has three keys in each range."""
+    """Return the requests sent to a fake etcd that has three keys in every range."""
     sent: list[tuple[Any, ...]] = []
 
     def answer(client: KeyClient, command: str, *operands: bytes) -> dict[str, Any]:
@@ -390,7 +394,7 @@ def requests(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
     return sent
 
 
-def test_all_keys_with_a_prefix_are_deleted_once_that_is_confirmed(
+def test_prefix_delete_needs_confirmation(
     requests: list[tuple[Any, ...]], capsys: Any
 ) -> None:
     run = run_of(Fleet(ended("")))
@@ -404,16 +408,14 @@ def test_all_keys_with_a_prefix_are_deleted_once_that_is_confirmed(
 
 
 @pytest.mark.parametrize("prefix", [True, False])
-def test_a_rehearsal_deletes_nothing(
-    requests: list[tuple[Any, ...]], prefix: bool
-) -> None:
+def test_dry_run_deletes_nothing(requests: list[tuple[Any, ...]], prefix: bool) -> None:
     run = run_of(Fleet(ended("")))
     run.dry_run = True
     key_tasks.delete(run, "/a/", prefix=prefix)
     assert [verb for verb, *_ in requests] == ["get"]
 
 
-def test_a_script_is_told_how_many_keys_would_be_deleted(
+def test_json_plan_has_the_number_of_keys_to_delete(
     requests: list[tuple[Any, ...]], capsys: Any
 ) -> None:
     run = run_of(Fleet(ended("")))
@@ -497,7 +499,7 @@ def test_arguments_reach_etcdctl_unchanged(tmp_path: Path) -> None:
         ("ETCD_MAX_REQUEST_BYTES=9", "get", ""),
     ],
 )
-def test_etcdctl_may_send_what_etcd_accepts(
+def test_etcdctl_request_limit_follows_the_server_setting(
     tmp_path: Path, setting: str, command: str, limit: str
 ) -> None:
     fake = tmp_path / "etcdctl"
@@ -520,7 +522,7 @@ def test_etcdctl_may_send_what_etcd_accepts(
     assert done.stdout.strip() == limit
 
 
-def test_request_returns_the_answer_of_etcd() -> None:
+def test_request_returns_the_etcd_response() -> None:
     said = {
         "succeeded": True,
         "responses": [{"Response": {"response_put": {"header": {"revision": 7}}}}],
@@ -551,10 +553,10 @@ def test_unexpected_output_is_an_error(said: str) -> None:
     [((None, 1, 0), "etcd03"), ((0, 0, 0), "etcd01"), ((1, 1, None), "etcd01")],
     ids=["one is off", "all answer", "nobody can commit"],
 )
-def test_host_that_says_nothing_is_not_waited_for(
+def test_choose_host_does_not_wait_for_an_unresponsive_host(
     monkeypatch: pytest.MonkeyPatch, answers: tuple[int | None, ...], chosen: str
 ) -> None:
-    """None: the host is off, and an attempt to connect to it takes long."""
+    """None stands for a host that is off, so connecting to it takes a long time."""
     settings, end = config(), threading.Event()
 
     def host(name: str, rc: int | None) -> SimpleNamespace:
@@ -579,7 +581,7 @@ def test_host_that_says_nothing_is_not_waited_for(
 def test_keys_are_read_in_pages_of_about_the_same_size(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Large values come a few at a time."""
+    """Pages have fewer keys when the values are large."""
     stored = [
         KeyValue(f"/{number:04}".encode(), b"x" * (10 if number < 150 else 1000), 1)
         for number in range(400)
@@ -611,7 +613,7 @@ def test_keys_are_read_in_pages_of_about_the_same_size(
 def test_a_new_password_is_not_shown_while_it_is_typed(
     monkeypatch: pytest.MonkeyPatch, again: str
 ) -> None:
-    """etcdctl on the host has no terminal, and could not hide it."""
+    """etcdctl has no terminal on the host, so it cannot hide the input itself."""
     typed = iter(["secret", again])
     sent: list[Any] = []
 
@@ -633,10 +635,10 @@ def test_a_new_password_is_not_shown_while_it_is_typed(
             etcdctl_task.etcdctl(run)
 
 
-def test_a_survivor_that_waits_for_its_peers_is_no_quorum(
+def test_survivor_waiting_for_its_peers_is_reported_as_no_quorum(
     fake_hosts: FakeHosts,
 ) -> None:
-    """It was restarted, so it does not even say that it has no leader."""
+    """After a restart, the survivor does not even report that it has no leader."""
     etcdctl = """case "$*" in
         *txn*) sleep 20 ;;
         *) echo 'Error: context deadline exceeded' >&2; exit 1 ;;

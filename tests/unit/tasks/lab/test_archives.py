@@ -1,5 +1,7 @@
-"""How the lab gets etcd, with apt, dpkg and go played by shell scripts that note how
-they are called."""
+"""How the lab obtains etcd.
+
+apt, dpkg and go are replaced by shell scripts that log their arguments.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +30,10 @@ from etcdops.remote.hosts import release_archives
 from etcdops.tasks.lab import apt, archives, debian
 from etcdops.tasks.lab.process import ENVIRONMENT
 
-REALLY_ASK = archives._is_official_server_reachable.__wrapped__  # without its memory
+REALLY_ASK = archives._is_official_server_reachable.__wrapped__  # bypasses the cache
 
-# Each fake writes programs that answer as etcd does; $log, $refuse (what to fail at)
-# come from the environment.
+# The fakes write stub binaries that report their version like etcd. They read $log and
+# $refuse (the commands that should fail) from the environment.
 PROGRAM = """
 program() { mkdir -p "$1"; printf '#!/bin/sh\\necho "%s Version: %s"\\n' "$2" "$3" >"$1/$2"; chmod 755 "$1/$2"; }
 echo "${0##*/} $*" >>"$log"
@@ -67,7 +69,7 @@ FAKES = {
 
 @dataclass
 class Machine:
-    """A Debian machine without a network, and what its programs were asked to do."""
+    """An offline Debian machine with a log of the commands that it has run."""
 
     directory: Path
     log: Path
@@ -128,7 +130,7 @@ ALL_BUILT = dict.fromkeys((*PACKAGED, *BUILT), BUILT["3.7.3"])
 
 
 def offered() -> dict[str, str]:
-    """How this machine gets each version that it can get."""
+    """Return the method by which the machine obtains each available version."""
     ways = {}
     for version in (*PACKAGED, *BUILT):
         with contextlib.suppress(UsageError):
@@ -149,14 +151,14 @@ def offered() -> dict[str, str]:
         (["apt-get", "go"], {}),
     ],
 )
-def test_a_machine_without_a_tool_gets_less(
+def test_missing_tool_limits_the_available_versions(
     machine: Machine, lost: list[str], left: dict[str, str]
 ) -> None:
     machine.lose(*lost)
     assert offered() == left
 
 
-def test_another_distribution_gets_no_debian_packages(
+def test_other_distributions_do_not_use_debian_packages(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "fedora"})
@@ -164,7 +166,7 @@ def test_another_distribution_gets_no_debian_packages(
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.16", "3.5.30", "3.5.35", "3.7.3"])
-def test_an_archive_is_as_upstream_packs_it(machine: Machine, version: str) -> None:
+def test_archive_has_the_upstream_layout(machine: Machine, version: str) -> None:
     path = obtain_etcd(version, machine.said.append)
     top = f"etcd-v{version}-linux-amd64"
     assert path == archives.RELEASES / f"{top}.tar.gz"
@@ -183,7 +185,7 @@ def test_an_archive_is_as_upstream_packs_it(machine: Machine, version: str) -> N
     assert list(archives.RELEASES.glob("making-*")) == []
 
 
-def test_an_archive_is_made_once(machine: Machine) -> None:
+def test_archive_is_built_only_once(machine: Machine) -> None:
     with ThreadPoolExecutor(3) as pool:
         paths = set(
             pool.map(lambda _: obtain_etcd("3.6.16", machine.said.append), range(3))
@@ -195,7 +197,7 @@ def test_an_archive_is_made_once(machine: Machine) -> None:
     assert archives.newest(pytest.fail) == ("3.6.16", *paths)
 
 
-def test_the_same_programs_make_the_same_archive(
+def test_archive_is_reproducible(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = []
@@ -210,7 +212,7 @@ def test_the_same_programs_make_the_same_archive(
     assert made[0] == made[1]
 
 
-def test_the_build_asks_for_exactly_this_version(machine: Machine) -> None:
+def test_go_build_pins_the_exact_version(machine: Machine) -> None:
     obtain_etcd("3.7.3", machine.said.append)
     for module in ("server", "etcdctl", "etcdutl"):
         assert machine.asked(f"require go.etcd.io/etcd/{module}/v3 v3.7.3")
@@ -233,7 +235,7 @@ def test_a_failing_tool_is_named(
     assert obtain_etcd(version, machine.said.append).exists()
 
 
-def test_a_version_that_nobody_has(machine: Machine) -> None:
+def test_unavailable_version_error_lists_the_alternatives(machine: Machine) -> None:
     machine.lose("go")
     with pytest.raises(
         UsageError, match=r"etcd 3\.6\.1 is not available on this machine$"
@@ -242,22 +244,22 @@ def test_a_version_that_nobody_has(machine: Machine) -> None:
     assert caught.value.hint.endswith("3.5.16, 3.5.30")
 
 
-def test_what_a_killed_run_left_is_removed(machine: Machine) -> None:
+def test_leftovers_of_a_killed_run_are_removed(machine: Machine) -> None:
     (archives.RELEASES / "making-old").mkdir(parents=True)
     obtain_etcd("3.4.23", machine.said.append)
     assert not (archives.RELEASES / "making-old").exists()
 
 
-# --- the newest ---
+# --- choosing the newest release ---
 
 
-def test_a_lab_builds_nothing(machine: Machine) -> None:
+def test_newest_never_builds_from_source(machine: Machine) -> None:
     version, path = archives.newest(machine.said.append)
     assert (version, path.name) == ("3.5.30", "etcd-v3.5.30-linux-amd64.tar.gz")
     assert machine.asked("go ") == []
 
 
-def test_what_was_built_is_taken_without_asking_anybody(
+def test_newest_uses_a_cached_build_without_a_lookup(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for version in ("3.7.3", "3.6.16", "3.5.35"):
@@ -266,12 +268,12 @@ def test_what_was_built_is_taken_without_asking_anybody(
     assert archives.newest(pytest.fail)[0] == "3.7.3"
 
 
-def test_an_old_one_that_is_here_is_not_enough(machine: Machine) -> None:
+def test_newest_prefers_a_newer_package_to_an_old_cached_one(machine: Machine) -> None:
     obtain_etcd("3.4.23", machine.said.append)
     assert archives.newest(machine.said.append)[0] == "3.5.30"
 
 
-def test_nothing_at_all(machine: Machine) -> None:
+def test_newest_fails_if_no_source_is_available(machine: Machine) -> None:
     machine.lose("go", "apt-get")
     with pytest.raises(OpsError, match="could not get etcd from either") as caught:
         archives.newest(machine.said.append)
@@ -337,13 +339,13 @@ def publish(server: Server, version: str) -> bytes:
     return data
 
 
-def test_the_official_release_is_taken_where_it_answers(
+def test_official_release_is_used_if_its_server_responds(
     server: Server, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = publish(server, "3.7.3")
     monkeypatch.setattr(
         release_archives, "official_checksums", dict
-    )  # this one is made up
+    )  # the archive is fake, so it has no official checksum
     version, path = archives.newest(machine.said.append)
     assert (version, path.read_bytes()) == ("3.7.3", data)
     assert machine.said == ["etcd 3.7.3: downloading the official release"]
@@ -351,7 +353,7 @@ def test_the_official_release_is_taken_where_it_answers(
     assert machine.asked("go ") == []
 
 
-def test_the_next_best_when_the_newest_fails(
+def test_newest_falls_back_after_a_checksum_mismatch(
     server: Server, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = publish(server, "3.6.16")
@@ -366,13 +368,13 @@ def test_the_next_best_when_the_newest_fails(
     assert any("etcd 3.7.3: " in said and "SHA-256" in said for said in machine.said)
 
 
-def test_a_server_without_the_release_does_not_count(
+def test_server_without_the_release_is_ignored(
     server: Server, machine: Machine
 ) -> None:
     assert archives.newest(machine.said.append)[0] == "3.5.30"
 
 
-def test_a_server_that_says_nothing_is_not_waited_for(
+def test_unresponsive_server_times_out(
     server: Server, machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     publish(server, "3.7.3")
@@ -383,10 +385,10 @@ def test_a_server_that_says_nothing_is_not_waited_for(
     assert time.monotonic() - begin < 10
 
 
-# --- an apt of our own ---
+# --- private apt configuration ---
 
 
-def test_every_release_comes_from_the_mirror_of_this_machine(machine: Machine) -> None:
+def test_every_suite_uses_the_machines_mirror(machine: Machine) -> None:
     keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
     assert debian.sources(["trixie", "testing"]) == "".join(
         f"deb [signed-by={keyring} target=Packages] http://mirror.invalid/debian/"
@@ -412,7 +414,7 @@ def test_a_mirror_may_sign_with_its_own_key(
     assert debian.sources(["trixie"]).startswith(f"deb {options} http://mirror.invalid")
 
 
-def test_ubuntu_gets_debian_from_its_public_mirror_with_its_keys(
+def test_ubuntu_uses_the_public_debian_mirror_and_keyring(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "ubuntu"})
@@ -428,7 +430,7 @@ def test_ubuntu_gets_debian_from_its_public_mirror_with_its_keys(
     )
 
 
-def test_apt_is_kept_apart_from_the_machines_own(machine: Machine) -> None:
+def test_apt_state_is_separate_from_the_systems(machine: Machine) -> None:
     assert apt.versions("etcd-server") == [
         "3.4.23-4+b4",
         "3.5.16-4",
@@ -453,9 +455,10 @@ def test_lists_are_fetched_once_a_day(machine: Machine) -> None:
     assert len(machine.asked("update")) == 2
 
 
-def test_a_mirror_that_fails(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without any list that is an error; with the lists of some suites those are
-    used."""
+def test_failed_update_is_an_error_only_without_any_list(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the package lists of some suites exist, they are used."""
     refuse(monkeypatch, "apt-get")
     (apt.APT_DIR / "sources").mkdir(parents=True)
     monkeypatch.setattr(debian, "sources", lambda suites: "")
@@ -465,7 +468,7 @@ def test_a_mirror_that_fails(machine: Machine, monkeypatch: pytest.MonkeyPatch) 
     assert "3.5.16-4" in apt.versions("etcd-server")
 
 
-def test_a_package_that_is_gone_from_the_mirror_makes_for_new_lists(
+def test_failed_download_refreshes_the_package_lists(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     apt.versions("etcd-server")

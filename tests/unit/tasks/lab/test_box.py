@@ -1,4 +1,4 @@
-"""Where lab.box refuses to build. tests/vagrant/ builds the box, and boots it."""
+"""Refusals of lab.box. tests/vagrant/ builds and boots the box."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NO_RUN: Any = None
         ("x86_64", "Vagrantfile", "only Debian and Ubuntu"),
     ],
 )
-def test_refusals_on_fedora(
+def test_box_is_refused_if_a_requirement_is_missing(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     processor: str,

@@ -1,5 +1,7 @@
-"""Which engine runs the lab, and what it checks first. Podman and Docker are scripts
-here, which only answer."""
+"""Engine selection for the lab, and the engines' preflight checks.
+
+Podman and Docker are replaced by scripts with canned responses.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ from etcdops.tasks.lab.process import ENVIRONMENT
 
 @dataclass
 class Computer:
-    """At first a Mac with Apple's processor, an ordinary user, and no programs."""
+    """A fake machine: initially an Apple silicon Mac, without root or programs."""
 
     directory: Path
     monkeypatch: pytest.MonkeyPatch
@@ -89,13 +91,13 @@ def test_only_root_on_debian_or_ubuntu_gets_nspawn(
     assert choose_engine().name == engine
 
 
-def test_docker_is_taken_if_podman_does_not_answer(computer: Computer) -> None:
+def test_docker_is_used_if_podman_does_not_respond(computer: Computer) -> None:
     computer.install_stopped("podman")
     computer.install_engine("docker")
     assert choose_engine().name == "docker"
 
 
-def test_the_user_can_name_one(computer: Computer) -> None:
+def test_engine_can_be_chosen_explicitly(computer: Computer) -> None:
     computer.install_engine("podman")
     computer.install_engine("docker")
     assert choose_engine("docker").name == "docker"
@@ -114,14 +116,14 @@ def test_a_lab_keeps_its_engine(computer: Computer) -> None:
     assert choose_engine().name == choose_engine("docker").name == "docker"
     with pytest.raises(Refused, match="it uses docker"):
         choose_engine("podman")
-    # its hosts cannot be seen now, so no other engine may say that there are none
+    # Docker's hosts cannot be listed, so no other engine may report an empty lab.
     computer.install_stopped("docker")
     with pytest.raises(Refused, match="Cannot connect") as caught:
         choose_engine()
     assert "start Docker" in caught.value.hint
 
 
-def test_the_lab_of_an_engine_that_was_removed_is_forgotten(computer: Computer) -> None:
+def test_lab_of_an_uninstalled_engine_is_ignored(computer: Computer) -> None:
     computer.has_lab("docker")
     computer.install_engine("podman")
     assert choose_engine().name == "podman"
@@ -136,7 +138,7 @@ def test_the_lab_of_an_engine_that_was_removed_is_forgotten(computer: Computer) 
         ("other", "https://podman.io"),
     ],
 )
-def test_without_any_it_says_what_to_install(
+def test_missing_engine_hint_has_the_install_command(
     computer: Computer, manager: str, hint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("platform.machine", lambda: "arm64")
@@ -155,7 +157,7 @@ def test_cgroup_v1_is_refused(computer: Computer, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["podman", "docker"])
-def test_a_python_for_another_processor_is_refused(
+def test_python_for_a_different_architecture_is_refused(
     computer: Computer, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     computer.install_engine(name)
@@ -166,7 +168,7 @@ def test_a_python_for_another_processor_is_refused(
 
 @pytest.fixture
 def first_port(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
-    """The port for the SSH of the first host. Nobody listens there yet."""
+    """Yield a socket bound to the first host's SSH port, but not yet listening."""
     with socket.socket() as port:
         port.bind(("127.0.0.1", 0))
         monkeypatch.setattr(containers, "FIRST_PORT", port.getsockname()[1])
@@ -174,7 +176,7 @@ def first_port(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
         yield port
 
 
-def test_a_port_that_is_taken_is_refused_before_the_build(
+def test_port_in_use_is_refused_before_the_build(
     computer: Computer, first_port: socket.socket
 ) -> None:
     first_port.listen()
@@ -184,7 +186,7 @@ def test_a_port_that_is_taken_is_refused_before_the_build(
 
 
 @pytest.mark.usefixtures("first_port")
-def test_image_and_hosts_get_this_machine_s_processor(computer: Computer) -> None:
+def test_image_and_hosts_use_the_local_architecture(computer: Computer) -> None:
     calls = computer.directory / "calls"
     computer.install("docker", f'echo "$@" >>{calls}')
     docker = containers.Docker()

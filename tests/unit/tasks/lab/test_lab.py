@@ -1,4 +1,4 @@
-"""What the lab's tasks say when they are done, and what the lab asks of the kernel."""
+"""Output of the lab tasks, and the kernel limit that the lab raises."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ HOST = SimpleNamespace(
 
 
 class Lab:
-    """Whose hosts do not exist."""
+    """A fake lab that has no hosts and records the calls to it."""
 
     engine = Podman()
 
@@ -67,7 +67,7 @@ def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
         (lab_tasks.heal, "etcd02 is connected to the network again"),
     ],
 )
-def test_power_and_cables(
+def test_power_and_network_tasks_report_the_new_state(
     lab: Lab, act: Act, says: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     act(Run(Path("config.yaml")), "etcd02")
@@ -88,12 +88,12 @@ def test_power_and_cables(
         ),
     ],
 )
-def test_each_task_refuses_a_lab_that_root_has_made(
+def test_each_task_refuses_a_lab_created_by_root(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, act: Callable[[Run], None]
 ) -> None:
     monkeypatch.setattr(paths, "LAB", tmp_path)
     monkeypatch.setattr(os, "access", lambda path, mode: False)
-    # without the refusal, it would change this machine
+    # If the refusal were missing, a real engine would modify this machine.
     monkeypatch.setattr(lab_tasks, "choose_engine", None)
     with pytest.raises(Refused, match="belongs to another user") as caught:
         act(Run(Path("config.yaml")))
@@ -101,7 +101,7 @@ def test_each_task_refuses_a_lab_that_root_has_made(
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_a_lab_that_is_down(
+def test_status_reports_a_lab_without_hosts(
     lab: Lab, as_json: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lab_tasks.status(Run(Path("config.yaml"), json=as_json))
@@ -113,7 +113,9 @@ def test_a_lab_that_is_down(
     )
 
 
-def test_down(lab: Lab, capsys: pytest.CaptureFixture[str]) -> None:
+def test_down_deletes_the_hosts_and_reports_what_is_kept(
+    lab: Lab, capsys: pytest.CaptureFixture[str]
+) -> None:
     lab_tasks.down(Run(Path("config.yaml")))
     assert lab.done == [("down",)]
     assert (
@@ -122,7 +124,7 @@ def test_down(lab: Lab, capsys: pytest.CaptureFixture[str]) -> None:
     )
 
 
-def test_a_demo_leaves_the_lab_of_another_project_alone(lab: Lab) -> None:
+def test_demo_refuses_another_projects_lab(lab: Lab) -> None:
     lab.other_owner = Path("/there/lab")  # type: ignore[attr-defined]
     with pytest.raises(
         Refused,
@@ -141,7 +143,7 @@ def test_a_demo_leaves_the_lab_of_another_project_alone(lab: Lab) -> None:
         ("bullseye, bookworm,trixie", ["bullseye", "bookworm", "trixie"]),
     ],
 )
-def test_releases_are_parted_by_commas(
+def test_releases_are_split_at_commas(
     lab: Lab,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -168,7 +170,7 @@ def test_releases_are_parted_by_commas(
 @pytest.mark.parametrize(
     ("allowed", "then"), [("128", "2048"), ("2048", "2048"), ("8192", "8192")]
 )
-def test_inotify_instances_are_never_fewer_than_before(
+def test_inotify_limit_is_never_lowered(
     tmp_path: Path, allowed: str, then: str
 ) -> None:
     path = tmp_path / "max_user_instances"
@@ -177,5 +179,5 @@ def test_inotify_instances_are_never_fewer_than_before(
     assert path.read_text().strip() == then
 
 
-def test_a_kernel_that_lets_nobody_change_it_is_no_error(tmp_path: Path) -> None:
+def test_unwritable_inotify_limit_is_ignored(tmp_path: Path) -> None:
     raise_inotify_limit(tmp_path / "not there")

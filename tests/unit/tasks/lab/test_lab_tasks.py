@@ -1,4 +1,4 @@
-"""What a new lab keeps of an earlier one."""
+"""State that a new lab keeps from an earlier one."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit import snapshots
 
 
 @pytest.mark.parametrize("old_hosts", [[], ["etcd01"]])
-def test_new_hosts_have_no_upkeep_yet(
+def test_upkeep_record_is_deleted_only_for_new_hosts(
     tmp_path: Path, monkeypatch: Any, old_hosts: list[str]
 ) -> None:
     config = snapshots.config(tmp_path)
@@ -33,7 +33,7 @@ def test_new_hosts_have_no_upkeep_yet(
     assert bool(UpkeepRecord.read(config)) == bool(old_hosts)
 
 
-def test_a_changed_config_is_kept_and_named(
+def test_edited_config_is_backed_up_and_reported(
     tmp_path: Path, monkeypatch: Any, capsys: pytest.CaptureFixture[str]
 ) -> None:
     config = tmp_path / "config.yaml"

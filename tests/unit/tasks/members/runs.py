@@ -1,4 +1,4 @@
-"""A run for the members that a test names."""
+"""A run whose configuration has the given members."""
 
 from __future__ import annotations
 

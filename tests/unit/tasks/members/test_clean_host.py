@@ -1,4 +1,4 @@
-"""Which host is cleaned, and what is known of it afterwards."""
+"""Which hosts are cleaned, and their facts afterwards."""
 
 from __future__ import annotations
 
@@ -48,10 +48,10 @@ def test_facts_after_cleaning_have_no_member_and_keep_the_releases() -> None:
     assert fact.releases == serving("etcd04").releases
 
 
-def test_a_host_that_cannot_be_cleaned_stops_nothing(
+def test_failed_cleanup_is_only_a_warning(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Its disk may be the reason why the member was replaced."""
+    """A failed disk may be the very reason for replacing the member."""
     paths = dict.fromkeys(clean_host.MEMBER_FILES)
     clean_host.clean(
         run_of(Fleet(ended(""), HostError("Read-only file system"))),

@@ -1,4 +1,4 @@
-"""How a new member gets in, from wherever it is."""
+"""How a new member joins, depending on the state that it starts from."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def learner(**known: Any) -> ClusterMember:
     return member("etcd04", learner=True, **known)
 
 
-# What is in the list beside three voters, what is on its host, and how it gets in from
-# there.
+# Each case has the members listed in addition to the three voters, the facts of the new
+# host, and the expected state.
 WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
     "new host": ((), fresh("etcd04"), JoinState()),
     "prepared, and the run was killed": (
@@ -110,7 +110,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, JoinState]] = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_entry_of_a_new_member(way: str) -> None:
+def test_join_state_follows_the_member_list_and_the_host(way: str) -> None:
     half, fact, expected = WAYS[way]
     assert find_join_state(config(), (*THREE, *half), NEW, fact) == expected
     assert expected.is_voter == (way == "promoted already")
@@ -176,7 +176,7 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
 
 
 @pytest.mark.parametrize("wall", WALLS)
-def test_entry_is_refused(wall: str) -> None:
+def test_conflicting_member_list_refuses_the_join(wall: str) -> None:
     half, words, hint = WALLS[wall]
     with pytest.raises(Refused) as refused:
         find_join_state(config(), (*THREE, *half), NEW, fresh("etcd04"))
@@ -210,6 +210,6 @@ def test_data_on_a_mount_point_is_refused(data: str) -> None:
     ],
     ids=["known", "added elsewhere", "moved elsewhere"],
 )
-def test_a_new_member_needs_the_address_of_each_other_one(listed, kinds):
+def test_join_needs_the_address_of_every_other_member(listed, kinds):
     reasons = at_unknown_addresses(config(), [*THREE[:2], listed])
     assert [reason.kind for reason in reasons] == kinds

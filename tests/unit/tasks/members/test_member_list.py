@@ -1,4 +1,4 @@
-"""A change of the member list: which errors are retried, and when it is complete."""
+"""Member list changes: which errors are retried, and when a change is complete."""
 
 from __future__ import annotations
 
@@ -42,8 +42,10 @@ AFTER = BEFORE[:2]
 
 
 class Cluster:
-    """Members whose list changes after ``works`` commands; ``answers`` are the error
-    messages of the commands."""
+    """A fake cluster whose member list changes after ``works`` commands.
+
+    ``answers`` are the error messages of the successive commands.
+    """
 
     def __init__(self, *answers: str, works: int) -> None:
         self.answers, self.works, self.given = answers, works, 0
@@ -122,15 +124,15 @@ def test_member_list_decides_whether_a_change_was_made(
     assert (members, cluster.given) == (AFTER, given)
 
 
-def test_the_leader_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With authentication on, a follower cannot promote a learner."""
+def test_change_is_sent_to_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With authentication enabled, a follower cannot promote a learner."""
     cluster = Cluster("", works=1)
     cluster.leader = "etcd02"
     remove(monkeypatch, cluster)
     assert cluster.asked == "etcd02"
 
 
-def test_temporary_error_is_retried_until_the_time_is_up(
+def test_temporary_error_is_retried_until_the_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = Cluster("etcdserver: unhealthy cluster", works=10**6)
@@ -146,7 +148,7 @@ def test_temporary_error_is_retried_until_the_time_is_up(
 
 
 def test_change_by_the_last_attempt_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It takes effect when the time is up already."""
+    """The change takes effect after the timeout has expired."""
     most = round(member_list.RETRY_TIMEOUT / health_gate.POLL_INTERVAL)
     members, _, _ = remove(
         monkeypatch,
@@ -155,7 +157,7 @@ def test_change_by_the_last_attempt_counts(monkeypatch: pytest.MonkeyPatch) -> N
     assert members == AFTER
 
 
-def test_other_error_is_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_permanent_error_is_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster("etcdserver: too many learner members in cluster", works=10**6)
     with pytest.raises(
         HostError, match="etcd01: could not remove etcd03: etcdserver: too many learner"
@@ -164,11 +166,13 @@ def test_other_error_is_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cluster.given == 1
 
 
-def test_host_gets_the_revocation_list_with_the_settings_that_name_it(
+def test_revocation_list_is_sent_with_the_settings_that_use_it(
     tmp_path: Path,
 ) -> None:
-    """A revocation that was interrupted may have written the list only here, and etcd
-    refuses everybody without it."""
+    """An interrupted revocation may have written the list only locally.
+
+    If the file is configured but missing, etcd rejects all clients.
+    """
     now, settings = datetime.now(UTC), config()
     run: Any = SimpleNamespace(
         now=lambda: now, config=settings, keystore=Keystore(tmp_path, settings.pki)
@@ -198,14 +202,14 @@ def test_host_gets_the_revocation_list_with_the_settings_that_name_it(
     assert written == {name: [paths.REVOKED, paths.CONF] for name in NAMES[:2]}
 
 
-def test_member_is_found_by_its_name_or_by_its_url_if_it_never_started() -> None:
+def test_member_is_found_by_name_or_by_url_if_never_started() -> None:
     moved = member("etcd03", peer_urls=("https://192.0.2.99:2380",))
     for listed, is_found in (
         (member("etcd03"), True),
         (moved, True),
         (unstarted("etcd03"), True),
         (unstarted("etcd03", peer_urls=("https://192.0.2.99:2380",)), False),
-        # started: it has a name of its own
+        # A member that has started is matched only by name.
         (dataclasses.replace(member("etcd03"), name="other"), False),
     ):
         cluster = (member("etcd01"), member("etcd02"), listed)

@@ -1,4 +1,4 @@
-"""move-member: what changes in the member list."""
+"""Changes that move-member makes to the member list."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def plan(facts: HostResults[HostFacts]) -> Move:
     return Move(run, moved, facts, *found, None)
 
 
-def test_two_hosts_have_changed_addresses() -> None:
-    """etcd refuses a URL that another member has, so that one gives it up first."""
+def test_members_can_swap_addresses() -> None:
+    """etcd rejects a URL that is in use, so its current owner releases it first."""
     facts = three(serving, at("etcd02", NEW), at("etcd03", OLD))
     members = tuple(map(member, NAMES))
     assert plan(facts).updates(members) == [

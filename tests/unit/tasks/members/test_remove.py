@@ -1,5 +1,4 @@
-"""remove-member and replace-member: whether the cluster can do without a member, and
-still after the question."""
+"""Whether a member can be removed safely, before and after confirmation."""
 
 from __future__ import annotations
 
@@ -27,7 +26,7 @@ from tests.unit.fleet import Answering, Fleet, ended, run_of
     ("voters", "learners", "healthy", "gone", "words"),
     [
         (3, (), (1, 2, 3), 3, ""),
-        (3, (), (1, 2), 3, ""),  # the dead one
+        (3, (), (1, 2), 3, ""),  # the failed member is removed
         (
             3,
             (),
@@ -93,7 +92,7 @@ def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
     assert not caught or caught.value.message == f"cannot be removed: {words}"
 
 
-def test_member_that_hangs_since_the_question_counts_as_down() -> None:
+def test_member_that_hangs_after_the_prompt_counts_as_down() -> None:
     survey = ClusterSurvey(three(serving), tuple(member(name) for name in NAMES))
     now = {name: view(name) for name in NAMES}
     run: Any = SimpleNamespace(fleet=Answering(now))
@@ -105,7 +104,7 @@ def test_member_that_hangs_since_the_question_counts_as_down() -> None:
         require_still_removable(run, survey, member("etcd01"), "etcd01")
 
 
-def test_host_that_does_not_answer_is_not_cleaned() -> None:
+def test_unreachable_host_is_not_cleaned() -> None:
     survey = ClusterSurvey(HostResults({"etcd03": Unreachable("no route")}), ())
     assert (
         _cleanup_skip_reason(config(), survey, "etcd03")
@@ -113,8 +112,8 @@ def test_host_that_does_not_answer_is_not_cleaned() -> None:
     )
 
 
-def test_a_member_without_a_name_is_not_passed_over() -> None:
-    """Its start was interrupted, so only its id tells which one it is."""
+def test_unnamed_member_is_not_overlooked() -> None:
+    """Its first start was interrupted, so only its ID identifies it."""
     listed = (
         *(member(name) for name in NAMES),
         unstarted("etcd04", learner=True, id=0xABCD),

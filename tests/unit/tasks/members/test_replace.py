@@ -1,5 +1,4 @@
-"""replace-member and add-member: when they refuse because a second member is down, or
-without a needed address."""
+"""Refusals of replace-member and add-member, and finding the member to replace."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.tasks.members import add, replace
 from tests.unit.build import config, fresh, member, serving, unstarted, view
 
-REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is to be replaced
+REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is being replaced
 
 
 @pytest.mark.parametrize(
@@ -29,7 +28,7 @@ REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is to be 
         ("3.7.3", False),
     ],
 )
-def test_releases_that_add_members_only_if_all_run(
+def test_older_releases_need_all_voters_to_add_a_member(
     version: str, expected: bool
 ) -> None:
     assert needs_all_voters_to_add_member(version) == expected
@@ -43,7 +42,9 @@ def test_releases_that_add_members_only_if_all_run(
         ("3.5.30", {1, 2, 3}, False),
     ],
 )
-def test_second_lost_member(version: str, healthy: set[int], is_refused: bool) -> None:
+def test_older_releases_refuse_if_a_second_member_is_down(
+    version: str, healthy: set[int], is_refused: bool
+) -> None:
     facts = {"etcd01": serving(executable=f"/opt/etcd/{version}/etcd")}
     survey = SimpleNamespace(facts=facts, healthy_ids=healthy)
     join: Any = SimpleNamespace(others=["etcd01"], survey=survey)
@@ -68,7 +69,7 @@ def test_second_lost_member(version: str, healthy: set[int], is_refused: bool) -
         ({"listen": ["0.0.0.0"]}, False),
     ],
 )
-def test_another_host_has_other_addresses(
+def test_replacement_host_cannot_inherit_extra_addresses(
     monkeypatch: pytest.MonkeyPatch, more: dict[str, Any], is_refused: bool
 ) -> None:
     asked = config(members=({"name": "etcd01", "address": "192.0.2.11", **more},))
@@ -106,7 +107,7 @@ LOST = (member("etcd01"), member("etcd02"))
         ((unstarted("etcd03"),), ("etcd04", URL), fresh("etcd04"), True),
         ((), ("etcd04", URL), fresh("etcd04"), False),
         ((member("etcd04", learner=True),), ("etcd04", URL), fresh("etcd04"), False),
-        # on the same host, without its data
+        # The replacement is on the same host, without the old data.
         ((member("etcd03"),), OLD, fresh("etcd03"), True),
         (
             (member("etcd03"),),
@@ -114,14 +115,14 @@ LOST = (member("etcd01"), member("etcd02"))
             serving("etcd03", view=view("etcd03", healthy=False)),
             True,
         ),
-        ((member("etcd03"),), OLD, serving("etcd03"), False),  # has been replaced
+        ((member("etcd03"),), OLD, serving("etcd03"), False),  # already replaced
         ((member("etcd03", learner=True),), OLD, fresh("etcd03"), False),
         ((unstarted("etcd03", learner=True),), OLD, fresh("etcd03"), False),
-        # on another host
+        # The replacement is on a different host.
         ((member("etcd03"),), ELSEWHERE, fresh("etcd03"), True),
         ((member("etcd03", peer_urls=(URL,)),), ELSEWHERE, fresh("etcd03"), False),
         ((unstarted("etcd03", peer_urls=(URL,)),), ELSEWHERE, fresh("etcd03"), False),
-        # lost there, too
+        # The member was lost again on its new host.
         (
             (member("etcd03", peer_urls=(URL,)),),
             ELSEWHERE,
@@ -136,7 +137,7 @@ LOST = (member("etcd01"), member("etcd02"))
         ),
     ],
 )
-def test_member_that_is_replaced_is_found(
+def test_member_to_replace_is_found(
     third: tuple[ClusterMember, ...],
     new: tuple[str, str],
     fact: HostFacts,

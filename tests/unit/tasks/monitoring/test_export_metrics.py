@@ -1,5 +1,7 @@
-"""When a host can export metrics, and how metrics.sh reads the dates of a
-certificate without openssl."""
+"""Requirements for exporting metrics, and certificate parsing in metrics.sh.
+
+The script reads the validity dates without openssl.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ pytestmark = pytest.mark.linux
 FOLDER = "textfiles\t/srv/metrics"
 CASES = {
     "exporter\tprometheus-node\nexists\tyes\n" + FOLDER: "",
-    "exists\tyes\n" + FOLDER: "",  # in a container, and named in config.yaml
+    "exists\tyes\n" + FOLDER: "",  # containerized; set in config.yaml
     "exporter\tnode_exporter\n" + FOLDER: "/srv/metrics does not exist",
     "exporter\tnode_exporter\ntextfiles\t": "node-exporter is not running, or has no textfile directory",
     "textfiles\t": "node-exporter is not running, or has no textfile directory",
@@ -41,7 +43,7 @@ CASES = {
     CASES.items(),
     ids=[reason or "ready" for reason in CASES.values()],
 )
-def test_reasons_to_refuse(report: str, reason: str) -> None:
+def test_install_requires_a_usable_textfile_directory(report: str, reason: str) -> None:
     facts = serving(
         paths=dict.fromkeys(
             (paths.CURRENT, paths.CONF, paths.UNIT, paths.SERVER, paths.PEER)
@@ -67,7 +69,7 @@ def test_deploy_is_not_refused_for_files_that_it_will_write(monkeypatch) -> None
     assert [reason.kind for reason in caught.value.reasons] == ["no-textfile-folder"]
 
 
-# The `date` of uutils does not know the last days of the year 9999.
+# The uutils version of `date` rejects the last days of the year 9999.
 DATE = """
 date() {
     case "$*" in *9999-12-31*) echo 'invalid date' >&2 && return 1 ;; esac
@@ -79,9 +81,9 @@ date() {
 @pytest.mark.parametrize(
     "days",
     [3, 30_000, 9_999_999],
-    ids=["two digits for the year", "four digits", "no end"],
+    ids=["two digits for the year", "four digits", "no expiry"],
 )
-def test_dates_of_a_certificate(tmp_path: Path, days: int) -> None:
+def test_script_reads_certificate_validity_dates(tmp_path: Path, days: int) -> None:
     ca = CA.create(
         "test",
         "rsa-2048",

@@ -1,6 +1,6 @@
-"""The folder for Prometheus and Grafana.
+"""The files generated for Prometheus and Grafana.
 
-tests/lab/test_monitoring.py lets the real programs read it.
+tests/lab/test_monitoring.py checks them with the real programs.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ V6 = ({"name": "etcd01", "address": "fd00::1"},)
         ({"listen-metrics-urls": "http://[::]:2381"}, 2381, False),
     ],
 )
-def test_a_metrics_port_that_is_open_to_other_hosts_needs_no_key(
+def test_external_metrics_port_needs_no_certificate(
     settings: dict[str, str], port: int, tls: bool
 ) -> None:
     known = config(members=(*V6, "etcd02"), settings=settings)
@@ -80,7 +80,7 @@ def test_prometheus_finds_every_member() -> None:
     assert "scheme" not in plain
 
 
-def test_every_alert_says_what_to_do() -> None:
+def test_every_alert_has_a_runbook_entry_and_a_rule_test() -> None:
     page = (paths.ROOT / "docs/monitoring.md").read_text()
     soon = datetime(2027, 1, 1, tzinfo=UTC)
     wiki = MonitoringSection(runbook_url="https://wiki.example.net/etcd")
@@ -93,14 +93,14 @@ def test_every_alert_says_what_to_do() -> None:
         assert heading in page
         link = f"https://wiki.example.net/etcd#{name.lower()}"
         assert rule["annotations"]["runbook_url"] == link
-        if name == "EtcdPrometheusCertificateExpires":  # promtool's tests begin in 1970
+        if name == "EtcdPrometheusCertificateExpires":  # promtool tests start in 1970
             assert rule["expr"] == f"vector(time()) > {soon.timestamp():.0f}"
         else:
             assert f'"{name}"' in tests
     assert page.count("### ") == len(group["rules"])
 
 
-def test_the_panels_of_the_dashboard_fill_the_page() -> None:
+def test_dashboard_panels_fill_the_grid_without_overlap() -> None:
     panels = json.loads(render_files(config())["dashboard.json"])["panels"]
     taken: set[tuple[int, int]] = set()
     for panel in panels:
@@ -118,7 +118,7 @@ def test_the_panels_of_the_dashboard_fill_the_page() -> None:
 
 
 class Written:
-    """``write_monitoring`` for a cluster whose config.yaml is in ``directory``."""
+    """A ``write_monitoring`` call for the project in ``directory``."""
 
     def __init__(self, directory: Path, **cluster: Any) -> None:
         self.directory = directory / "monitoring"
@@ -145,7 +145,7 @@ class Written:
         return ca
 
 
-def test_prometheus_gets_a_certificate_of_its_own(tmp_path: Path) -> None:
+def test_prometheus_gets_its_own_certificate(tmp_path: Path) -> None:
     write = Written(tmp_path)
     with pytest.raises(UsageError, match="there is no CA yet"):
         write()
@@ -200,9 +200,8 @@ def test_a_certificate_is_renewed_before_it_expires(tmp_path: Path) -> None:
     )
 
 
-def test_a_certificate_from_an_older_release_is_kept(tmp_path: Path) -> None:
-    """It was only in the folder for Prometheus, and the key of the CA may be
-    elsewhere."""
+def test_certificate_from_an_older_release_is_kept(tmp_path: Path) -> None:
+    """Older releases kept it only in monitoring/, and the CA key may be offline."""
     write = Written(tmp_path)
     write.ca()
     write()
@@ -229,7 +228,7 @@ def test_a_revoked_certificate_is_replaced(tmp_path: Path) -> None:
     }
 
 
-def test_files_of_others_are_not_replaced(tmp_path: Path) -> None:
+def test_unrelated_files_are_not_overwritten(tmp_path: Path) -> None:
     write = Written(tmp_path, tls=False)
     other = tmp_path / "etc"
     other.mkdir()
@@ -237,7 +236,7 @@ def test_files_of_others_are_not_replaced(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="contains unrelated files"):
         write(str(other))
     assert (other / "prometheus.yml").read_text() == "mine"
-    # as a killed run leaves it
+    # A temporary file left by a killed run does not count as unrelated.
     (other / "prometheus.yml").rename(other / ".prometheus.yml.new")
     assert write(str(other)) == "done"
     assert not (other / "ca.pem").exists()

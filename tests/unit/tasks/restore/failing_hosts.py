@@ -10,7 +10,7 @@ from tests.unit.fleet import FakeFleet
 
 
 class Fleet(FakeFleet):
-    """Hosts of which some fail whatever they are asked to do."""
+    """Fake hosts; those named in ``broken`` fail every operation."""
 
     def __init__(self, *broken: str) -> None:
         super().__init__()

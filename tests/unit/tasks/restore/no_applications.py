@@ -1,4 +1,4 @@
-"""Stands for ``ApplicationCutover.plan`` where a test has no snapshot to read."""
+"""A stand-in for ``ApplicationCutover.plan`` in tests without a real snapshot."""
 
 from contextlib import nullcontext
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""What a restore does for the applications when the data is back."""
+"""What a restore does for applications once the data is restored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Advice to restore is dropped during a restore, and after it."""
+"""Advice to restore is dropped during and after a restore."""
 
 from __future__ import annotations
 

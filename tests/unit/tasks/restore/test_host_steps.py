@@ -1,4 +1,4 @@
-"""By how much a restore raises revisions, and how long its steps may take."""
+"""The first revision after a restore, and the timeouts of its host steps."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import pytest
 from etcdops.formats.etcd.releases import BUMP
 from etcdops.tasks.restore import host_steps
 
-NOW = 1_800_000_000_000_000  # as a revision
+NOW = 1_800_000_000_000_000  # microseconds, used as a revision
 
 
 @pytest.mark.parametrize(
     ("version", "seen", "first"),
     [
-        ("3.6.16", 0, NOW),  # nobody is left who knows any
+        ("3.6.16", 0, NOW),  # no earlier revision is known
         ("3.6.16", 5 * BUMP, NOW),  # restored several times by an earlier release
         ("3.6.16", NOW - 1, NOW),  # restored a moment ago
         ("3.6.16", NOW + 7, NOW + 7 + BUMP),  # the clock was ahead, or is behind
@@ -26,16 +26,16 @@ NOW = 1_800_000_000_000_000  # as a revision
         ("3.4.27", 250, NOW),
     ],
 )
-def test_restored_cluster_begins_above_all_that_clients_have_seen(
+def test_restored_cluster_starts_above_every_seen_revision(
     version: str, seen: int, first: int
 ) -> None:
     assert host_steps.first_revision(version, seen, NOW / 1_000_000) == first
 
 
-def test_hundreds_of_restores_stay_within_what_every_client_can_read() -> None:
-    """Numbers in JSON are exact up to 2^53 in many languages.
+def test_revisions_stay_below_2_to_the_53_after_many_restores() -> None:
+    """In many languages, JSON numbers are exact only up to 2^53.
 
-    This clock is wrong by a day every other time.
+    In this test, the clock is a day behind on every other restore.
     """
     seen = 0
     for number in range(1000):
@@ -49,7 +49,7 @@ def test_hundreds_of_restores_stay_within_what_every_client_can_read() -> None:
 
 @pytest.mark.parametrize("step", ["halt", "undo"])
 def test_etcd_gets_time_to_stop(step: Any) -> None:
-    """However short ssh.command_timeout is: an API server takes 30 s to stop."""
+    """An API server takes 30 s to stop, however short ssh.command_timeout is."""
     asked = []
 
     def run(*_: str, stdin: bytes, timeout: float | None) -> Any:

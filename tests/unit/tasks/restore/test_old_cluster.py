@@ -1,4 +1,4 @@
-"""What a restore says of hosts that do not answer, and of members that are left out."""
+"""What a restore reports about unreachable hosts and omitted members."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
 @pytest.mark.parametrize(
     ("old", "advice"),
     [
-        # They would serve the old data beside the restored one.
+        # The lost hosts could serve the old data alongside the restored cluster.
         (without("etcd02", "etcd03", rest=ALONE), "inv recover"),
         (without("etcd03", rest=ALONE), "remove them from config.yaml"),
         (without(*NAMES, rest=ALONE), "remove them from config.yaml"),
         # recover would have nothing to recover.
         (without("etcd02", "etcd03", rest=fresh()), "remove them from config.yaml"),
-        # This cluster can do without them.
+        # This cluster has a quorum without the lost host.
         (without("etcd03", rest=serving()), "inv remove-member etcd03"),
     ],
 )
-def test_a_quorum_of_the_old_cluster_is_not_left_out(
+def test_lost_hosts_hint_never_abandons_an_old_quorum(
     old: OldCluster, advice: str
 ) -> None:
     hint = lost_hosts_hint(config(), old)
@@ -50,7 +50,7 @@ def test_a_quorum_of_the_old_cluster_is_not_left_out(
     assert {way for way in ways if way in hint} == {advice}
 
 
-def test_members_that_config_yaml_lacks_are_named() -> None:
+def test_members_missing_from_config_yaml_are_listed() -> None:
     old = OldCluster(HostResults({"etcd01": serving()}))
     assert old.abandoned_members(config(members=("etcd01",))) == [
         f"{name} (https://{address(name)}:2380)" for name in NAMES[1:]

@@ -1,4 +1,4 @@
-"""What follows a restore, and what its plan says of users and roles."""
+"""The steps after a restore, and the changes to users and roles in its plan."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ def host(is_new: bool = False, has_timer: bool = False):
         ([host(is_new=True)], [BY_A_HOST], ["0"]),
         ([host(is_new=True)], [BY_HAND, BY_A_HOST], []),
         ([host(has_timer=True), host(is_new=True)], [], ["1"]),
-        ([host()], [WITH_SCHEDULE], []),  # somebody has ended it since
+        ([host()], [WITH_SCHEDULE], []),  # unscheduled since that backup
     ],
 )
-def test_the_schedule_comes_back_where_it_was_lost(
+def test_backup_schedule_is_reinstalled_where_it_was_lost(
     run, hosts, backups, scheduled_again
 ):
     facts = {str(number): fact for number, fact in enumerate(hosts)}
@@ -60,7 +60,7 @@ def test_the_schedule_comes_back_where_it_was_lost(
     assert [line.split()[0] for line in lines] == scheduled_again
 
 
-def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
+def test_failed_backup_is_listed_as_left_to_do(run, monkeypatch, capsys):
     def fail(*_):
         raise OpsError("the store is read-only")
 
@@ -77,7 +77,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
     ]
 
 
-def test_later_changes_of_users_and_roles():
+def test_later_changes_to_users_and_roles_are_described():
     def users(right: int, **roles: set[bytes]) -> Users:
         named = {name.encode(): own for name, own in roles.items()}
         return Users(users=named, roles={b"read": [StoredPermission(b"/", b"", right)]})

@@ -1,5 +1,4 @@
-"""recover: when it refuses, what it undoes, and how it ends a run that was interrupted;
-without a host."""
+"""recover on fake hosts: refusals, rollbacks, and resuming an interrupted run."""
 
 from __future__ import annotations
 
@@ -38,8 +37,10 @@ AWAY = Unreachable("no answer within 10 s", host="etcd01")
 
 
 def reachable(*facts: HostFacts, **restores: RestoreState) -> OldCluster:
-    """Hosts that answer, and what restores have left there; the others of three do not
-    answer."""
+    """Return a three-member cluster in which only the given hosts respond.
+
+    ``restores`` maps host names to the state that restores have left there.
+    """
     by_name = {fact.name: fact for fact in facts}
     answers = HostResults({name: by_name.get(name, AWAY) for name in NAMES})
     return OldCluster(with_restores(answers, restores))
@@ -52,7 +53,7 @@ def output() -> list[str]:
 
 @pytest.fixture
 def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
-    """A run without hosts, which adds to ``output`` what it would do there."""
+    """Return a run that records its actions in ``output`` instead of using hosts."""
 
     @contextmanager
     def discard_on_error() -> Iterator[None]:
@@ -100,7 +101,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
 
 
 def set_hosts(monkeypatch: pytest.MonkeyPatch, *clusters: OldCluster) -> None:
-    """What recover finds each time that it reads the hosts."""
+    """Make recover see ``clusters`` in turn, one each time it reads the hosts."""
     rest = list(clusters)
     monkeypatch.setattr(recover.old_cluster, "read_reachable", lambda run: rest.pop(0))
 
@@ -108,9 +109,9 @@ def set_hosts(monkeypatch: pytest.MonkeyPatch, *clusters: OldCluster) -> None:
 def set_answers(
     monkeypatch: pytest.MonkeyPatch, *errors: OpsError | None
 ) -> list[Sequence[str]]:
-    """What hosts answer when they are tried again.
+    """Set the responses of the hosts when they are retried.
 
-    Returns the list to which their names are added then.
+    Return a list that records the names of the hosts in each retry.
     """
     asked: list[Sequence[str]] = []
 
@@ -127,11 +128,10 @@ def set_answers(
 SURVIVOR = reachable(cut_short("etcd02"))
 
 
-def test_question_is_based_on_all_hosts(
+def test_confirmation_is_based_on_all_hosts(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They are compared after the answer, and no member is stopped if one has
-    changed."""
+    """No member is stopped if a host has changed while the prompt was shown."""
 
     def confirm(what: str, facts: object, answer: str) -> None:
         assert facts is SURVIVOR.facts
@@ -149,7 +149,7 @@ def test_question_is_based_on_all_hosts(
 @pytest.mark.parametrize(
     "answer", [None, HostError("permission denied", host="etcd03")]
 )
-def test_survivors_run_again_if_a_lost_host_answers_before_the_swap(
+def test_survivors_restart_if_a_lost_host_returns_before_the_swap(
     run: Run,
     output: list[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -199,7 +199,7 @@ def test_data_that_exceeds_the_quota_is_refused(
     survivor: HostFacts,
     done: list[str],
 ) -> None:
-    """Before anything is stopped, if the survivor can say how large its database is."""
+    """If the survivor reports its database size, nothing is stopped first."""
     run.config = config(tls=False, settings={"quota-backend-bytes": 20480})
     set_hosts(monkeypatch, reachable(survivor), reachable(survivor))
     monkeypatch.setattr(
@@ -230,7 +230,7 @@ STOPPED = RestoreState(blocked_by="recover")
 
 
 @pytest.mark.parametrize("make", [cut_short, serving])
-def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
+def test_interrupted_recovery_is_canceled_if_a_quorum_is_back(
     run: Run,
     output: list[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -269,7 +269,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     assert "stopped" not in output
 
 
-def test_refused_if_enough_members_have_their_data(
+def test_recover_is_refused_if_a_quorum_still_has_its_data(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     set_hosts(monkeypatch, reachable(cut_short("etcd01"), cut_short("etcd02")))
@@ -319,7 +319,7 @@ def test_damaged_data_is_set_aside_and_not_used(
     assert "swapped" in output
 
 
-def test_refused_if_etcd_may_start_once_another_cause_is_corrected(
+def test_recover_is_refused_if_the_start_failure_is_fixable(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     full = [damaged(name, "no space left on device") for name in NAMES[:2]]
@@ -335,10 +335,10 @@ def test_refused_if_etcd_may_start_once_another_cause_is_corrected(
     assert "fix the cause, then `inv start`" in reason.hint
 
 
-def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(
+def test_successful_recovery_is_finished_without_the_lost_host(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The member list still has it, the part of config.yaml that answers does not."""
+    """The lost host is still in the member list, but not among the reachable hosts."""
     swapped = RestoreState(swapped=(ID,))
     set_hosts(
         monkeypatch,
@@ -366,10 +366,10 @@ def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(
 
 
 @pytest.mark.usefixtures("open_ports")
-def test_new_addresses_are_no_loss(
+def test_recovery_after_an_address_change_abandons_nothing(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All data is there, but no member finds another one."""
+    """All data is intact, but the members cannot find each other."""
     conf = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://198.18.0.9:2380"}
     hosts = reachable(*(cut_short(name, conf=conf) for name in NAMES))
     set_hosts(monkeypatch, hosts, hosts)
@@ -395,17 +395,14 @@ def test_new_addresses_are_no_loss(
         ({"a": 7, "b": 6, "c": 8}, ("a", "c"), "c"),
     ],
 )
-def test_newest_survivor(
+def test_newest_survivor_is_chosen_by_wal_and_revision(
     revisions: dict[str, int], with_short_wal: Sequence[str], newest: str
 ) -> None:
     assert recover.newest_survivor(revisions, with_short_wal) == newest
 
 
-def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own() -> (
-    None
-):
-    """Undoing only the recovery would let etcd start on the host whose data is half
-    swapped."""
+def test_partial_swap_takes_precedence_over_a_blocked_recovery() -> None:
+    """Undoing only the recovery would let etcd start on half-swapped data."""
     restores = {
         "etcd01": RestoreState(blocked_by="recover"),
         "etcd02": RestoreState(swapped=("ID",), blocked_by="ID"),
@@ -415,7 +412,7 @@ def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own
     assert OldCluster(with_restores(three(serving), restores)).unfinished == "recover"
 
 
-def test_only_the_newest_survivor_needs_room_here(
+def test_only_the_newest_survivor_needs_local_disk_space(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def save(host: Any, cluster: str, directory: str, path: Path, *_: Any) -> Any:

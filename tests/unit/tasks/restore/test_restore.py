@@ -1,4 +1,4 @@
-"""restore and restore-undo after a restore that was interrupted, without a host."""
+"""restore and restore-undo on fake hosts, especially after an interruption."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ ID = f"20261128T160450Z-{SHA}"
 
 
 class Started(Exception):
-    """A new restore has begun."""
+    """Raised by a fake to signal that a new restore has started."""
 
 
 @pytest.fixture
@@ -77,8 +77,11 @@ def run(output: list[str]) -> Run:
 def restore_again(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[..., None]:
-    """Run restore on hosts in these states; ``sha``: of the snapshot; ``unhealthy``:
-    why the members do not serve."""
+    """Return a function that runs restore on hosts in the given states.
+
+    Its ``sha`` is the snapshot's checksum, and ``unhealthy`` is the reason why the
+    members are not serving.
+    """
 
     def restore_again(
         restores: Mapping[str, RestoreState],
@@ -179,7 +182,7 @@ def test_latest_warns_of_a_newer_backup_on_a_host(
     )
 
 
-def test_a_file_called_like_a_member_is_a_snapshot(
+def test_file_named_like_a_member_is_treated_as_a_snapshot(
     restore_again: Callable[..., None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -188,7 +191,7 @@ def test_a_file_called_like_a_member_is_a_snapshot(
         restore_again({}, which="etcd01")
 
 
-def test_member_that_another_restore_keeps_down_is_not_restored(
+def test_member_blocked_by_another_restore_is_not_restored(
     restore_again: Callable[..., None], output: list[str]
 ) -> None:
     with pytest.raises(Refused, match=f"restore {ID} was interrupted") as caught:
@@ -198,7 +201,7 @@ def test_member_that_another_restore_keeps_down_is_not_restored(
 
 
 @pytest.mark.parametrize("case", SUCCEEDED)
-def test_another_snapshot_is_only_restored_by_the_next_command(
+def test_different_snapshot_needs_a_second_run(
     restore_again: Callable[..., None], output: list[str], case: str
 ) -> None:
     with pytest.raises(
@@ -255,7 +258,7 @@ def test_restore_that_had_not_succeeded_starts_over(
     ("at", "revision"),
     [("half past two", None), ("", None), (None, "x"), ("14:31", "4711")],
 )
-def test_a_mistyped_moment_is_refused_before_a_host_is_asked(
+def test_invalid_target_is_refused_before_contacting_hosts(
     run: Run, at: str | None, revision: str | None
 ) -> None:
     run._fleet = None
@@ -263,17 +266,17 @@ def test_a_mistyped_moment_is_refused_before_a_host_is_asked(
         restore.restore(run, None, **USUAL | {"at": at, "revision": revision})
 
 
-def test_a_time_is_in_the_future_only_by_the_clocks_of_the_hosts(run: Run) -> None:
-    """This machine may be hours behind."""
+def test_future_time_is_judged_by_the_hosts_clocks(run: Run) -> None:
+    """The control machine's clock may be hours behind."""
     run._fleet = Answering({})
     with pytest.raises(UsageError, match="in the future"):
         restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
 
 
-def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
+def test_relative_time_is_refused_when_resuming(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By now it may be after the mistake."""
+    """When the command is repeated, the time may fall after the unwanted change."""
     run._fleet = Answering({})
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(restore.old_cluster, "read", lambda run: old)
@@ -298,7 +301,7 @@ def test_dry_run_finishes_nothing(
 def undo(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[..., None]:
-    """Run restore-undo where these hosts fail."""
+    """Return a function that runs restore-undo while the given hosts fail."""
 
     def undo(*broken: str) -> None:
         def start_members(
@@ -369,7 +372,7 @@ def test_undo_starts_the_other_members_if_a_host_fails(
 
 
 @pytest.mark.parametrize("state", [RestoreState(), BLOCKED])
-def test_message_if_a_restore_fails_before_the_cluster_is_stopped(
+def test_failure_before_the_stop_reports_that_nothing_changed(
     run: Run,
     restore_again: Callable[..., None],
     output: list[str],
@@ -398,14 +401,14 @@ def test_message_if_a_restore_fails_before_the_cluster_is_stopped(
     ("states", "saved"),
     [
         ((SWAPPED, SWAPPED, SWAPPED), True),
-        # killed when two hosts may start again, which then boot
+        # Killed after two hosts were unblocked; those hosts then boot.
         ((SWAPPED, SWAPPED, BLOCKED), True),
         ((BLOCKED, BLOCKED, BLOCKED), False),
-        # killed while the members were being stopped
+        # Killed while the members were being stopped.
         ((BLOCKED, RestoreState(), RestoreState()), False),
     ],
 )
-def test_what_may_have_been_served_is_saved_before_it_is_undone(
+def test_data_that_may_have_been_served_is_saved_before_undo(
     run: Run,
     output: list[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -423,14 +426,13 @@ def test_what_may_have_been_served_is_saved_before_it_is_undone(
     assert output == (["saved"] if saved else [])
 
 
-def test_pki_folder_is_checked_again_after_the_question(
+def test_pki_directory_is_checked_again_after_the_prompt(
     run: Run,
     restore_again: Callable[..., None],
     output: list[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Somebody may have put another one there meanwhile, and new certificates would cut
-    all clients off."""
+    """It may have been replaced, and new certificates would lock out all clients."""
     other = Refused(
         "ca.pem does not contain the CA in pki.dir", kind="pki-of-other-cluster"
     )
@@ -454,14 +456,16 @@ NOW = 1_795_381_801_482_113  # a revision after a restore
 
 @pytest.fixture
 def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """The name of the backup that is chosen for a revision; '' for the running
-    cluster."""
+    """Return a function that chooses the source of a revision.
+
+    It returns the backup's name ('' for the running cluster) and the snapshot.
+    """
 
     def choose(
         wanted: int, present: int, *backups: tuple[str, int], raw: bool = False
     ) -> tuple[str, Snapshot]:
         manifests = [
-            # rescues, so that no log is tried
+            # Use rescue backups, so that no WAL is tried.
             snapshots.manifest(
                 cluster="etcd-cluster",
                 cluster_id=id_,
@@ -511,24 +515,25 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     return choose
 
 
-def test_a_raw_database_stays_one(chosen: Any) -> None:
-    """Some damage cannot be found in it, and the user is told so."""
+def test_raw_database_is_still_marked_raw_after_a_rewind(chosen: Any) -> None:
+    """Some damage cannot be detected in a raw database, so the user is warned."""
     assert chosen(5, 99, raw=True)[1].info.raw
 
 
-# the revision of the running cluster b, the backups, and the one that is chosen
+# Each case has the revision of the running cluster b, the backups as (cluster ID,
+# revision), and the revision of the chosen backup.
 CASES = {
     "the first after it": (99, [("b", 60), ("b", 40)], 40),
     "only in the running cluster": (99, [("b", 4)], None),
     "from before a restore": (NOW + 9, [("b", NOW + 5), ("a", 50)], 50),
-    "of a cluster that was built anew since": (99, [("a", 50)], None),
-    "of a cluster that was built anew since, and is not that far": (4, [("a", 50)], 50),
+    "from before a redeploy": (99, [("a", 50)], None),
+    "from before a redeploy, not reached since": (4, [("a", 50)], 50),
     "no member runs": (0, [("a", 50)], 50),
 }
 
 
 @pytest.mark.parametrize(("present", "backups", "expected"), CASES.values(), ids=CASES)
-def test_the_backup_that_has_a_revision(
+def test_source_that_contains_the_revision_is_chosen(
     chosen: Any, present: int, backups: list[tuple[str, int]], expected: int | None
 ) -> None:
     name, snapshot = chosen(5, present, *backups)
@@ -537,7 +542,7 @@ def test_the_backup_that_has_a_revision(
     assert snapshot.info.revision == 5
 
 
-def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
+def test_revision_on_an_earlier_timeline_gives_a_warning(
     chosen: Any, capsys: Any
 ) -> None:
     chosen(5, 4, ("a", 50))
@@ -547,15 +552,17 @@ def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
     )
 
 
-def test_without_a_log_the_users_are_said_to_stay(chosen: Any, capsys: Any) -> None:
+def test_rewind_without_a_wal_warns_that_users_are_not_reverted(
+    chosen: Any, capsys: Any
+) -> None:
     chosen(5, 99)
     said = capsys.readouterr().err
     assert "warning: only the keys are reverted; users, roles" in said
-    assert "-rescue.db in store" in said  # before the cluster drops that history
+    assert "-rescue.db in store" in said  # saved before the history is compacted
 
 
-def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
-    """A dry run prints what the restore then does, and that has a random token."""
+def test_plan_is_deterministic(run: Run, tmp_path: Path) -> None:
+    """A dry run must print the same plan as the restore, despite the random token."""
     run.config = config(tls=False)
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
     snapshot = Snapshot("a", path, verify_snapshot(path), None)
@@ -566,7 +573,7 @@ def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
     assert lines == restore._swap_plan_lines(run, old, snapshot)
 
 
-def test_latest_does_not_say_that_it_goes_on_without_the_store(
+def test_latest_fails_without_a_warning_if_the_store_is_down(
     restore_again: Callable[..., None],
     output: list[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -584,7 +591,7 @@ def test_latest_does_not_say_that_it_goes_on_without_the_store(
     ("failure", "stops"),
     [(ConnectionLost("is gone"), True), (HostError("has damaged pages"), False)],
 )
-def test_only_a_lasting_failure_does_without_the_last_snapshot(
+def test_final_snapshot_is_skipped_only_on_a_permanent_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failure: HostError, stops: bool
 ) -> None:
     run = Run(tmp_path / "config.yaml")
@@ -596,7 +603,7 @@ def test_only_a_lasting_failure_does_without_the_last_snapshot(
     assert bool(run.left_to_do) != stops
 
 
-def test_a_failed_backup_of_the_new_cluster_names_its_cause(
+def test_failed_post_restore_backup_reports_its_cause(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     afterwards = restore.post_restore

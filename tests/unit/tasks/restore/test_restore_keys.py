@@ -1,4 +1,4 @@
-"""restore-keys: which keys it writes, in which groups, and what it leaves."""
+"""restore-keys: which keys it writes or skips, and how it batches them."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def deleted(key: str) -> KeyValue:
     return KeyValue(key.encode(), b"", 1, version=0)
 
 
-def test_compare() -> None:
+def test_compare_finds_missing_changed_and_unchanged_keys() -> None:
     old = {
         pair.key: pair
         for pair in (at("/a", "1"), at("/b", "2"), at("/c", "3"), at("/d", "4"))
@@ -53,13 +53,13 @@ def test_compare() -> None:
     assert comparison.same == 1
 
 
-def test_a_key_keeps_the_lease_that_it_has_now() -> None:
-    """The old value would be written without one, and stay for ever."""
+def test_key_that_currently_has_a_lease_is_skipped() -> None:
+    """The old value would be written without a lease and never expire."""
     comparison = compare([at("/owner", "nobody")], [at("/owner", "node7", 9, lease=7)])
     assert (comparison.changed, comparison.leased) == ([], 1)
 
 
-def test_newest_forgets_deleted_keys() -> None:
+def test_live_keys_omits_deleted_keys() -> None:
     history = [
         at("/a", "1"),
         at("/b", "1"),
@@ -70,7 +70,7 @@ def test_newest_forgets_deleted_keys() -> None:
     assert live_keys(history) == {b"/b": at("/b", "2")}
 
 
-def test_too_many_keys_for_the_memory_are_refused(
+def test_keys_that_exceed_the_memory_limit_are_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(historical_keys, "MAX_SIZE", 20)
@@ -81,7 +81,7 @@ def test_too_many_keys_for_the_memory_are_refused(
 
 
 @pytest.mark.parametrize("name", snapshots.NAMES)
-def test_keys_of_a_snapshot(name: str, tmp_path: Path) -> None:
+def test_live_keys_of_a_snapshot_match_its_key_count(name: str, tmp_path: Path) -> None:
     path = snapshots.put(tmp_path / "a.db", snapshots.content(name))
     assert (
         len(live_keys(read_changes(path)))
@@ -109,8 +109,7 @@ def test_a_group_stays_in_one_transaction() -> None:
 
 
 class Cluster:
-    """Stands for the keys of a cluster; ``meanwhile`` change before anything is
-    written."""
+    """A fake key client; the keys in ``meanwhile`` change before the first write."""
 
     def __init__(
         self,
@@ -225,10 +224,10 @@ def test_only_missing_keys_are_written(
     )
 
 
-def test_keys_are_as_they_were_right_before_they_were_deleted(
+def test_keys_get_their_last_values_before_the_deletion(
     monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
-    """Not as in the backup, which is older."""
+    """The values in the backup are older."""
     before = [at("/new", "5", 6), at("/price", "99", 5)]
     cluster = Cluster(before=before)
     restore(monkeypatch, cluster, [at("/price", "10")])
@@ -240,10 +239,10 @@ def test_keys_are_as_they_were_right_before_they_were_deleted(
     }
 
 
-def test_ten_minutes_ago_is_a_time_of_the_hosts(
+def test_relative_time_uses_the_hosts_clocks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """This machine is two hours behind."""
+    """The control machine's clock is two hours behind."""
     wanted: list[Any] = []
     run = run_of(Fleet(ended("")))
     monkeypatch.setattr(
@@ -261,7 +260,7 @@ def test_ten_minutes_ago_is_a_time_of_the_hosts(
     assert timedelta(minutes=109) < ahead < timedelta(minutes=111)
 
 
-def test_keys_beside_the_present_ones(
+def test_to_flag_writes_under_a_different_prefix(
     monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     cluster = Cluster(at("/a", "new", 9), at("/old/b", "mine", 8))
@@ -281,7 +280,7 @@ def test_keys_beside_the_present_ones(
         ({"at": "2026-11-22 20:00 UTC"}, {b"/pod-30": b"changed"}),
     ],
 )
-def test_earlier_moment_of_a_backup(
+def test_keys_are_restored_from_an_earlier_point_in_a_backup(
     moment: dict[str, str],
     values: dict[bytes, bytes],
     monkeypatch: pytest.MonkeyPatch,
@@ -303,7 +302,7 @@ def test_earlier_moment_of_a_backup(
     assert live_keys == values
 
 
-def test_a_time_needs_no_name_of_a_backup(
+def test_source_for_a_time_is_chosen_automatically(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Any
 ) -> None:
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
@@ -360,7 +359,7 @@ def test_a_backup_without_such_keys_is_an_error(
     assert "inv snapshot.changes" in caught.value.hint
 
 
-def test_the_command_for_what_was_deleted_before_the_backup(
+def test_hint_has_the_command_for_keys_deleted_before_the_backup(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
@@ -376,12 +375,15 @@ def test_the_command_for_what_was_deleted_before_the_backup(
 
 
 @pytest.mark.parametrize("revision", ["0", "-1", "latest", "4711x", "٣"])
-def test_revision_that_is_none_never_means_the_newest_backup(revision: str) -> None:
+def test_invalid_revision_is_a_usage_error(revision: str) -> None:
+    """It must never fall back to the newest backup."""
     with pytest.raises(UsageError, match="--revision must be a revision number"):
         call(run_of(Fleet(ended(""))), revision=revision)
 
 
-def test_only_the_key_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exact_flag_restores_only_the_given_key(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     cluster = Cluster(at("/a/1", "bad", 7), at("/a/10", "new", 8))
     old = [at("/a/1", "1"), at("/a/10", "10")]
     restore(monkeypatch, cluster, old, prefix="/a/1", exact=True, overwrite=True)
@@ -396,20 +398,19 @@ def test_only_the_key_itself(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("flag", "message"), {"at": "must be a time", "to": "--to is empty"}.items()
 )
-def test_an_empty_flag_is_not_one_that_was_left_out(flag: str, message: str) -> None:
-    """As of a script whose variable is not set: the present keys would be written, and
-    not those beside them."""
+def test_empty_flag_is_not_treated_as_omitted(flag: str, message: str) -> None:
+    """An unset variable in a script must not cause the current keys to be written."""
     with pytest.raises(UsageError, match=message):
         call(run_of(Fleet(ended(""))), **{flag: ""})
 
 
-def test_revision_that_the_cluster_does_not_have() -> None:
+def test_future_revision_is_a_usage_error() -> None:
     said = "Error: etcdserver: mvcc: required revision is a future revision"
     with pytest.raises(UsageError, match="has not reached revision 7 yet"):
         call(run_of(Fleet(ended(said))), revision="7")
 
 
-def test_keys_from_a_document(tmp_path: Path) -> None:
+def test_keys_are_read_from_a_json_export(tmp_path: Path) -> None:
     path = tmp_path / "flags.json"
     path.write_text('[{"key": "/a", "value": "x\u00fc"}, {"key": "/b", "value": ""}]')
     assert {key: entry.value for key, entry in read_document(path, False).items()} == {
@@ -433,7 +434,7 @@ def test_keys_from_a_document(tmp_path: Path) -> None:
         (r'[{"key": "/a", "value": "\\xff"}]', "may contain binary data"),
     ],
 )
-def test_a_document_that_cannot_be_restored(
+def test_invalid_json_export_is_a_usage_error(
     tmp_path: Path, text: str, why: str
 ) -> None:
     path = tmp_path / "flags.json"
@@ -442,16 +443,16 @@ def test_a_document_that_cannot_be_restored(
         read_document(path, False)
 
 
-def test_a_document_has_no_other_moment() -> None:
-    """The values of its own moment would be written."""
+def test_json_export_cannot_be_combined_with_a_revision() -> None:
+    """Otherwise, the values from the time of the export would be written."""
     with pytest.raises(UsageError, match="the keys from a single point in time"):
         call(run_of(Fleet(ended(""))), snapshot="app.json", revision="5")
 
 
-def test_a_folder_is_answered_with_the_file_in_it(
+def test_directory_error_suggests_the_file_in_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """inv backup /srv/x has made it, with a file in it."""
+    """`inv backup /srv/x` creates a directory that contains the file."""
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
     run = run_of(Fleet(ended("")))

@@ -27,7 +27,7 @@ def reasons(
     of_cluster: str = "",
     snapshot: SnapshotInfo | None = None,
 ) -> list[str]:
-    """Why the snapshot is refused by a cluster of this version, with what to do."""
+    """Return the reasons, with hints, why a ``version`` cluster refuses a snapshot."""
     reasons = restore_preflight.incompatible_snapshot(
         build.config(version), snapshot or info(), manifest, of_cluster
     )
@@ -44,7 +44,7 @@ def reasons(
         ("3.4.23", "3.5.30"),
     ],
 )
-def test_snapshot_of_the_same_minor_or_the_one_before_fits(
+def test_snapshot_of_the_same_or_previous_minor_is_accepted(
     taken: str, wanted: str
 ) -> None:
     assert reasons(wanted, of(taken)) == []
@@ -94,7 +94,7 @@ def test_snapshot_of_another_cluster_needs_its_name() -> None:
     assert reasons("3.6.16", of("3.6.16", "prod"), "prod") == []
     (reason,) = reasons("3.6.16", of("3.6.16"), "prod")
     assert "from cluster etcd-cluster, not prod" in reason
-    assert len(reasons("3.4.23", of("3.6.16", "prod"))) == 2  # every reason at once
+    assert len(reasons("3.4.23", of("3.6.16", "prod"))) == 2  # all are reported
 
 
 @pytest.mark.parametrize(
@@ -111,8 +111,8 @@ def test_version_without_a_manifest_is_read_from_the_database(
         assert f"the snapshot is from etcd {agreed}" in reason
 
 
-def test_a_release_that_we_do_not_know_needs_a_newer_etcdops() -> None:
-    """No config.yaml may name that release."""
+def test_snapshot_of_an_unknown_release_needs_a_newer_etcdops() -> None:
+    """config.yaml does not accept that release, so changing it would not help."""
     newer = replace(info(), storage_version="3.99.0")
     (reason,) = restore_preflight.incompatible_snapshot(build.config(), newer, None, "")
     assert (reason.kind, reason.hint) == ("snapshot-too-new", "update etcdops")
@@ -126,7 +126,7 @@ def test_snapshot_of_an_unknown_version_is_accepted() -> None:
 @pytest.mark.parametrize(
     ("size", "settings", "enough"),
     [
-        (2 << 30, {}, "3221225472"),  # etcd's own quota is 2 GiB
+        (2 << 30, {}, "3221225472"),  # the default quota is 2 GiB
         (2 << 30, {"quota-backend-bytes": 0}, "3221225472"),
         (5 << 30, {"quota-backend-bytes": "4294967296"}, "7516192768"),
     ],
@@ -134,7 +134,7 @@ def test_snapshot_of_an_unknown_version_is_accepted() -> None:
 def test_snapshot_that_exceeds_the_quota_is_refused(
     size: int, settings: dict[str, object], enough: str
 ) -> None:
-    """The members would start with it, and refuse the first write."""
+    """The members would start, but reject the first write."""
     config = build.config(settings=settings)
     large = replace(info(), size=size)
     (reason,) = restore_preflight.incompatible_snapshot(config, large, None, "")
@@ -157,7 +157,7 @@ def test_snapshot_that_exceeds_the_quota_is_refused(
         (9 << 30, "what etcd refuses itself"),
     ],
 )
-def test_snapshot_within_the_quota_fits(size: int, quota: object) -> None:
+def test_snapshot_within_the_quota_is_accepted(size: int, quota: object) -> None:
     config = build.config(settings={"quota-backend-bytes": quota})
     assert (
         list(
@@ -169,7 +169,7 @@ def test_snapshot_within_the_quota_fits(size: int, quota: object) -> None:
     )
 
 
-def test_mount_point_cannot_be_renamed() -> None:
+def test_data_directory_that_is_a_mount_point_is_refused() -> None:
     facts = three(cut_short, cut_short("etcd02", mounted=True))
     reasons = restore_preflight.data_cannot_be_replaced(
         run_of(*NAMES), OldCluster(facts)

@@ -1,4 +1,4 @@
-"""restore.sh and clean-host.sh, as the product sends them to a fake host."""
+"""restore.sh and clean-host.sh, run on a fake host."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def host(fake_hosts: FakeHosts) -> FakeHost:
 
 @pytest.fixture
 def ssh(fake_hosts: FakeHosts) -> Host:
-    """The same host, as the product reaches it."""
+    """Return the product's connection to the ``host`` fixture."""
     return fake_hosts.run().fleet["etcd01"]
 
 
@@ -52,13 +52,13 @@ def put_all(host: FakeHost, files: Mapping[str, str]) -> None:
 
 
 def stage(host: FakeHost) -> None:
-    """Make the folder of a restore, as it is before the data is swapped."""
+    """Create the restore directory as it is before the data swap."""
     host.put(f"{RESTORE}/new/default.etcd/db", "new")
     host.path(RESTORE).chmod(0o700)
 
 
 def swap_data(host: FakeHost, ssh: Host) -> None:
-    """Swap the data, and write the files that the new cluster gets."""
+    """Swap the data and write the new cluster's files."""
     stage(host)
     step(ssh, "halt", ID)
     step(ssh, "swap", ID)
@@ -83,9 +83,9 @@ def test_undo_restores_every_file(host: FakeHost, ssh: Host, case: str) -> None:
 def test_restore_is_sealed_until_it_is_committed(
     fake_hosts: FakeHosts, host: FakeHost, ssh: Host, case: str
 ) -> None:
-    """Also if the commit was interrupted before its last step.
+    """The seal also survives a commit that is interrupted before its last step.
 
-    After that nothing is left of the restore.
+    After the commit, the restore is neither unfinished nor sealed.
     """
     put_all(host, BEFORE[case])
     swap_data(host, ssh)
@@ -102,7 +102,7 @@ def test_restore_is_sealed_until_it_is_committed(
     assert (state.unfinished, state.sealed) == ("", ())
     assert state.set_aside == ((ID,) if case.startswith("a member") else ())
     assert tuple(set_aside.newest(fake_hosts.run())) == state.set_aside
-    # a second time, if the first run was interrupted on another host
+    # Both steps are repeated if the first run was interrupted on another host.
     step(ssh, "seal", ID)
     step(ssh, "commit", ID)
     assert query_member(ssh).restore == state
@@ -131,11 +131,10 @@ def test_old_data_stays_in_place_if_the_disk_is_full(
     assert host.files().get(DATABASE) == BEFORE[case].get(DATABASE)
 
 
-def test_root_follows_nothing_that_the_user_etcd_can_make(
+def test_root_does_not_trust_files_that_the_etcd_user_can_create(
     host: FakeHost, ssh: Host
 ) -> None:
-    """Who is etcd on a host can write in /var/lib/etcd, and must not become root by
-    that."""
+    """Write access to /var/lib/etcd must not let the etcd user become root."""
     host.put("/etc/shadow", "secret")
     host.link("/var/lib/etcd/restoring.new", "/etc/shadow")
     stage(host)
@@ -152,7 +151,7 @@ def test_root_follows_nothing_that_the_user_etcd_can_make(
     assert host.files()["/etc/shadow"] == "secret"
 
 
-def test_log_is_deleted_with_its_data_but_not_with_a_copy(
+def test_wal_is_deleted_with_its_data_but_not_with_a_copy(
     host: FakeHost, ssh: Host
 ) -> None:
     current, old = "/srv/etcd-20261123T211001Z", "/srv/etcd-20261122T211001Z"
@@ -164,7 +163,7 @@ def test_log_is_deleted_with_its_data_but_not_with_a_copy(
     assert list(host.path("/srv").iterdir()) == [host.path(current)]
 
 
-def test_log_that_its_disk_has_no_room_for_is_deleted(
+def test_partially_moved_wal_is_deleted_with_its_data(
     host: FakeHost, ssh: Host
 ) -> None:
     host.put("/var/lib/etcd/new/member/wal/0.wal", "log")
@@ -177,11 +176,10 @@ def test_log_that_its_disk_has_no_room_for_is_deleted(
 
 
 @pytest.mark.parametrize("last", [("release",), ("undo", ID)], ids=["release", "undo"])
-def test_permission_to_start_survives_a_power_cut(
+def test_unblocking_etcd_survives_a_power_failure(
     host: FakeHost, ssh: Host, last: tuple[str, ...]
 ) -> None:
-    """The directory is synced after the file is deleted that keeps etcd from
-    starting."""
+    """The directory is synced after the file that blocks etcd is deleted."""
     swap_data(host, ssh)
     host.program("sync", '[ -e /var/lib/etcd/restoring ] || echo "synced $*"')
     assert step(ssh, *last).splitlines()[-1:] == ["synced -- /var/lib/etcd"]
@@ -235,7 +233,7 @@ def test_only_the_member_itself_counts_as_running_etcd(
     ],
     ids=["a recovery", "a restore, or what a recovery swaps"],
 )
-def test_error_of_a_blocked_etcd_names_the_next_task(
+def test_blocked_etcd_error_suggests_the_next_task(
     host: FakeHost, ssh: Host, id_: str, message: str, hints: list[str]
 ) -> None:
     host.put("/var/lib/etcd/restoring", f"{id_}\n")

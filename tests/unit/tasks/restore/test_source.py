@@ -1,4 +1,4 @@
-"""What the words of `inv restore` mean."""
+"""Parsing of the source arguments of `inv restore`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ EARLIER = datetime(2026, 12, 20, 13, 35, tzinfo=UTC)
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """A run in an empty folder."""
+    """Return a run in an empty directory."""
     monkeypatch.chdir(tmp_path)
     run = Run(Path("config.yaml"), _fleet=Answering({}))
     run.config = config()
@@ -43,14 +43,14 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
         ("etcd02", None, "7", AtRevision(7, Backup("etcd02"))),
     ],
 )
-def test_the_six_cases(
+def test_every_kind_of_source_is_parsed(
     run: Run, word: str | None, at: str | None, revision: str | None, source: Source
 ) -> None:
     assert parse_source(run, word, at, revision) == source
 
 
 @pytest.mark.parametrize("word", ["a.db", "etcd02", "10m"])
-def test_a_file_of_that_name_comes_first(run: Run, word: str) -> None:
+def test_existing_file_takes_precedence(run: Run, word: str) -> None:
     Path(word).touch()
     assert parse_source(run, word, None, None) == LocalFile(word, Path(word))
 
@@ -69,7 +69,7 @@ def test_latest_is_never_a_file(run: Run) -> None:
         ("~nobody-of-this-name/a.db", None, "is not a valid file name"),
     ],
 )
-def test_words_that_mean_nothing(
+def test_invalid_source_is_a_usage_error(
     run: Run, word: str | None, revision: str | None, message: str
 ) -> None:
     with pytest.raises(UsageError, match=message):

@@ -1,4 +1,4 @@
-"""The steps in which the data of a cluster is replaced, without a host."""
+"""The steps that replace a cluster's data, on fake hosts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ID = "20261128T160450Z-0badcafe"
 
 @pytest.fixture
 def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What is done on the hosts, in order."""
+    """Return the list that records the actions on the hosts, in order."""
     calls: list[str] = []
     monkeypatch.setattr(
         host_steps, "step", lambda host, name, *_: calls.append(f"{name} {host.name}")
@@ -39,7 +39,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 @pytest.fixture
 def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
-    """A swap whose new cluster comes up healthy, with another id than the old one."""
+    """Return a swap whose new cluster starts healthy and has a new ID."""
     new = HostResults(
         {name: view(name, status=status(name, cluster_id=0xC2)) for name in NAMES}
     )
@@ -107,7 +107,7 @@ def test_old_data_is_put_back_if_the_new_cluster_fails(
     )
 
 
-def test_old_data_gets_time_by_its_size(
+def test_rollback_timeout_depends_on_the_old_data_size(
     swap: DataSwap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sizes = []
@@ -145,8 +145,8 @@ def test_every_host_is_sealed_before_the_first_commit(
     assert calls == [*on_each("seal"), *on_each("commit")]
 
 
-def test_time_is_that_of_the_hosts_if_the_clock_here_is_wrong(swap: DataSwap) -> None:
-    """The restored cluster begins with it as its revision."""
+def test_first_revision_uses_the_hosts_clocks(swap: DataSwap) -> None:
+    """The time is the restored cluster's first revision; the local clock is wrong."""
     swap.run.config = config(tls=False)
     for name in NAMES:
         swap.run._clock.record_offset(name, 7200.0)
@@ -155,7 +155,7 @@ def test_time_is_that_of_the_hosts_if_the_clock_here_is_wrong(swap: DataSwap) ->
     assert 7190 < ahead < 7201
 
 
-def test_newest_revision_is_that_of_a_backup_or_a_stopped_member(
+def test_newest_revision_comes_from_a_backup_or_stopped_member(
     swap: DataSwap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -171,7 +171,7 @@ def test_newest_revision_is_that_of_a_backup_or_a_stopped_member(
     assert swap_data.newest_revision(swap.run, stored, swap.old.facts) == 90
 
 
-def test_restore_command(swap: DataSwap) -> None:
+def test_restore_command_has_the_member_and_revision_flags(swap: DataSwap) -> None:
     urls = ",".join(
         f"etcd0{number}=https://192.0.2.1{number}:2380" for number in (1, 2, 3)
     )

@@ -1,5 +1,4 @@
-"""What is possible while an alarm is raised: the cluster refuses writes, but it still
-has its quorum."""
+"""Tasks during an alarm, when the cluster rejects writes but still has a quorum."""
 
 from __future__ import annotations
 
@@ -51,7 +50,10 @@ DOWN = View(healthy=False, error=messages.TIMED_OUT)
 
 
 def alarmed(name: str, *kinds: str, old: bool = False) -> View:
-    """A member with these alarms; ``old``: only in its status, as with etcd 3.4."""
+    """Return a member with the given alarms.
+
+    If ``old`` is set, they appear only in its status, as with etcd 3.4.
+    """
     alarms = status(name, errors=tuple(f"alarm {kind}" for kind in kinds))
     words = f"Active Alarm(s): {' '.join(kinds)}"
     return view(
@@ -72,7 +74,7 @@ def old_corrupt(name: str) -> View:
 
 
 class Fleet(Answering):
-    """Hosts that always give the same answers."""
+    """Fake hosts that always give the same responses."""
 
     def try_all(
         self,
@@ -91,7 +93,7 @@ class Fleet(Answering):
 
 
 def run_of(answers: Mapping[str, Any]) -> Any:
-    """A run on hosts with these answers."""
+    """Return a run on hosts that give these responses."""
     said: list[str] = []
     ui = SimpleNamespace(
         step=said.append,
@@ -113,7 +115,7 @@ def run_of(answers: Mapping[str, Any]) -> Any:
 
 
 def holding(monkeypatch: pytest.MonkeyPatch, **hashes: int | None) -> None:
-    """Set the hash of each member's data: ``e1`` is etcd01."""
+    """Set each member's data hash; ``e1`` stands for etcd01."""
     by_member = {
         f"etcd0{name[1:]}": MemberData(41, 3, hash_, 5)
         for name, hash_ in hashes.items()
@@ -144,7 +146,7 @@ SEEN = {
 
 
 @pytest.mark.parametrize(("seen", "quorum", "differs"), SEEN.values(), ids=SEEN)
-def test_quorum_and_corrupt_are_read_from_the_answer_of_a_member(
+def test_quorum_and_corruption_are_read_from_the_response(
     seen: View, quorum: bool, differs: bool
 ) -> None:
     assert (seen.has_quorum, seen.corrupt) == (quorum, differs)
@@ -190,7 +192,7 @@ def test_recover_is_refused_if_members_run_in_different_clusters() -> None:
 
 
 @pytest.mark.parametrize("answer", [view, full, corrupt])
-def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
+def test_interrupted_recovery_is_completed_despite_an_alarm(
     answer: Callable[[str], View], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     facts = three(lambda name: serving(name, view=answer(name)))
@@ -221,7 +223,7 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
     assert done == ["recorded", "set aside"]
 
 
-# A change of the members
+# membership changes
 
 
 def survey_cluster(answer: Callable[[str], View]) -> ClusterSurvey:
@@ -240,8 +242,8 @@ def test_lost_member_can_be_removed_while_the_quota_is_full() -> None:
 
 OTHERS = "a CORRUPT alarm is active; among the members other than etcd03,"
 DIFFER = {
-    "the one that goes, which is stopped": ({"e1": 7, "e2": 7, "e3": None}, ""),
-    "nobody any more": ({"e1": 7, "e2": 7, "e3": 7}, ""),
+    "the leaving member, stopped": ({"e1": 7, "e2": 7, "e3": None}, ""),
+    "none differs": ({"e1": 7, "e2": 7, "e3": 7}, ""),
     "one that stays": (
         {"e1": 7, "e2": 8, "e3": 7},
         f"{OTHERS} etcd01, etcd02 hold different data",
@@ -250,11 +252,11 @@ DIFFER = {
         {"e1": 7, "e2": 8, "e3": 9},
         f"{OTHERS} etcd01, etcd02 hold different data",
     ),
-    "one does not tell": (
+    "one reports no hash": (
         {"e1": 7, "e2": None, "e3": None},
         f"{OTHERS} etcd02 reported no",
     ),
-    "the one that goes, which serves": (
+    "the leaving member, serving": (
         {"e1": 7, "e2": 7, "e3": 8},
         (
             "etcd03: a CORRUPT alarm is active, and this member's data differs from"
@@ -266,7 +268,7 @@ DIFFER = {
 
 @pytest.mark.parametrize("answer", [corrupt, old_corrupt])
 @pytest.mark.parametrize("case", DIFFER)
-def test_with_corrupt_raised_a_member_can_be_removed_only_if_the_others_hold_the_same_data(
+def test_removal_under_corrupt_needs_the_others_to_agree(
     case: str, answer: Callable[[str], View], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hashes, words = DIFFER[case]
@@ -280,7 +282,7 @@ def test_with_corrupt_raised_a_member_can_be_removed_only_if_the_others_hold_the
 
 
 @pytest.mark.parametrize("answer", [view, full, corrupt])
-def test_change_of_the_member_list_is_complete_under_any_alarm(
+def test_member_list_change_completes_under_any_alarm(
     answer: Callable[[str], View],
 ) -> None:
     run = run_of({name: answer(name) for name in NAMES})
@@ -301,7 +303,7 @@ def test_change_of_the_member_list_is_complete_under_any_alarm(
 
 
 @pytest.mark.parametrize("answer", [view, full])
-def test_others_keep_their_quorum_without_a_moved_member_while_the_quota_is_full(
+def test_move_sees_the_quorum_while_the_quota_is_full(
     answer: Callable[[str], View],
 ) -> None:
     facts = three(
@@ -356,7 +358,7 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": without_quorum, "etcd03": AWAY})
         == "`inv status`"
-    )  # no quorum: recover's
+    )  # without a quorum, this is a case for recover
 
 
 # backup
@@ -369,11 +371,11 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
         ({"e1": 7, "e2": 8, "e3": 7}, "etcd03"),
         ({"e1": 8, "e2": 7, "e3": 7}, "etcd02"),
         ({"e1": 7, "e2": 7, "e3": None}, "etcd02"),
-        ({"e1": 7, "e2": None, "e3": None}, ""),  # it may be the one that is wrong
+        ({"e1": 7, "e2": None, "e3": None}, ""),  # etcd01 may be the bad one
         ({"e1": 7, "e2": 8, "e3": 9}, ""),
     ],
 )
-def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
+def test_backup_under_corrupt_is_taken_from_the_majority(
     hashes: dict[str, int | None],
     taken: str,
     answer: Callable[[str], View],
@@ -392,7 +394,7 @@ def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
     views = HostResults({name: answer(name) for name in NAMES})
     run = run_of(views)
     if taken:
-        # a follower, as ever
+        # As usual, a follower is preferred.
         assert create.snapshot_cluster(run, views, Path("x")) == taken
         assert (
             "the CORRUPT alarm is raised and will be in the backup, which has the data"
@@ -407,7 +409,7 @@ def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
     ("answer", "pruned"),
     [(view, ["old"]), (full, ["old"]), (corrupt, []), (old_corrupt, [])],
 )
-def test_with_corrupt_raised_no_old_backup_is_deleted(
+def test_backup_under_corrupt_deletes_no_old_backups(
     answer: Callable[[str], View],
     pruned: list[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -449,7 +451,7 @@ def test_a_backup_of_an_unknown_release_advises_an_update(monkeypatch, tmp_path)
 
 
 @pytest.mark.parametrize("answer", [view, full, corrupt, old_corrupt])
-def test_a_restore_goes_on_without_a_last_snapshot(
+def test_restore_continues_if_the_final_snapshot_fails(
     answer: Callable[[str], View],
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -474,5 +476,5 @@ def test_a_restore_goes_on_without_a_last_snapshot(
     ((warning, to_do),) = left
     assert warning.startswith("could not save a final snapshot: etcd02: no room")
     assert "--set-aside" in to_do.hint
-    # it is taken once more where the old data had to be put back first
+    # The path must be free: the snapshot is taken again after an undo.
     assert not path.exists()

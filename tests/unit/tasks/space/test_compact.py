@@ -1,4 +1,4 @@
-"""How long inv compact waits for the members."""
+"""How long `inv compact` waits for the members."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.build import NAMES
 from tests.unit.fleet import Answering
 
 
-def test_it_does_not_wait_for_members_that_no_longer_answer(
+def test_compact_does_not_wait_for_unresponsive_members(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     waits: list[float] = []

@@ -1,4 +1,4 @@
-"""When space asks before it drops the history."""
+"""When `space` asks for confirmation before it discards the history."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from etcdops.tasks.space import space
         (1.0, ["NOSPACE"], True, ["make_room"]),
     ],
 )
-def test_it_asks_on_a_terminal_while_clients_can_still_write(
+def test_space_asks_on_a_terminal_while_clients_can_still_write(
     monkeypatch: pytest.MonkeyPatch,
     share: float,
     alarms: list[str],

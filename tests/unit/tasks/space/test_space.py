@@ -1,5 +1,4 @@
-"""Compare the data of members, read the sizes of their databases, and find the
-alarms."""
+"""Comparing member data, reading database sizes, and finding alarms."""
 
 from __future__ import annotations
 
@@ -34,7 +33,7 @@ GIB = 1 << 30
 
 
 def holding(*hashes: int | OpsError | None) -> DataByMember:
-    """Members etcd01, etcd02 and so on, with these hashes."""
+    """Return members etcd01, etcd02 and so on, with the given data hashes."""
     return HostResults(
         {
             f"etcd{number:02d}": (
@@ -72,7 +71,7 @@ COMPARED = {
             " etcd05) at revision 9"
         ),
     ),
-    "each its own": (
+    "all differ": (
         holding(7, 8, 9),
         Comparison(9, (), (E1, E2, E3)),
         (
@@ -113,12 +112,12 @@ COMPARED = {
         Comparison(9, silent=(E1, E2)),
         "etcd01, etcd02 reported no data hash at revision 9",
     ),
-    "a hash of zero is one": (holding(0, 0, 0), Comparison(9, (E1, E2, E3)), ""),
+    "zero is a valid hash": (holding(0, 0, 0), Comparison(9, (E1, E2, E3)), ""),
 }
 
 
 @pytest.mark.parametrize("by_member, result, reason", COMPARED.values(), ids=COMPARED)
-def test_members_with_other_data_than_the_majority_are_found(
+def test_members_that_differ_from_the_majority_are_found(
     by_member: DataByMember, result: Comparison, reason: str
 ) -> None:
     compared = compare(by_member, 9)
@@ -131,14 +130,14 @@ def test_members_with_other_data_than_the_majority_are_found(
     [
         (300, 100, True),
         (300, 149, True),
-        (300, 150, False),  # half of it
+        (300, 150, False),  # exactly half is unused
         (150, 40, True),
-        (150, 50, False),  # 100 MiB and not more
+        (150, 50, False),  # exactly 100 MiB is unused
         (90, 0, False),
         (8192, 8000, False),
     ],
 )
-def test_defragmentation_is_worth_it_if_most_of_a_large_database_is_unused(
+def test_large_mostly_unused_database_is_worth_defragmenting(
     size: int, used: int, worth: bool
 ) -> None:
     assert (
@@ -155,7 +154,7 @@ def test_defragmentation_is_worth_it_if_most_of_a_large_database_is_unused(
         ("16777216", 16 * MIB),
         ("0x1000000", 16 * MIB),
     ],
-    ids=["etcd's own", "the same", "none", "set", "hexadecimal"],
+    ids=["default", "the same", "none", "set", "hexadecimal"],
 )
 def test_sizes_and_quota_of_a_database_are_read(setting: str, quota: int) -> None:
     fact = serving(
@@ -195,8 +194,8 @@ def test_alarm_that_several_members_report_is_shown_once() -> None:
         find_alarms(HostResults({"etcd03": AWAY}))
 
 
-def test_an_alarm_about_different_data_never_ends_unnoticed() -> None:
-    """It may be raised between the look at the alarms and their end."""
+def test_corrupt_alarm_is_never_cleared_silently() -> None:
+    """CORRUPT may be raised between listing the alarms and clearing them."""
     ended = CommandResult(
         0, "memberID:1 alarm:NOSPACE\nmemberID:2 alarm:CORRUPT\n", "", 0.0
     )
@@ -209,7 +208,7 @@ def test_an_alarm_about_different_data_never_ends_unnoticed() -> None:
     ("used", "words"),
     [(79, ""), (92, "the keys alone use 92 % of the quota; to find the largest")],
 )
-def test_keys_that_nearly_fill_the_quota_are_named(used: int, words: str) -> None:
+def test_hint_reports_keys_that_nearly_fill_the_quota(used: int, words: str) -> None:
     sizes = {
         "etcd01": DatabaseSize(93 * MIB, used * MIB, 100 * MIB, GIB),
         "etcd02": DatabaseSize(GIB, GIB, 0, GIB),

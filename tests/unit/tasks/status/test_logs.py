@@ -1,4 +1,4 @@
-"""How a line of the journal is shown."""
+"""Formatting and following of journal lines."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ START = "2026-12-22T05:17:38+0000 "
         ("etcd[9]: 5", "etcd[9]: 5"),
     ],
 )
-def test_json_is_shown_as_words(text: str, shown: str) -> None:
+def test_json_log_line_is_shown_as_plain_text(text: str, shown: str) -> None:
     assert (
         format_line(START + text, "etcd01") == f"2026-12-22T05:17:38Z  etcd01  {shown}"
     )
 
 
-def test_output_in_pieces_becomes_lines() -> None:
+def test_chunked_output_is_split_into_lines() -> None:
     lines: list[str] = []
     take = line_splitter(lines.append)
     for piece in (b"on", b"e\ntw", b"o\n", b"\nrest"):
@@ -44,7 +44,7 @@ def test_output_in_pieces_becomes_lines() -> None:
     assert lines == ["one", "two", ""]
 
 
-def test_journalctl_ends_on_the_host_with_the_connection(tmp_path: Path) -> None:
+def test_journalctl_exits_when_the_connection_closes(tmp_path: Path) -> None:
     program = tmp_path / "journalctl"
     program.write_text('#!/bin/sh\necho "$$"\nexec sleep 60\n')
     program.chmod(0o755)

@@ -1,4 +1,4 @@
-"""kubeadm's etcd on a host: the log of its pod, its programs, and advice that fits."""
+"""Logs, binaries and hints for an etcd pod that kubeadm manages."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ SLOW = {
 
 
 def line(minute: int, **fields: str) -> str:
-    """As containerd writes it on a host that is an hour ahead of UTC."""
+    """Return a log line as containerd writes it on a host in UTC+1."""
     said = {"level": "info", "ts": f"2026-12-20T13:{minute}:02.5Z", **fields}
     text = json.dumps(said, separators=(",", ":"))
     return f"2026-12-20T14:{minute}:02.123456789+01:00 stderr F {text}\n"
@@ -82,7 +82,7 @@ def test_logs_reads_all_files_of_the_pod(host: FakeHost, capsys: Any) -> None:
 
 
 @pytest.mark.timeout(30)
-def test_follow_goes_on_with_the_next_start(tmp_path: Path) -> None:
+def test_follow_continues_after_a_pod_restart(tmp_path: Path) -> None:
     directory = tmp_path / LOGS.lstrip("/")
     directory.mkdir(parents=True)
     (directory / "9.log").write_text("old\nnewest\n")
@@ -94,7 +94,7 @@ def test_follow_goes_on_with_the_next_start(tmp_path: Path) -> None:
         assert tail.stdout.readline() == b"first\n"
 
 
-def test_without_a_log_nothing_is_claimed(
+def test_missing_pod_log_is_reported(
     host: FakeHost, fake_hosts: FakeHosts, capsys: Any
 ) -> None:
     assert "no log of etcd in /var/log/pods" in inv(capsys, "logs").err
@@ -109,14 +109,14 @@ def slow(fake_hosts: FakeHosts) -> Any:
     return slow_requests.parse(Report(said))
 
 
-def test_slow_requests_come_from_the_log_of_the_pod(
+def test_slow_requests_are_read_from_the_pod_log(
     host: FakeHost, fake_hosts: FakeHosts
 ) -> None:
     host.put(f"{LOGS}/0.log", "".join(line(minute, **SLOW) for minute in (10, 20, 30)))
     assert slow(fake_hosts) == {("10.0.0.5", "/registry/pods/"): 2}
 
 
-def test_status_names_why_the_pod_ends(host: FakeHost, capsys: Any) -> None:
+def test_status_reports_why_the_pod_exits(host: FakeHost, capsys: Any) -> None:
     host.put(
         f"{LOGS}/3.log", line(10, level="panic", msg="x", error="invalid database")
     )
@@ -125,13 +125,13 @@ def test_status_names_why_the_pod_ends(host: FakeHost, capsys: Any) -> None:
     host.put(f"{LOGS}/4.log", line(11, level="fatal", msg="no such flag"))
     said = inv(capsys, "status").err
     assert "fails to start: no such flag; inv logs etcd01 --errors" in said
-    for number in (3, 4):  # from before a restore has put the manifest back
+    for number in (3, 4):  # these logs predate the restored pod manifest
         os.utime(host.path(f"{LOGS}/{number}.log"), (0, 0))
     host.put("/etc/kubernetes/manifests/etcd.yaml")
     assert "is not responding" in inv(capsys, "status").err
 
 
-def test_no_advice_names_a_refused_task() -> None:
+def test_hints_do_not_suggest_tasks_refused_for_kubeadm() -> None:
     pods = runtime.parse({"MANAGER": "kubeadm"})
     hint = "free some space; then inv start"
     assert adapt_hint(hint, runtime.MANAGED_UNIT) == hint
@@ -141,7 +141,7 @@ def test_no_advice_names_a_refused_task() -> None:
 
 
 @pytest.mark.parametrize("has_etcdutl", [True, False])
-def test_the_programs_are_copied_out_of_the_container(
+def test_binaries_are_copied_out_of_the_container(
     host: FakeHost, fake_hosts: FakeHosts, capsys: Any, has_etcdutl: bool
 ) -> None:
     for name in ("etcd", "etcdctl", "etcdutl")[: 2 + has_etcdutl]:

@@ -1,4 +1,4 @@
-"""inv ssh: the command that it becomes."""
+"""The ssh command that `inv ssh` runs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
         ({}, {"ssh": "db1"}, ["-oUser=of-db1"], "db1"),
     ],
 )
-def test_options_are_those_of_config_yaml(
+def test_ssh_options_come_from_config_yaml(
     ssh: dict[str, Any], member: dict[str, Any], options: list[str], host: str
 ) -> None:
     strict = "yes" if "host_keys" in ssh else "accept-new"
@@ -49,7 +49,7 @@ def test_options_are_those_of_config_yaml(
 
 
 def test_the_jump_host_gets_the_same_user_and_key() -> None:
-    """With ProxyJump, ssh would log in there as the local user, with the usual keys."""
+    """With ProxyJump, ssh would log in as the local user with the default keys."""
     *_, option, _ = command({"user": "ops", "key": "/k/100%", "gateway": "jump:23"}, {})
     name, _, line = option.partition("=")
     *before, host, flag, target = shlex.split(line)
@@ -69,14 +69,14 @@ def command(ssh: dict[str, Any], member: dict[str, Any]) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["", "etcd01,etcd02", "etcd09"])
-def test_one_member_is_needed(name: str) -> None:
+def test_login_needs_exactly_one_known_member(name: str) -> None:
     run = run_of(Fleet(ended("")))
     run.words = (name, "df")
     with pytest.raises(UsageError, match="no member is called"):
         log_in(run)
 
 
-def test_what_a_failed_command_says_is_shown_of_each_host(capsys: Any) -> None:
+def test_failed_command_output_is_shown_with_its_host(capsys: Any) -> None:
     run = run_of(FakeFleet(lambda name: SimpleNamespace(name=name, run=answer)))  # type: ignore[arg-type]
     run.words = ("all", "--", "systemctl", "is-active", "x")
     assert log_in(run) == 3

@@ -1,4 +1,4 @@
-"""status: what it shows to a user who may not read everything on this machine."""
+"""Output of `status`: the headline, member rows, certificates and backups."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ NOW = datetime.now(UTC)
         ),
         (None, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
     ],
-    ids=["valid", "a member's", "the CA's", "no pki folder"],
+    ids=["valid", "a member's", "the CA's", "no pki directory"],
 )
-def test_expired_certificate_is_named(
+def test_expired_certificate_is_reported(
     tmp_path: Path, authority: int | None, days: int, reasons: list[str]
 ) -> None:
     run = run_of(Fleet(ended("")))
@@ -68,7 +68,7 @@ def test_expired_certificate_is_named(
     ] == reasons
 
 
-def test_pki_folder_that_this_user_may_not_read(
+def test_unreadable_pki_directory_is_not_an_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def denied(directory: Path) -> str:
@@ -86,7 +86,7 @@ def test_pki_folder_that_this_user_may_not_read(
         (0, 20480, "20 KiB"),
     ],
 )
-def test_size_of_the_database_and_its_share_of_the_quota(
+def test_database_size_is_shown_with_its_share_of_the_quota(
     quota: int, size: int, shown: str
 ) -> None:
     row = {
@@ -103,7 +103,7 @@ def test_size_of_the_database_and_its_share_of_the_quota(
 @pytest.mark.parametrize(
     ("value", "quota"), [(None, 2 << 30), (8589934592, 8 << 30), (-1, 0), ("much", 0)]
 )
-def test_quota_in_config(value: object, quota: int) -> None:
+def test_quota_is_read_from_the_settings(value: object, quota: int) -> None:
     assert (
         quota_and_defrag.quota_in_config(
             {} if value is None else {"quota-backend-bytes": value}
@@ -112,7 +112,7 @@ def test_quota_in_config(value: object, quota: int) -> None:
     )
 
 
-def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
+def test_damaged_certificate_is_reported_in_the_members_row() -> None:
     report = answer_lines(
         certificate="-----BEGIN CERTIFICATE-----\nMIIB",
         listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
@@ -125,7 +125,7 @@ def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
     assert "certificate_days_left" not in row
 
 
-def test_a_host_that_does_not_answer_has_a_row() -> None:
+def test_unreachable_host_has_a_row() -> None:
     views = HostResults({"etcd01": AWAY})
     row = verdict._status_row(config().member("etcd01"), views, 0, NOW)
     assert (row["role"], row["healthy"]) == ("unreachable", False)
@@ -175,7 +175,7 @@ NO_QUORUM = View(healthy=False, error="context deadline exceeded")
         ),
     ],
 )
-def test_the_answer_comes_first(
+def test_headline_summarizes_the_cluster_state(
     answers: Sequence[View | OpsError], age: timedelta | None, line: str
 ) -> None:
     healthy = sum(
@@ -189,13 +189,13 @@ def test_the_answer_comes_first(
     assert status.headline(document, views, status._last_backup(store, None)) == line
 
 
-def test_a_backup_of_a_replaced_timeline_is_not_the_last_one() -> None:
+def test_last_backup_ignores_a_replaced_timeline() -> None:
     store = health([], [base(5, 1)])
     store.catalog.history.chosen = ["c2"]
     assert status._last_backup(store, None) == "no backup yet"
 
 
-def test_a_host_that_answers_only_the_second_question_stays_silent(
+def test_host_that_fails_the_first_query_stays_unreachable(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(
@@ -210,7 +210,7 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
     assert marked.errors == {"etcd03": silent_host}
 
 
-def test_a_new_folder_learns_of_the_last_backup_from_the_store(
+def test_new_project_directory_finds_the_last_backup_in_the_store(
     tmp_path: Path, fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data = snapshots.content("3.6.16")
@@ -226,7 +226,7 @@ def test_a_new_folder_learns_of_the_last_backup_from_the_store(
 
 
 @pytest.mark.parametrize(("version", "is_named"), [("3.7.9", False), ("3.99.0", True)])
-def test_a_backup_of_a_release_that_we_do_not_know(
+def test_backup_from_an_unknown_minor_suggests_an_update(
     tmp_path: Path, fake_hosts: FakeHosts, version: str, is_named: bool
 ) -> None:
     data = snapshots.content("3.6.16")

@@ -1,5 +1,4 @@
-"""Which client writes most: the sums of real logs, and the slow requests of a real
-journal."""
+"""Per-client totals from real WALs, and slow requests from a real journal."""
 
 from __future__ import annotations
 
@@ -45,7 +44,7 @@ def run(directory: Path, script: str, *words: str, stdin: str = "") -> str:
 
 
 def sum_log(directory: Path, name: str, prefix: str = "") -> str:
-    """What a member reports whose log is this one."""
+    """Return the report of a member whose WAL is the sample ``name``."""
     wal = directory / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0-0.wal").write_bytes(log(name) + ZEROS)
@@ -58,8 +57,8 @@ def sums(directory: Path, name: str, prefix: str = "") -> dict[str, Client]:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_the_host_counts_as_the_reader_here_does(name: str, tmp_path: Path) -> None:
-    """files/status/who-writes.awk and wal_entries.py read the same format."""
+def test_awk_totals_match_the_python_wal_reader(name: str, tmp_path: Path) -> None:
+    """files/status/who-writes.awk and wal_entries.py parse the same format."""
     counted = Counter[tuple[str, int, str]]()
     for row in Report(sum_log(tmp_path, name)).rows:
         if row[0] == "written":
@@ -77,29 +76,29 @@ def test_the_host_counts_as_the_reader_here_does(name: str, tmp_path: Path) -> N
     assert expected
 
 
-def test_the_folders_of_the_keys(tmp_path: Path) -> None:
+def test_writes_are_grouped_by_key_prefix(tmp_path: Path) -> None:
     shop = sums(tmp_path, CLIENTS[0])["shop"]
     assert shop.prefixes == {b"/a/": 3, b"/": 1, b"/b/": 1, b"/c/": 1, b"": 1}
 
 
-def test_only_some_keys(tmp_path: Path) -> None:
-    """Also those that are not the first ones of a transaction."""
+def test_prefix_filter_counts_only_matching_writes(tmp_path: Path) -> None:
+    """The filter also matches keys that are not the first in their transaction."""
     clients = sums(tmp_path, CLIENTS[0], "/b/")
-    # two transactions of shop delete all keys that begin with /b
+    # Two of shop's transactions delete all keys that start with /b.
     assert {name: client.writes for name, client in clients.items()} == {
         "shop": 3,
         "root": 1,
     }
 
 
-def test_what_a_new_leader_has_replaced_is_not_counted(tmp_path: Path) -> None:
+def test_entries_overwritten_by_a_new_leader_are_not_counted(tmp_path: Path) -> None:
     (client,) = sums(tmp_path, "overwritten").values()
     kinds = [request.kind for request in requests("overwritten")]
     assert client.writes == kinds.count("put")
 
 
-def test_a_log_with_a_gap_is_not_summed_up(tmp_path: Path) -> None:
-    """Its member was away for so long that it has got a snapshot instead."""
+def test_gap_in_the_wal_is_reported(tmp_path: Path) -> None:
+    """The member was down for so long that it received a snapshot instead."""
     (tmp_path / "times.applied").write_text("2026-12-20T14:00:00Z 1 5\n")
     (tmp_path / "times.cluster").write_text("1\n")
     records = wal.records(io.BytesIO(log("snapshot")))
@@ -130,7 +129,7 @@ BEGIN = 'find_start "$@"; echo "$time" "$revision" "$entry"; log_files "${entry:
     ],
     ids=["time", "before the log", "too much", "revision", "compacted"],
 )
-def test_where_to_begin(
+def test_start_entry_and_wal_files_are_chosen_from_the_records(
     words: tuple[str, ...], entry: int, files: str, tmp_path: Path
 ) -> None:
     wal = tmp_path / "member" / "wal"
@@ -146,7 +145,7 @@ def test_where_to_begin(
     assert second == files
 
 
-def test_records_of_the_cluster_before_a_restore_do_not_count(tmp_path: Path) -> None:
+def test_records_from_before_a_restore_are_ignored(tmp_path: Path) -> None:
     wal = tmp_path / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0-0.wal").touch()
@@ -157,7 +156,7 @@ def test_records_of_the_cluster_before_a_restore_do_not_count(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("newest", "output"), [("20", "1\n"), ("21", "total 0\n0\n")])
-def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
+def test_wal_is_sent_only_if_a_record_predates_the_backup(
     newest: str, output: str, tmp_path: Path
 ) -> None:
     wal = tmp_path / "member" / "wal"
@@ -169,7 +168,7 @@ def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
     assert run(tmp_path, script, "7", "2", "1", newest) == output
 
 
-# of etcd 3.6.16
+# A log line from etcd 3.6.16.
 SLOW = (
     '{{"level":"warn","caller":"v3rpc/interceptor.go:202","msg":"request stats",'
     '"time spent":"1.494077213s","remote":"198.18.40.101:51448","response type":'
@@ -183,7 +182,7 @@ def slow(directory: Path, prefix: str = "") -> slow_requests.SlowRequests:
     return slow_requests.parse(Report(run(directory, script)))
 
 
-def test_slow_requests(tmp_path: Path) -> None:
+def test_slow_requests_are_grouped_by_client_and_prefix(tmp_path: Path) -> None:
     journal = tmp_path / "journal"
     journal.write_text(
         SLOW.format(r"key:\"/shop/a/b/c\" value_size:5 ") * 2

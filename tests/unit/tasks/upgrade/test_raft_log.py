@@ -1,5 +1,4 @@
-"""What an upgrade reads of each member's raft log, and which members write a new
-snapshot."""
+"""Raft log inspection during an upgrade, and forcing new Raft snapshots."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ USUAL = RaftLog(
 )
 
 
-def test_answer_of_the_script_is_parsed() -> None:
+def test_script_output_is_parsed() -> None:
     text = "started\t72\nsnapshot\t40\nremoved\t9b4ae030705854cf f6a7f77cc860ac5f \n"
     log = raft_log.parse(f"{text}cluster\t3.5\nunknown\tETCD_X \n")
     assert log == RaftLog(
@@ -44,7 +43,7 @@ def test_answer_of_the_script_is_parsed() -> None:
 
 
 def test_snapshot_must_be_newer_than_the_last_start_of_a_member() -> None:
-    """By a minute: the answers of the hosts do not come at the same moment."""
+    """The margin is a minute, because the hosts do not respond simultaneously."""
     logs = {
         "etcd01": replace(USUAL, snapshot=639),
         "etcd02": replace(USUAL, snapshot=640),
@@ -53,10 +52,10 @@ def test_snapshot_must_be_newer_than_the_last_start_of_a_member() -> None:
     assert raft_log.without_new_snapshot(logs) == ["etcd02", "etcd03"]
 
 
-def test_current_member_that_is_noted_as_removed_is_refused() -> None:
+def test_current_member_marked_as_removed_is_refused() -> None:
     logs = {
         "etcd01": replace(USUAL, removed=("00000000000000aa", "00000000000000bb")),
-        "etcd02": replace(USUAL, removed=("00000000000000cc",)),  # this one was removed
+        "etcd02": replace(USUAL, removed=("00000000000000cc",)),  # really removed
     }
     run: Any = SimpleNamespace(fleet=Answering(logs))
     (reason,) = raft_log.members_marked_removed(run, {0xAA, 0xDD})
@@ -65,7 +64,7 @@ def test_current_member_that_is_noted_as_removed_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "output", "expected"),  # as etcdutl prints them
+    ("version", "output", "expected"),  # output as printed by etcdutl
     [
         ("3.5.30", "No custom content found in v2store.", "UNKNOWN"),
         ("3.5.30", "Error: detected custom content in v2store", "KEYS_OR_DELETED"),
@@ -86,12 +85,14 @@ def test_v2_check_is_interpreted(version: str, output: str, expected: str) -> No
 
 
 class Hosts(FakeFleet):
-    """Hosts that only record the scripts in their order; ``fails``: the argument of a
-    script that fails."""
+    """Fake hosts that record the scripts run on them, in order.
+
+    A script fails if its argument equals ``fails``.
+    """
 
     def __init__(self, fails: str = "") -> None:
         self.done: list[str] = []
-        # how many scripts had run when the data was compared
+        # The number of scripts that had run at each data comparison.
         self.compared: list[int] = []
         self.fails = fails
         super().__init__(
@@ -112,7 +113,7 @@ class Hosts(FakeFleet):
 @pytest.fixture
 def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
     def make(hosts: Hosts) -> Any:
-        """A run on these hosts, where only etcd02 needs a new snapshot."""
+        """Return a run on ``hosts`` in which only etcd02 needs a new snapshot."""
         monkeypatch.setattr(
             health_gate,
             "wait_healthy",
@@ -166,10 +167,10 @@ def test_new_snapshot_takes_one_restart(work: Any) -> None:
     assert hosts.compared == [0], "a member was touched before all data was compared"
 
 
-def test_member_that_is_not_restarted_afterwards_writes_no_new_snapshot(
+def test_member_without_a_later_restart_gets_no_new_snapshot(
     work: Any,
 ) -> None:
-    """Without a later restart it would write a snapshot for each entry for ever."""
+    """Without a later restart, it would keep writing a snapshot for every entry."""
     hosts = Hosts()
     with raft_log.new_snapshots(work(hosts), STEP, ["etcd01", "etcd03"]):
         pass
@@ -177,9 +178,8 @@ def test_member_that_is_not_restarted_afterwards_writes_no_new_snapshot(
 
 
 @pytest.mark.parametrize("fails", ["wait", "later"])
-def test_interrupted_run_warns_about_members_that_write_a_snapshot_for_each_entry(
-    work: Any, fails: str
-) -> None:
+def test_interrupted_run_warns_that_a_member_may_be_slow(work: Any, fails: str) -> None:
+    """Until its next restart, the member writes a snapshot for every entry."""
     run = work(Hosts(fails))
     with (
         pytest.raises((HostsFailed, KeyboardInterrupt)),
@@ -191,7 +191,7 @@ def test_interrupted_run_warns_about_members_that_write_a_snapshot_for_each_entr
     assert line.endswith("`inv restart`")
 
 
-# when etcd was started: in seconds since 1970, and since boot
+# The start time of etcd, in seconds since the epoch and since boot.
 STARTED, UP = 1787392800, 5000
 SYSTEMCTL = f"""#!/bin/sh
 case "$*" in
@@ -208,9 +208,9 @@ esac
 def ask_script(
     place: Path, word: str, since: str = "Sat 2026-08-22 10:00:00 UTC", ahead: int = 0
 ) -> Any:
-    """The script 100 s after the start of etcd and 40 s after a raft snapshot.
+    """Run the script 100 s after etcd started and 40 s after a Raft snapshot.
 
-    ``ahead``: by how many seconds the clock has been set forward after that.
+    ``ahead`` is the number of seconds by which the clock has since been set forward.
     """
     now = (
         f'#!/bin/sh\n[ "$*" != +%s ] || {{ echo {STARTED + 100 + ahead}; exit; }}\nexec'
@@ -239,7 +239,7 @@ def ask_script(
 
 
 @pytest.mark.parametrize("word", ["look", "wait"])
-def test_start_time_of_etcd_is_read_or_an_error(tmp_path: Path, word: str) -> None:
+def test_unknown_etcd_start_time_is_an_error(tmp_path: Path, word: str) -> None:
     assert ask_script(tmp_path, word).returncode == 0
     done = ask_script(tmp_path, word, since="")
     assert done.returncode == 1
@@ -247,9 +247,9 @@ def test_start_time_of_etcd_is_read_or_an_error(tmp_path: Path, word: str) -> No
 
 
 @pytest.mark.parametrize(("ahead", "age"), [(0, 40), (30, 100), (-30, 40)])
-def test_snapshot_is_older_if_the_clock_was_set_since(
+def test_clock_change_never_makes_a_snapshot_look_newer(
     tmp_path: Path, ahead: int, age: int
 ) -> None:
-    """Nobody knows whether that was before the snapshot or after it."""
+    """It is unknown whether the clock was set before or after the snapshot."""
     log = raft_log.parse(ask_script(tmp_path, "look", ahead=ahead).stdout)
     assert (log.started, log.snapshot) == (100, age)

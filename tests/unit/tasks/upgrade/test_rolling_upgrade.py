@@ -1,5 +1,7 @@
-"""A member that does not come back with its new release gets the old one, unless that
-cannot start any more."""
+"""Rolling back a member that fails to start with the new release.
+
+There is no rollback if the old release may be unable to start.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +52,7 @@ def said(cluster: str) -> RaftLog:
 
 
 def with_release(step: VersionStep, ahead: Sequence[str] = ()) -> dict[str, HostFacts]:
-    """Members that run the old release, but for those that are ``ahead``."""
+    """Return members on the old release, except for those in ``ahead``."""
     releases = {name: step.end if name in ahead else step.start for name in NAMES}
     return {
         name: serving(name, executable=f"/opt/etcd/{release}/etcd")
@@ -128,7 +130,7 @@ OLD = {name: said("3.5") for name in NAMES if name != LAST}
         {**OLD, "etcd02": MUTE},
     ],
 )
-def test_old_release_is_not_put_back_if_the_cluster_may_have_the_new_version(
+def test_no_rollback_if_the_cluster_version_may_have_changed(
     given_up: Any, others: dict[str, RaftLog | OpsError]
 ) -> None:
     error, done = given_up(UP, others)
@@ -140,7 +142,7 @@ def test_old_release_is_not_put_back_if_the_cluster_may_have_the_new_version(
     assert "systemctl start etcd" in error.hint
 
 
-def test_old_release_is_not_put_back_if_the_member_cannot_be_stopped(
+def test_no_rollback_if_the_member_cannot_be_stopped(
     given_up: Any,
 ) -> None:
     error, done = given_up(UP, OLD, stops=False)
@@ -152,13 +154,13 @@ def test_old_release_is_not_put_back_if_the_member_cannot_be_stopped(
     ("change", "logs", "rest", "first"),
     [
         (UP, OLD, (), ["stop"]),
-        # etcd02 has the old release, so the cluster keeps its version
+        # etcd02 still runs the old release, so the cluster version is unchanged.
         (UP, {}, ("etcd02",), []),
         (VersionStep("3.6.14", "3.6.16"), {}, (), []),
         (VersionStep("3.6.16", "3.5.35"), {}, (), []),
     ],
 )
-def test_old_release_is_put_back_if_it_can_start(
+def test_member_is_rolled_back_if_the_old_release_can_start(
     given_up: Any,
     change: VersionStep,
     logs: Mapping[str, RaftLog],
@@ -170,10 +172,10 @@ def test_old_release_is_put_back_if_it_can_start(
     assert f"rolled back to etcd {change.start}" in str(error)
 
 
-def test_members_that_have_the_new_release_do_not_keep_the_old_cluster_version(
+def test_upgraded_members_do_not_hold_back_the_cluster_version(
     given_up: Any,
 ) -> None:
-    """They are restarted only for a corrected configuration."""
+    """Such members are restarted only to apply a corrected configuration."""
     _, done = given_up(UP, OLD, ("etcd02",), ahead=["etcd02"])
     assert done == ["stop", "put back"]
 
@@ -199,7 +201,7 @@ AHEAD = serving("etcd01", executable="/opt/etcd/3.7.3/etcd")
             ["etcd03: a restart would change more than the release: quota"],
         ),
         (three(serving), {"etcd03": "snapshot-count"}, []),
-        # a setting was corrected after the step had begun
+        # A setting was corrected after the step had started.
         (three(serving, AHEAD), {"etcd03": "quota"}, []),
     ],
     ids=["ready", "a change is pending", "a log begins anew", "under way"],
@@ -225,7 +227,7 @@ def test_other_pending_changes_are_refused(
     ] == expected
 
 
-def test_sum_of_the_new_archive_does_not_hinder_the_way_back() -> None:
+def test_rollback_ignores_the_checksum_of_the_new_archive() -> None:
     step = replace(rolling(NEXT), config=config(release={"sha256": "b" * 64}))
     assert step.old.config.release.sha256 == ""
 
@@ -260,8 +262,8 @@ def test_host_without_space_for_the_release_is_refused(
     )
 
 
-def test_hint_for_a_member_that_is_down_in_a_mixed_cluster_is_systemctl() -> None:
-    """`inv start` would refuse, whatever version config.yaml has."""
+def test_down_member_in_a_mixed_cluster_gets_a_systemctl_hint() -> None:
+    """`inv start` would refuse, regardless of the version in config.yaml."""
     down = serving(
         "etcd02",
         view=View(),
@@ -277,7 +279,7 @@ def test_hint_for_a_member_that_is_down_in_a_mixed_cluster_is_systemctl() -> Non
 
 
 def test_member_that_was_not_restarted_yet_is_not_stopped(given_up: Any) -> None:
-    """For example because its files could not be written: it still serves."""
+    """It is still serving, for example because its files could not be written."""
     _, done = given_up(UP, {}, serves=UP.start)
     assert done == ["put back"]
 
@@ -286,16 +288,16 @@ def test_member_that_was_not_restarted_yet_is_not_stopped(given_up: Any) -> None
     ("down", "expected"),
     [
         ({"etcd02": UP.end}, ["etcd02"]),
-        ({"etcd02": UP.start}, []),  # it is down for another reason
-        # there is no quorum, so nothing is restarted
+        ({"etcd02": UP.start}, []),  # down for a different reason
+        # Without a quorum, nothing is restarted.
         ({"etcd02": UP.end, "etcd03": UP.start}, []),
         ({}, []),
     ],
 )
-def test_only_a_single_member_that_is_down_with_the_new_release_is_put_back(
+def test_only_a_single_down_upgraded_member_is_rolled_back(
     monkeypatch: pytest.MonkeyPatch, down: Mapping[str, str], expected: list[str]
 ) -> None:
-    """The others have a full quota, which does not count as down."""
+    """The other members have a full quota, which does not count as being down."""
     done: list[str] = []
 
     def fact(name: str) -> Any:
@@ -367,11 +369,10 @@ def test_failed_rollback_is_reported(given_up: Any) -> None:
     ],
     ids=["runs", "runs the old one", "does not commit", "cannot be asked"],
 )
-def test_member_is_put_back_only_if_it_does_not_serve_with_the_new_release(
+def test_member_serving_the_new_release_is_not_rolled_back(
     monkeypatch: pytest.MonkeyPatch, answer: View | OpsError, expected: str
 ) -> None:
-    """If it serves and another member has failed, the cluster needs it for its
-    quorum."""
+    """If a different member has failed, the cluster needs this one for its quorum."""
 
     def restart_and_wait(run: Run, name: str) -> None:
         raise Unhealthy("etcd02: no route")
@@ -408,7 +409,7 @@ def test_member_is_put_back_only_if_it_does_not_serve_with_the_new_release(
         ),
     ],
 )
-def test_restart_error_names_the_members_that_were_not_touched(
+def test_restart_error_lists_the_unchanged_members(
     monkeypatch: pytest.MonkeyPatch, error: OpsError, expected: str
 ) -> None:
     def fail() -> None:
@@ -422,7 +423,7 @@ def test_restart_error_names_the_members_that_were_not_touched(
     assert caught.value.hint.endswith("`inv restart`")
 
 
-def test_a_member_that_does_not_say_its_version_is_put_back(
+def test_member_that_reports_no_version_fails_verification(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     step = VersionStep("3.5.35", "3.6.16")

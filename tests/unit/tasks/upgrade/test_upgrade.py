@@ -1,4 +1,4 @@
-"""An upgrade that was interrupted near its end, and refusals between two steps."""
+"""Choosing, planning and resuming upgrades, and refusals between their steps."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def again(monkeypatch: pytest.MonkeyPatch) -> Any:
     def run_again(
         facts: Mapping[str, HostFacts], views: Mapping[str, View]
     ) -> list[str]:
-        """What is done, in order."""
+        """Run the upgrade and return its actions, in order."""
         done: list[str] = []
         now = [0.0]
         sleep = lambda seconds: now.__setitem__(0, now[0] + seconds)  # noqa: E731
@@ -113,20 +113,20 @@ def test_member_that_is_not_healthy_is_an_error(again: Any) -> None:
     ("in_config", "installed", "release"),
     [
         ("3.6.14", ["3.6.14", "3.6.14"], VERSION),
-        # somebody has written it, and deploy has named inv upgrade
+        # The user has edited the version, and deploy has suggested `inv upgrade`.
         ("3.7.1", ["3.6.14", "3.6.14"], "3.7.1"),
         ("3.6.16", ["3.6.16", "3.6.14"], "3.6.16"),
         (VERSION, ["3.6.14"], VERSION),
-        ("3.6.14", [], VERSION),  # no host answers: the next step says that
+        ("3.6.14", [], VERSION),  # no host responds; a later step fails
     ],
 )
-def test_the_release_if_none_is_named(
+def test_default_target_is_the_configured_or_latest_patch(
     in_config: str, installed: list[str], release: str
 ) -> None:
     assert next_release(in_config, installed) == release
 
 
-def test_the_next_release_is_named_with_all_later_ones(capsys: Any) -> None:
+def test_default_target_also_suggests_later_minor_releases(capsys: Any) -> None:
     assert next_release("3.5.30", ["3.5.30"]) == LATEST_PATCHES["3.5"]
     named = re.findall(r"inv upgrade ([\d.]+)", capsys.readouterr().err)
     assert named == [LATEST_PATCHES["3.6"], LATEST_PATCHES["3.7"]]
@@ -140,7 +140,7 @@ def test_the_next_release_is_named_with_all_later_ones(capsys: Any) -> None:
         (LATEST_PATCHES["3.7"], []),
     ],
 )
-def test_after_the_newest_patch_only_newer_releases_are_named(
+def test_latest_patch_error_suggests_only_newer_minors(
     running: str, minors: list[str]
 ) -> None:
     with pytest.raises(
@@ -167,7 +167,7 @@ TWO_STEPS = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]
 
 @pytest.fixture
 def planning(monkeypatch: pytest.MonkeyPatch) -> Run:
-    """A run on a cluster without TLS that was deployed with 3.5.35."""
+    """Return a run on a cluster that was deployed with 3.5.35 and without TLS."""
     monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
     monkeypatch.setattr(RollingUpgrade, "check_start", lambda self: None)
     monkeypatch.setattr(host_changes, "fetch_archives", lambda *known: {})
@@ -185,7 +185,7 @@ def deployed(run: Run) -> Mapping[str, HostFacts]:
 
 
 @pytest.mark.parametrize(("at", "code"), [(0, 3), (1, 1)])
-def test_refusal_at_a_later_step_says_which_release_all_members_run(
+def test_refusal_at_a_later_step_reports_the_current_release(
     monkeypatch: pytest.MonkeyPatch, planning: Run, at: int, code: int
 ) -> None:
     def refuse() -> None:
@@ -215,10 +215,10 @@ def test_refusal_at_a_later_step_says_which_release_all_members_run(
         assert caught.value.hint == "mend it"
 
 
-def test_plan_has_the_steps_and_no_changes_of_hosts(
+def test_plan_lists_the_steps_without_host_changes(
     planning: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A setting is translated once."""
+    """A renamed setting is mentioned in only one step."""
     planning.json = True
     upgrade._change_release(planning, three(serving), "3.7.3", TWO_STEPS, plan=True)
     document = json.loads(capsys.readouterr().out)
@@ -257,7 +257,7 @@ def test_dry_run_has_the_changes_of_every_step(
     ]
 
 
-def test_dry_run_looks_for_the_archive_of_every_step(
+def test_dry_run_checks_the_archive_of_every_step(
     monkeypatch: pytest.MonkeyPatch, planning: Run
 ) -> None:
     wanted: list[str] = []
@@ -273,7 +273,7 @@ def test_dry_run_looks_for_the_archive_of_every_step(
     assert wanted == ["3.6.16", "3.7.3"]
 
 
-def test_every_release_on_the_way_is_named(
+def test_summary_lists_every_intermediate_release(
     monkeypatch: pytest.MonkeyPatch, planning: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(RollingUpgrade, "steps", lambda self: [])
@@ -284,15 +284,15 @@ def test_every_release_on_the_way_is_named(
     assert capsys.readouterr().out.startswith(way)
 
 
-def test_an_upgrade_that_has_begun_is_finished_or_taken_back(again: Any) -> None:
-    """A restore with a backup from before it would lose writes."""
+def test_started_upgrade_must_be_finished_or_reverted(again: Any) -> None:
+    """Restoring a backup from before the upgrade would lose writes."""
     ahead = serving("etcd01", executable="/opt/etcd/3.7.3/etcd")
     with pytest.raises(Refused, match=r"some members already run 3\.7\.3") as caught:
         again(three(serving, ahead), WELL)
     assert caught.value.hint == "`inv upgrade --to=3.7.3`; or `inv downgrade`"
 
 
-def test_without_a_cluster_there_is_nothing_to_upgrade(again: Any) -> None:
+def test_upgrade_is_refused_without_a_cluster(again: Any) -> None:
     installed = {"/opt/etcd/current": path("link", target=VERSION)}
     facts = {name: fresh(name, paths=installed) for name in NAMES}
     with pytest.raises(Refused, match="there is no cluster here yet") as caught:
@@ -309,7 +309,7 @@ def test_a_member_without_a_release_is_refused(again: Any) -> None:
     ]
 
 
-def test_an_enabled_downgrade_is_cancelled_in_the_plan_too(
+def test_dry_run_shows_that_an_enabled_downgrade_is_canceled(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     on_its_way = {

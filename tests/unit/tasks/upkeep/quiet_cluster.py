@@ -1,4 +1,4 @@
-"""What `upkeep` sees of a cluster in which no job is due."""
+"""The upkeep state of a cluster in which no job is due."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ HOUR, MIB = timedelta(hours=1), 1 << 20
 
 
 def at(hours: float) -> Manifest:
-    """A backup that is so many hours old."""
+    """Return a backup that is ``hours`` old."""
     return manifest(taken=NOW - hours * HOUR, cluster_id=ID)
 
 
@@ -26,7 +26,7 @@ def look(
     cluster: dict[str, Any] | None = None,
     **known: Any,
 ) -> UpkeepState:
-    """A cluster in which nothing is due; ``known`` says what differs."""
+    """Return a state in which no job is due; the arguments override parts of it."""
     usual = config()
     changed = {
         name: type(getattr(usual, name)).model_validate(section)

@@ -1,4 +1,4 @@
-"""When each job of upkeep is due, and that a job is not due right after it was done."""
+"""When each upkeep job is due, and that it is not due again right after it ran."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ KEEP_TWO: dict[str, Any] = {"backup": {"keep": {"last": 2}}}
 
 
 def sized(size: int, used: int) -> dict[str, Any]:
-    """Databases of so many MiB, with etcd's usual quota of 2048 MiB."""
+    """Return databases of the given sizes in MiB, with the default 2048 MiB quota."""
     of = {
         name: view(name, status=status(name, db_size=size * MIB, db_in_use=used * MIB))
         for name in NAMES
@@ -52,7 +52,7 @@ def sized(size: int, used: int) -> dict[str, Any]:
 
 EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
     "nothing": (look(), {}),
-    "a certificate ends": (
+    "a certificate expires": (
         look(
             cluster={
                 "pki_items": [
@@ -102,7 +102,7 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
         look(backups=[at(22)]),
         {"backup": "the newest backup is 22 h old"},
     ),
-    "a backup that the next run makes": (look(backups=[at(20)]), {}),
+    "a backup that can wait for the next run": (look(backups=[at(20)]), {}),
     "a backup on a host": (
         look(
             backups=[at(1), at(30)],
@@ -132,7 +132,7 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
         look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={}),
         {"drill-key": "upkeep has not run a test restore on this machine yet"},
     ),
-    "old data that nobody wants to lose": (
+    "old data without a retention period": (
         look(old_data={"x": NOW - 999 * 24 * HOUR}),
         {},
     ),
@@ -147,13 +147,15 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
 
 
 @pytest.mark.parametrize(("state", "expected"), EXAMPLES.values(), ids=EXAMPLES)
-def test_what_is_due(state: UpkeepState, expected: dict[str, str]) -> None:
+def test_only_the_expected_jobs_are_due(
+    state: UpkeepState, expected: dict[str, str]
+) -> None:
     assert {
         job.name: why for job in JOBS if (why := job.due(state)) not in ("", ROUTINE)
     } == expected
 
 
-def test_a_store_that_cannot_be_read_is_an_error_once() -> None:
+def test_unreadable_store_is_reported_by_only_one_job() -> None:
     state, errors = (
         look(backups=[], stored=(), store_error=OpsError("no such bucket")),
         [],
@@ -166,7 +168,7 @@ def test_a_store_that_cannot_be_read_is_an_error_once() -> None:
     assert errors == [("backup", "no such bucket")]
 
 
-def test_without_the_secret_key_somebody_is_told() -> None:
+def test_missing_secret_key_asks_for_a_manual_test_restore() -> None:
     state = look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={})
     assert [
         "inv snapshot.verify latest --drill" in job.left
@@ -175,7 +177,7 @@ def test_without_the_secret_key_somebody_is_told() -> None:
     ] == [True]
 
 
-def test_one_of_two_backups_of_the_same_second_is_enough(
+def test_backups_from_the_same_second_are_collected_only_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     twins = [
@@ -196,9 +198,7 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
     assert (len(seen.backups), due_jobs.collect_due(seen)) == (1, "")
 
 
-def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_others_can_renew() -> (
-    None
-):
+def test_expiry_that_upkeep_cannot_fix_is_reported() -> None:
     year = timedelta(days=365)
     old = CA.create(
         "old", "ecdsa-p256", year, NOW - 0.95 * year
@@ -227,8 +227,10 @@ def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_o
 def full(
     size: int, used: int, tried: timedelta, left: str, *, quota: int = 2048
 ) -> UpkeepState:
-    """Databases of so many MiB under the alarm NOSPACE, and what the last try at making
-    space has left."""
+    """Return a state with a NOSPACE alarm and a database of the given sizes in MiB.
+
+    The last attempt to free space was ``tried`` ago and failed with the error ``left``.
+    """
     alarm = status(
         db_size=size * MIB, db_in_use=used * MIB, errors=("alarm NOSPACE on etcd01",)
     )
@@ -252,9 +254,7 @@ def full(
 KEYS_FILL_IT = f"{STILL_FULL}, so the NOSPACE alarm remains; delete some keys"
 
 
-def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_fill_the_quota() -> (
-    None
-):
+def test_space_is_not_retried_while_the_keys_fill_the_quota() -> None:
     with pytest.raises(Unhealthy) as caught:
         due_jobs.space_due(full(2047, 2040, HOUR, KEYS_FILL_IT))
     assert str(caught.value).startswith(f"{STILL_FULL}: etcd01 ")
@@ -265,18 +265,18 @@ def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_f
     "state",
     [
         full(2047, 2040, 25 * HOUR, KEYS_FILL_IT),
-        full(2047, 1700, HOUR, KEYS_FILL_IT),  # somebody has deleted keys since
+        full(2047, 1700, HOUR, KEYS_FILL_IT),  # keys have since been deleted
         full(2047, 2040, HOUR, KEYS_FILL_IT, quota=4096),
         full(2047, 2040, HOUR, "etcd02: no answer within 10 s"),
     ],
     ids=["a day later", "some are deleted", "the quota is larger", "another error"],
 )
-def test_space_is_made_if_that_may_help(state: UpkeepState) -> None:
+def test_space_is_retried_if_it_may_help(state: UpkeepState) -> None:
     assert due_jobs.space_due(state) == "active alarm: NOSPACE"
 
 
-def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypatch):
-    """The host deletes it after a few more backups."""
+def test_backup_that_has_lost_writes_is_collected(tmp_path, monkeypatch):
+    """Otherwise, the host would delete it after a few more backups."""
     monkeypatch.setattr(FellBehind, "path", lambda *_: tmp_path / "behind.json")
     good = manifest(taken=NOW - 3 * HOUR, revision=200, cluster_id="c1")
     later = manifest(taken=NOW - HOUR, revision=400, cluster_id="c1")
@@ -291,13 +291,13 @@ def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypa
     assert due_jobs.backups_to_collect(state) == [("etcd02", good)]
 
 
-def test_clocks_that_were_ahead_put_off_no_job() -> None:
+def test_future_timestamp_does_not_postpone_a_job() -> None:
     state = look(done={"drill": NOW + timedelta(days=365)})
     assert not state.was_done("drill", within=HOUR)
     assert drill_due(state, "drill") == "the last test restore is dated in the future"
 
 
-def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
+def test_clock_jump_does_not_delete_recent_old_data() -> None:
     now = datetime.now(UTC)
     state = look(
         {"upkeep": {"delete_old_data": "7d"}},
@@ -307,7 +307,7 @@ def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
     assert expired_data_names(state) == ["old"]
 
 
-def test_what_upkeep_has_left_is_said_once() -> None:
+def test_upkeep_failure_is_not_reported_twice() -> None:
     failed = {
         "scrub": "error: a.db is damaged; delete it; then inv upkeep",
         "follower": (
@@ -325,7 +325,7 @@ def test_what_upkeep_has_left_is_said_once() -> None:
     assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]
 
 
-def test_certificates_that_a_person_must_copy_are_reported_at_each_run() -> None:
+def test_certificates_to_copy_manually_are_reported_on_every_run() -> None:
     old = FileAction("clients/shop/client.pem", "renew", "days left: 9")
     known = {"client_items": {"shop": [old]}, "prometheus_expiry": "a.pem: ends"}
     state = look(cluster=known, done={"clients": NOW, "prometheus": NOW})

@@ -1,5 +1,8 @@
-"""Notifications of upkeep: text stays text, and what goes wrong is a warning without
-the secret in the URL."""
+"""Upkeep notifications.
+
+The text is never interpreted. A failed delivery gives a warning that does not reveal
+the secret in the URL.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ HAS_ALL = all(map(shutil.which, FOR_CHAT))
 
 
 def tell(event: Any, job: Any = "upkeep", **section: str) -> list[str]:
-    """Send a notice; returns the warnings."""
+    """Send a notification and return the warnings."""
     warnings: list[str] = []
     run: Any = run_of(Fleet(ended("")))
     run.config = config().model_copy(update={"notify": NotifySection(**section)})
@@ -42,7 +45,7 @@ def tell(event: Any, job: Any = "upkeep", **section: str) -> list[str]:
     return warnings
 
 
-def test_command_gets_a_failure_only_and_as_text(
+def test_command_receives_only_failures_as_literal_text(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -60,7 +63,7 @@ def test_command_gets_a_failure_only_and_as_text(
     "programs",  # only root can install them
     [pytest.param(FOR_CHAT, marks=() if HAS_ALL else pytest.mark.root)],
 )
-def test_the_command_for_a_chat_in_the_manual(programs: list[str]) -> None:
+def test_chat_command_from_the_manual_delivers_the_text(programs: list[str]) -> None:
     if not HAS_ALL:
         install(programs)
     page = Path("docs/upkeep.md").read_text()
@@ -71,7 +74,7 @@ def test_the_command_for_a_chat_in_the_manual(programs: list[str]) -> None:
 
 
 def answer(request: str, body: bytes, timeout: float) -> Any:
-    """A service that fails in the way that the end of its URL says."""
+    """Act as a service that fails in the way named at the end of its URL."""
     assert body.decode() == SHOWN
     match request.removeprefix(f"{URL}/").removesuffix("/fail"):
         case "404":
@@ -85,7 +88,7 @@ def answer(request: str, body: bytes, timeout: float) -> Any:
         case "babbles":
             raise http.client.BadStatusLine(request)
         case "silent":
-            threading.Event().wait(3)  # its thread must not live on in later tests
+            threading.Event().wait(3)  # short, so that the thread exits soon
             raise TimeoutError
 
 
@@ -124,14 +127,14 @@ def test_the_warning_is_the_same_if_the_socket_times_out_first(monkeypatch) -> N
 
 @pytest.fixture
 def called(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The URLs that would have been called."""
+    """Return the list that records the URLs that would have been called."""
     urls: list[str] = []
     monkeypatch.setattr(notify, "_call", lambda url, body: urls.append(url))
     return urls
 
 
 @pytest.mark.parametrize("in_file", [True, False])
-def test_a_url_outside_of_the_configuration(
+def test_url_is_read_from_a_file_or_the_environment(
     in_file, called, tmp_path, monkeypatch
 ) -> None:
     def store(text: str) -> None:
@@ -151,7 +154,7 @@ def test_a_url_outside_of_the_configuration(
     assert called == [f"{URL}/upkeep/fail"]
 
 
-def test_the_log_reports_success_only_to_a_url_of_its_own(called) -> None:
+def test_archiver_reports_success_only_to_a_per_job_url(called) -> None:
     tell("success", "log", url=URL)
     tell("success", "log", url=f"{URL}/{{job}}")
     assert called == [f"{URL}/log"]

@@ -1,4 +1,4 @@
-"""What the timer of upkeep starts, and the same for cron."""
+"""The command that the upkeep timer or cron job runs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.snapshots import config as config_with
 COMMAND = ["/srv/100% of $HOME/inv", "-f", '/srv/a "b"\\c.yaml', "upkeep"]
 
 
-def test_any_path_reaches_the_program_as_it_is() -> None:
+def test_unit_file_escapes_special_characters_in_paths() -> None:
     units = LocalUnits(Path("service"), Path("timer"), Path("archiver"), ())
     file, _ = unit_files(config(), COMMAND, units)
     service = file.data.decode()
@@ -31,7 +31,7 @@ def test_any_path_reaches_the_program_as_it_is() -> None:
     assert start == rf'ExecStart=/bin/sh -c "exec \"$$0\" \"$$@\"" {words}'
 
 
-def test_cron_line() -> None:
+def test_cron_line_runs_four_times_a_day_and_escapes_paths() -> None:
     line = cron_line(config(), COMMAND)
     minute, hours, *days, rest = line.split(" ", 5)
     assert (minute.isdigit(), len(hours.split(",")), days) == (True, 4, ["*", "*", "*"])
@@ -39,7 +39,7 @@ def test_cron_line() -> None:
     assert shlex.split(rest.replace(r"\%", "%")) == [*COMMAND, ">/dev/null"]
 
 
-def test_warns_of_a_store_that_only_grows(
+def test_schedule_warns_if_no_retention_is_configured(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(schedule, "SYSTEMD", tmp_path / "none")
@@ -53,7 +53,7 @@ def test_warns_of_a_store_that_only_grows(
 def test_inaccessible_unit_directory_has_no_units(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After sudo, XDG_CONFIG_HOME may name a directory of another user."""
+    """After sudo, XDG_CONFIG_HOME may point to another user's directory."""
     stat = os.stat
 
     def deny(path, **options):
@@ -65,7 +65,7 @@ def test_inaccessible_unit_directory_has_no_units(
     run = run_of(FakeFleet())  # type: ignore[arg-type]
     monkeypatch.setattr(LocalUnits, "of", lambda _: units)
     with monkeypatch.context() as patch:
-        patch.setattr(os, "stat", deny)  # modes do not stop root
+        patch.setattr(os, "stat", deny)  # root ignores file modes
         assert units.linger_warning() is None
         assert units.all_removal_steps() == []
         assert remaining_writers_warning(run.config) == ""

@@ -1,4 +1,4 @@
-"""How upkeep ends when another run has the lock all the time, and when a job fails."""
+"""How upkeep handles a locked cluster and failed jobs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.unit.tasks.upkeep.quiet_cluster import look
 
 
 class LockedRun:
-    """The cluster of this run is locked by another one."""
+    """A run whose cluster is locked by another run."""
 
     ui, sync, tries = Reporter(), SyncState(), 0
 
@@ -31,7 +31,7 @@ class LockedRun:
     def close(self) -> None: ...
 
 
-def test_leaves_when_another_run_keeps_the_lock(
+def test_upkeep_gives_up_if_another_run_keeps_the_lock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = iter(range(1000))
@@ -46,7 +46,7 @@ def test_leaves_when_another_run_keeps_the_lock(
     assert (run.tries, error.value.exit_code) == (6, 3)
 
 
-def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_to_start_sends_a_notification(monkeypatch: pytest.MonkeyPatch) -> None:
     def connect() -> None:
         raise errors.pop()
 
@@ -67,7 +67,7 @@ def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) ->
     assert told == [("fail", "etcd requires a password for root")]
 
 
-def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -> None:
+def test_refused_job_is_recorded_as_failed(capsys: pytest.CaptureFixture[str]) -> None:
     def refuse(run: Any, state: UpkeepState) -> None:
         print("some progress")
         raise Refused("the disk is full", hint="free some space", kind="no-space")
@@ -82,7 +82,7 @@ def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -
     assert (run.json, capsys.readouterr().out) == (True, "")
 
 
-def test_a_file_of_root_does_not_stop_the_other_jobs() -> None:
+def test_os_error_in_a_job_does_not_stop_the_other_jobs() -> None:
     def fail(run: Any, state: UpkeepState) -> None:
         Path("/").read_bytes()
 
@@ -96,7 +96,7 @@ def test_a_file_of_root_does_not_stop_the_other_jobs() -> None:
     )
 
 
-def test_a_file_of_root_does_not_stop_the_plan(monkeypatch):
+def test_os_error_in_a_job_does_not_stop_the_plan(monkeypatch):
     jobs = [
         Job("clients", lambda state: Path("/").read_text(), print),
         Job("backup", lambda state: "there is none yet", print),
@@ -117,7 +117,7 @@ def test_a_file_of_root_does_not_stop_the_plan(monkeypatch):
         (OpsError("the store is full"), "the store is full"),
     ],
 )
-def test_a_notice_says_why_the_run_has_ended(
+def test_notification_reports_why_the_run_ended(
     error: BaseException, last_line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told: list[str] = []
@@ -139,7 +139,7 @@ def test_a_notice_says_why_the_run_has_ended(
 
 @pytest.fixture
 def written(monkeypatch: pytest.MonkeyPatch) -> list[UpkeepRecord]:
-    """The records of runs, instead of files."""
+    """Return a list that collects the upkeep records instead of writing files."""
     records: list[UpkeepRecord] = []
     monkeypatch.setattr(upkeep, "notify", lambda *known: None)
     monkeypatch.setattr(upkeep, "record", lambda *known: None)
@@ -148,7 +148,7 @@ def written(monkeypatch: pytest.MonkeyPatch) -> list[UpkeepRecord]:
     return records
 
 
-def test_a_try_at_making_space_counts_for_a_day(written: list[UpkeepRecord]) -> None:
+def test_failed_space_job_is_recorded_as_attempted(written: list[UpkeepRecord]) -> None:
     run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
     with upkeep._recorded(run) as results:
         results += [
@@ -159,8 +159,10 @@ def test_a_try_at_making_space_counts_for_a_day(written: list[UpkeepRecord]) -> 
     assert set(written[0].failed) == {"space", "drill"}
 
 
-def test_that_nothing_can_be_freed_is_no_try(written: list[UpkeepRecord]) -> None:
-    """Else nobody would ever try again."""
+def test_skipped_space_job_is_not_recorded_as_attempted(
+    written: list[UpkeepRecord],
+) -> None:
+    """Otherwise, the job would never be retried."""
 
     def full(state: UpkeepState) -> str:
         raise Unhealthy("there is still not enough space")
@@ -178,10 +180,10 @@ def test_that_nothing_can_be_freed_is_no_try(written: list[UpkeepRecord]) -> Non
     assert written[0].failed == {"space": "error: there is still not enough space"}
 
 
-def test_a_rehearsal_without_a_cluster_fails_as_the_run_would(
+def test_dry_run_without_a_cluster_fails_like_a_real_run(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Else upkeep.schedule would call a timer good whose every run fails."""
+    """Otherwise, upkeep.schedule would accept a timer whose runs all fail."""
     empty: Any = SimpleNamespace(is_new=True, answers={})
     monkeypatch.setattr(upkeep, "read_state", lambda run: empty)
     run: Any = SimpleNamespace(dry_run=True)

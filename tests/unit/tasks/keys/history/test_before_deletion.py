@@ -1,4 +1,4 @@
-"""The search for the last moment at which deleted keys still existed."""
+"""The search for the last revision at which deleted keys still existed."""
 
 from __future__ import annotations
 
@@ -12,8 +12,12 @@ from etcdops.tasks.keys.history.before_deletion import last_revision_with
 
 
 class History:
-    """Stands for a cluster: at which revision each key was deleted, when they all were
-    away before, and which history it has dropped."""
+    """A fake cluster history.
+
+    ``deleted`` maps each key to the revision that deleted it. ``away`` is an earlier
+    range of revisions without any of the keys, and ``compacted`` is the oldest readable
+    revision.
+    """
 
     def __init__(
         self, deleted: dict[bytes, int], compacted: int = 0, away: range = range(0)
@@ -41,13 +45,13 @@ class History:
     ("deleted", "compacted", "last"),
     [
         ({b"/a": 700, b"/b": 700}, 0, 699),
-        ({b"/b": 703, b"/a": 700}, 0, 699),  # one after the other
+        ({b"/b": 703, b"/a": 700}, 0, 699),  # deleted separately
         ({b"/a": 1_000_000}, 0, 999_999),
         ({b"/a": 11}, 0, 10),
-        ({b"/a": 700}, 5000, 4999),  # whoever reads it finds out
+        ({b"/a": 700}, 5000, 4999),  # the caller's read then fails
     ],
 )
-def test_the_last_revision_with_all_keys(
+def test_last_revision_with_all_keys_is_found(
     deleted: dict[bytes, int], compacted: int, last: int
 ) -> None:
     history = History(deleted, compacted)
@@ -55,6 +59,6 @@ def test_the_last_revision_with_all_keys(
     assert history.requests <= 60
 
 
-def test_keys_that_were_deleted_before_and_written_again() -> None:
+def test_latest_deletion_is_found_for_a_recreated_key() -> None:
     history = History({b"/a": 999_000}, away=range(400_000, 980_000))
     assert last_revision_with(history, [b"/a"], 10) == 998_999  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""snapshot.changes: its lines, its document, and the commands that it ends with."""
+"""snapshot.changes: its text and JSON output, and the commands that it suggests."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def show(
 ) -> Any:
     run = Run(directory / "config.yaml", json=as_json)
     run.config = snapshots.config(directory)
-    run._fleet = Answering({})  # no member's log tells who it was
+    run._fleet = Answering({})  # no WAL identifies the writers
     path = snapshots.put(directory / "a.db", snapshots.content("3.6.16"))
     taken = datetime.fromisoformat("2026-11-22T14:40:00").astimezone()
     times = [
@@ -53,7 +53,9 @@ def show(
     return json.loads(said) if as_json else said.replace(str(path), "a.db").splitlines()
 
 
-def test_ends_with_the_commands_that_go_back(tmp_path: Path, capsys: Any) -> None:
+def test_output_ends_with_the_commands_that_undo_the_change(
+    tmp_path: Path, capsys: Any
+) -> None:
     assert show(tmp_path, capsys) == [
         "by 2026-11-22 14:40  revision 36  deleted /registry/pods/default/pod-29",
         "2026-11-22 14:32     revision 35  changed /registry/pods/default/pod-30",
@@ -81,7 +83,7 @@ def test_the_general_form_comes_after_the_ready_commands(
     assert "--revision=" in ready[-1]
 
 
-def test_a_narrow_terminal_gets_whole_cells_and_commands_in_colour(
+def test_narrow_terminal_shows_whole_cells_and_colored_commands(
     tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -101,7 +103,7 @@ def test_a_narrow_terminal_gets_whole_cells_and_commands_in_colour(
     ("since", "revisions"),
     [("35", [36, 35]), ("2026-11-22 14:33:30", [36]), ("37", [])],
 )
-def test_since_a_revision_or_a_time(
+def test_since_accepts_a_revision_or_a_time(
     tmp_path: Path, capsys: Any, since: str, revisions: list[int]
 ) -> None:
     document = show(tmp_path, capsys, since=since, as_json=True)
@@ -117,14 +119,14 @@ def test_since_a_revision_or_a_time(
         ("1798259417", "a.db has only reached revision 36, not 1798259417"),
     ],
 )
-def test_a_backup_cannot_tell_what_happened_after_it(
+def test_since_after_the_end_of_the_backup_is_a_usage_error(
     tmp_path: Path, capsys: Any, since: str, message: str
 ) -> None:
     with pytest.raises(UsageError, match=message):
         show(tmp_path, capsys, since=since)
 
 
-def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
+def test_hint_suggests_a_backup_from_before_the_restore() -> None:
     begin = datetime.fromisoformat("2026-11-22T14:40:00").astimezone()
     backups = [
         snapshots.manifest(b"", taken=begin + timedelta(minutes=minutes))
@@ -145,7 +147,7 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
     assert said.endswith("; more")
 
 
-def test_since_that_is_no_time(tmp_path: Path, capsys: Any) -> None:
+def test_invalid_since_is_a_usage_error(tmp_path: Path, capsys: Any) -> None:
     with pytest.raises(UsageError, match="--since must be a time, not 'noon'"):
         show(tmp_path, capsys, since="noon")
 
@@ -159,7 +161,9 @@ def test_since_that_is_no_time(tmp_path: Path, capsys: Any) -> None:
         (["/a\x1b[2J\n"], r"deleted /a\x1b[2J\n"),
     ],
 )
-def test_describe(keys: list[str], text: str) -> None:
+def test_deletion_is_described_by_its_key_or_common_prefix(
+    keys: list[str], text: str
+) -> None:
     (deletion,) = group([KeyValue(key.encode(), b"", 5, version=0) for key in keys]).all
     assert describe(deletion, in_hex=False) == text
 
@@ -174,5 +178,5 @@ def test_describe(keys: list[str], text: str) -> None:
         (b"/\xff", "2fff --hex"),
     ],
 )
-def test_a_key_in_a_command_is_that_key(key: bytes, argument: str) -> None:
+def test_key_is_quoted_or_hex_encoded_as_an_argument(key: bytes, argument: str) -> None:
     assert as_argument(key) == argument

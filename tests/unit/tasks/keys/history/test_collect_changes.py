@@ -1,4 +1,4 @@
-"""The changes that a WAL has, and who has written them."""
+"""Collecting changes and their writers from a WAL."""
 
 from __future__ import annotations
 

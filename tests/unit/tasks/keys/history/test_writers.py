@@ -1,4 +1,4 @@
-"""Who has written a revision, and when that is not certain."""
+"""Identifying the client that wrote a revision, and the ambiguous cases."""
 
 from __future__ import annotations
 
@@ -42,24 +42,26 @@ MEMBERS = {1: "etcd01", 2: "etcd02"}
         ("lease revoke", "shop", Writer("application", "shop", "etcd02")),
     ],
 )
-def test_a_writer(kind: str, client: str, expected: Writer) -> None:
+def test_writer_is_classified_by_client_and_request(
+    kind: str, client: str, expected: Writer
+) -> None:
     request = Request(kind, client, 2, b"")
     assert find_writer([request], MEMBERS, config()) == expected
 
 
-def test_one_of_several_clients_is_nobody() -> None:
+def test_writer_is_unknown_with_several_clients_or_none() -> None:
     shop, blog = (Request("put", client, 1, b"") for client in ("shop", "blog"))
     assert find_writer([shop, blog, shop], MEMBERS, config()) == UNKNOWN
     assert find_writer([], MEMBERS, config()) == UNKNOWN
 
 
-def test_one_client_through_one_of_several_members() -> None:
+def test_writer_has_no_member_if_several_are_possible() -> None:
     requests = [Request("put", "shop", member, b"") for member in (1, 2)]
     expected = Writer("application", "shop", "")
     assert find_writer(requests, MEMBERS, config()) == expected
 
 
-def test_what_a_change_says() -> None:
+def test_writer_is_described_in_words() -> None:
     assert str(Writer("application", "shop", "etcd02")) == "shop through etcd02"
     assert (
         str(Writer("gateway", "etcd01", ""))
@@ -69,7 +71,7 @@ def test_what_a_change_says() -> None:
     assert str(UNKNOWN) == "an unknown client"
 
 
-def test_members_whose_ids_end_in_the_same_way_have_no_name() -> None:
+def test_members_with_the_same_id_suffix_are_not_named() -> None:
     members = (
         member("etcd01", id=0x10001),
         member("etcd02", id=0x20002),
@@ -78,8 +80,8 @@ def test_members_whose_ids_end_in_the_same_way_have_no_name() -> None:
     assert member_names({"etcd01": view(members=members)}) == {2: "etcd02"}
 
 
-def test_whose_log_is_read() -> None:
-    """That of a member without a leader may have what no other has."""
+def test_wal_is_read_from_followers_with_a_leader_first() -> None:
+    """A member without a leader may have entries that no other member has."""
     views = HostResults({name: view(name) for name in NAMES})
     cut_off = view("etcd02", status=status("etcd02", leader=""))
     assert followers_first(views) == ["etcd02", "etcd03", "etcd01"]
@@ -90,10 +92,10 @@ def test_whose_log_is_read() -> None:
 
 
 @pytest.mark.parametrize("missing", [0, 1000])
-def test_a_log_that_does_not_lead_to_the_backup_names_nobody(
+def test_wal_that_does_not_reach_the_backup_gives_no_writers(
     missing: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its last bytes may be ``missing``, because the member is behind."""
+    """The last ``missing`` bytes are cut from the WAL, as on a lagging member."""
     name = CLIENTS[-1]
     applied = last_entry_in(snapshot(tmp_path, f"{name}-before"))
 
