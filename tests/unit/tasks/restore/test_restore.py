@@ -205,7 +205,7 @@ def test_different_snapshot_needs_a_second_run(
     restore_again: Callable[..., None], output: list[str], case: str
 ) -> None:
     with pytest.raises(
-        Refused, match="asked was not restored, .* used a different snapshot"
+        Refused, match=r"asked was not restored, .* used a different snapshot"
     ) as caught:
         restore_again(SUCCEEDED[case], sha="ffffffff")
     assert output == FINISHED
