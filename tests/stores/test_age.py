@@ -144,17 +144,17 @@ def test_another_key_cannot_read_it(
     ("content", "words"),
     [
         (None, "No such file or directory"),
-        ("", "has no secret key of age"),
-        ("# only a comment\n", "has no secret key of age"),
+        ("", "contains no age secret key"),
+        ("# only a comment\n", "contains no age secret key"),
         (
             "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p\n",
-            "has no secret key of age",
+            "contains no age secret key",
         ),
         ("age-encryption.org/v1\n-> scrypt\n", "protected by a passphrase"),
         ("-----BEGIN AGE ENCRYPTED FILE-----\n", "protected by a passphrase"),
-        ("\udcff", "has no secret key of age"),
-        ("# a key\nAGE-SECRET-KEY-1ABC\n", "line 2 is not a whole secret key of age"),
-        ("AGE-SECRET-KEY-PQ-1ABC\n", "line 1 is a post-quantum key of age"),
+        ("\udcff", "contains no age secret key"),
+        ("# a key\nAGE-SECRET-KEY-1ABC\n", "line 2 is not a valid age secret key"),
+        ("AGE-SECRET-KEY-PQ-1ABC\n", "line 1 is a post-quantum age key"),
     ],
 )
 def test_invalid_identity_files(
@@ -228,9 +228,7 @@ backup:
     recipients:
       - {MISTYPED}
 """
-    mistake = (
-        r":6: backup\.age\.recipients\[0\]: this public key of age has a typing mistake"
-    )
+    mistake = r":6: backup\.age\.recipients\[0\]: this age public key has a typo"
     with pytest.raises(ConfigError, match=mistake):
         parse_config(text, tmp_path / "config.yaml")
 

@@ -53,7 +53,7 @@ def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
     archive.entry += 1
     archive.back_up(1)
     archive.write(0)
-    assert "secret key of none of backup.age.recipients" in archive.findings()
+    assert "no secret key for any of backup.age.recipients" in archive.findings()
     assert "would be refused" in archive.health().cost
     assert not is_backup_due(archive)
     prune(archive.run, ID, keep=1)
@@ -89,7 +89,7 @@ def test_a_machine_without_the_secret_key(archive: Archive) -> None:
     archive.back_up(1)
     archive.write(0)
     (archive.directory / "identity.txt").unlink()
-    assert "the secret key of age cannot be read" in archive.findings()
+    assert "the age secret key cannot be read" in archive.findings()
     del archive.settings["age"]["identity"]
     assert archive.findings() == ""
 
@@ -120,7 +120,7 @@ def test_the_old_key_is_not_here(archive: Archive, is_lost: bool) -> None:
     archive.maintain_archive()
     archive.scrub()
     (finding,) = archive.findings().splitlines()
-    assert f"cannot read 1 backup, the newest {old.name}" in finding
+    assert f"cannot decrypt 1 backup (newest: {old.name})" in finding
     assert archive.health().window == [(new.taken, NOW)]
     if is_lost:
         delete(archive, old)

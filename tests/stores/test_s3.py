@@ -50,14 +50,14 @@ def refused(work: Callable[[], object], kind: type[OpsError]) -> OpsError:
         (
             {"AWS_ACCESS_KEY_ID": "somebody"},
             NoAccess,
-            "refuses the credentials: InvalidAccessKeyId",
+            "rejected the credentials: InvalidAccessKeyId",
         ),
         (
             {"AWS_SECRET_ACCESS_KEY": "a guess"},
             NoAccess,
-            "refuses the credentials: SignatureDoesNotMatch",
+            "rejected the credentials: SignatureDoesNotMatch",
         ),
-        ({"AWS_ACCESS_KEY_ID": ""}, UsageError, "there are no credentials"),
+        ({"AWS_ACCESS_KEY_ID": ""}, UsageError, "no credentials were found"),
         ({"AWS_SECRET_ACCESS_KEY": ""}, UsageError, "Partial credentials found in env"),
         ({"AWS_PROFILE": "nobody's"}, UsageError, "nobody's"),
     ],
@@ -109,7 +109,10 @@ def test_server_without_tls(s3: S3Server) -> None:
     store = S3Store(
         S3Section(bucket="backups", endpoint=f"https://127.0.0.1:{s3.port}")
     )
-    assert "no trusted TLS connection" in refused(store.manifests, HostError).message
+    assert (
+        "could not establish a trusted TLS connection"
+        in refused(store.manifests, HostError).message
+    )
 
 
 def kernel_holds() -> int:
@@ -173,7 +176,7 @@ def test_changed_bytes_are_found(
     error = refused(
         lambda: store.add(tmp_path / "source", manifest, no_progress), OpsError
     )
-    assert "other bytes were read back" in error.message
+    assert "the data read back differs" in error.message
     assert store.manifests() == store.damaged == []
 
 
@@ -220,7 +223,7 @@ def test_server_that_wants_md5_and_refuses_other_checksums(
         error = refused(
             lambda: store.add(tmp_path / "source", manifest, no_progress), OpsError
         )
-        assert "other bytes were read back" in error.message
+        assert "the data read back differs" in error.message
         store.close()
     assert S3Store(s3.section()).files() == {}
 

@@ -126,7 +126,7 @@ def test_deletions(store: Store, faulty: FaultyS3) -> None:
     store.delete("log/gone.gz")
     for fault in (DENIED, LOCKED):
         faulty.faults = [fault]
-        with pytest.raises(DeletionRefused, match="a deletion was refused"):
+        with pytest.raises(DeletionRefused, match="the store refused to delete a file"):
             store.delete("log/a.gz")
     faulty.faults = [PASSING["SlowDown"]]
     with pytest.raises(HostError):
@@ -216,7 +216,9 @@ def test_a_changed_ca_bundle_counts_when_the_store_is_opened_again(
     bundle = tmp_path / "bundle.pem"
     monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
     bundle.write_bytes(CA.create("Old", *valid).certificate_pem)
-    with pytest.raises(HostError, match="no trusted TLS connection") as caught:
+    with pytest.raises(
+        HostError, match="could not establish a trusted TLS connection"
+    ) as caught:
         S3Store(section).files()
     assert "AWS_CA_BUNDLE" in caught.value.hint
     bundle.write_bytes(ca.certificate_pem)

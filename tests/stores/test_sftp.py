@@ -190,7 +190,7 @@ def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:
         str(ground.directory / "locked" / "backups"),
         user="operator",
     )
-    assert "operator has no permission" in refused(store.manifests).message
+    assert "permission denied for operator" in refused(store.manifests).message
     manifest = make(tmp_path / "source")
     refused(lambda: store.add(tmp_path / "source", manifest, no_progress))
     store.close()
@@ -209,7 +209,7 @@ def test_full_disk_on_the_server(
         make(tmp_path / "small-one", 1_000_000),
     )
     error = refused(lambda: store.add(tmp_path / "large", large, no_progress))
-    assert error.message.endswith(f"{large.file}.part: the disk there is full")
+    assert error.message.endswith(f"{large.file}.part: the server's disk is full")
     assert list(small_disk.iterdir()) == []
     store.add(tmp_path / "small-one", small, no_progress)
     assert store.manifests() == [small]
@@ -330,7 +330,7 @@ def test_changed_bytes_are_found(
     store = store_on(ground, ground.sshd(*options), str(directory))
     manifest = make(tmp_path / "source")
     error = refused(lambda: store.add(tmp_path / "source", manifest, no_progress))
-    assert "other bytes were read back" in error.message
+    assert "the data read back differs" in error.message
     assert list(directory.iterdir()) == []
     store.close()
 

@@ -163,7 +163,7 @@ def check_one_change_behind(
         elif policy & GOES_ON:
             assert machines.sync("stale", policy).sync.stale
         else:
-            with pytest.raises(Refused, match="accepts no new command"):
+            with pytest.raises(Refused, match="does not accept new commands"):
                 machines.sync("stale", policy)
         assert contents(machines, "stale") == (wanted if is_accepted else before)
         assert machines.records == records

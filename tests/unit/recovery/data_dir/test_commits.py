@@ -63,7 +63,7 @@ def test_a_large_value_cannot_be_confirmed_after_a_compaction(tmp_path: Path) ->
     text, is_damaged = verdict(
         database(tmp_path / "db", LARGE), FOREIGN, after_compaction=True
     )
-    assert "a compaction may just have rewritten it" in text
+    assert "a compaction may have just rewritten it" in text
     assert not is_damaged
 
 

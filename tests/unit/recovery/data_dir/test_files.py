@@ -41,7 +41,7 @@ def test_a_lone_database_is_a_directory_without_a_wal(tmp_path: Path) -> None:
         (lzma.compress(b"tar"), "is compressed with xz", "unxz"),
         (b"\x28\xb5\x2f\xfd" + bytes(20), "is compressed with zstd", "unzstd"),
         (b"SQLite format 3\0", "SQLite", "pass etcd's data directory"),
-        (bytes(range(256)), "has neither", "pass etcd's data directory"),
+        (bytes(range(256)), "found neither", "pass etcd's data directory"),
     ],
 )
 def test_other_files_are_identified(tmp_path: Path, content, message, hint) -> None:

@@ -16,7 +16,7 @@ from tests.unit.recovery.data_dir.starts import start_at
     [
         ("echo first >&2; echo no space >&2; exit 1", "no space"),
         ("exit 3", "exit status 3"),
-        ("exec sleep 60", "it has not ended within 1 s"),
+        ("exec sleep 60", "timed out after 1 s"),
     ],
 )
 def test_etcdutl_fails(tmp_path: Path, monkeypatch, script: str, why: str) -> None:
@@ -27,5 +27,5 @@ def test_etcdutl_fails(tmp_path: Path, monkeypatch, script: str, why: str) -> No
     tool.chmod(0o755)
     site = ReplaySite("3.6.16", str(tmp_path), str(tmp_path))
     snapshot = start_at("a.db", revision=5, entry=8).snapshot
-    with pytest.raises(EtcdFailed, match=f"cannot restore a.db: {why}$"):
+    with pytest.raises(EtcdFailed, match=f"could not restore a.db: {why}$"):
         repeat_restore.restore_again(site, snapshot, "restored.db", bump=0)

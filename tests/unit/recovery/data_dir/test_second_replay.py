@@ -93,7 +93,7 @@ def test_a_full_disk_is_not_blamed_on_the_data(monkeypatch) -> None:
 def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, why):
     chosen = choose(earlier, latest)
     assert chosen.start == used
-    assert f"the result is from {used}, because" in chosen.disagreement
+    assert f"the result is based on {used}, because" in chosen.disagreement
     assert why in chosen.disagreement
     assert bool(chosen.doubts) == (used != BASE)
 
@@ -115,7 +115,7 @@ def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, wh
         (result(OLD, comparison=replace(REPRODUCED, different=1)), "differ"),
         (
             result(replace(BASE, unverified_assumption="that it fits")),
-            "nothing verifies that it",
+            "could not verify that it",
         ),
         (
             result(
@@ -153,7 +153,12 @@ def test_a_base_is_refused_if_too_many_records_differ(
     [
         ([NEW, OLD], None, NEW, ""),
         ([NEW, OLD, BASE], None, BASE, ""),
-        ([NEW, OLD], Mismatch("a key", is_certain=True), OLD, "is not used: a key"),
+        (
+            [NEW, OLD],
+            Mismatch("a key", is_certain=True),
+            OLD,
+            f"cannot use {NEW}: a key",
+        ),
         ([NEW, OLD], Mismatch("a lease"), NEW, "may be damaged: a lease"),
     ],
 )

@@ -41,7 +41,7 @@ def test_a_whole_wal(tmp_path: Path) -> None:
         *range(MIDDLE, LAST + 1)
     ]
     assert (log.problem_after(LAST), log.is_torn) == ("", False)
-    assert "before the database's" in log.problem_after(LAST + 1)
+    assert "the database had already reached" in log.problem_after(LAST + 1)
 
 
 def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None:
@@ -51,9 +51,8 @@ def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None
         *range(FIRST, end + 1)
     ]
     assert end < MIDDLE
-    assert (
-        f"its entries {MIDDLE + 1} to {LAST} cannot be replayed"
-        in log.problem_after(end)
+    assert f"so entries {MIDDLE + 1} to {LAST} cannot be replayed" in log.problem_after(
+        end
     )
     assert (log.last_reachable_from(MIDDLE), log.problem_after(LAST)) == (LAST, "")
 
@@ -63,10 +62,10 @@ def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None
     [
         (
             LOG[: ENDS[MIDDLE]] + bytes(512) + b"garbage" + ZEROS,
-            "is damaged in its last",
+            "0.wal, is damaged",
         ),
-        (LOG[: ENDS[MIDDLE] + 20], "seems to be cut off"),
-        (ZEROS, "is damaged in its last file"),
+        (LOG[: ENDS[MIDDLE] + 20], "appears to be truncated"),
+        (ZEROS, "0.wal, is damaged"),
     ],
     ids=["garbage", "cut", "only zeros"],
 )
@@ -100,7 +99,7 @@ def test_entries_after_a_damaged_region_are_read(
     ]
     assert list(log.entries_from(first)) == expected
     assert log.problem_after(LAST) == ""
-    assert "it is damaged in 0000" in str(log)
+    assert "damage found in 0000" in str(log)
     if start:
         assert log.last_reachable_from(FIRST - 1) in (MIDDLE - 1, MIDDLE)
         assert f"{first} to {LAST} cannot be replayed" in log.problem_after(MIDDLE)

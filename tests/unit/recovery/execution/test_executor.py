@@ -106,7 +106,7 @@ def test_a_damaged_backup_is_ruled_out(backups: Backups, capsys) -> None:
             executor.fetch(backup)
         why = executor.damage.files[backup.name]
         assert backup.file in why
-        assert f"{why}; going on without {backup.name}" in capsys.readouterr().err
+        assert f"{why}; continuing without {backup.name}" in capsys.readouterr().err
     assert executor.plan(Latest()).base == whole
 
 
@@ -130,8 +130,8 @@ def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, par
     with pytest.raises(PlanRefused) as refusal:
         latest_in_store(backups, Latest())
     why = f"{backups.store.where}/{name}: cannot be read: Permission denied"
-    assert refusal.value.message == f"{why}; that does not mean that any data is lost"
-    assert refusal.value.hint == "correct that, then run the same command again"
+    assert refusal.value.message == f"{why}; this does not mean that any data is lost"
+    assert refusal.value.hint == "fix that, then run the same command again"
     assert refusal.value.kind in ("stored-log-broken", "no-backup")
     assert (exit_code(refusal.value), refusal.value.alternatives) == (1, ())
 
@@ -139,7 +139,7 @@ def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, par
 def test_a_denial_is_remembered_beside_damage(backups, monkeypatch) -> None:
     store(backups, 2, is_damaged=True)
     fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
-    with pytest.raises(PlanRefused, match="Permission denied; that does not mean"):
+    with pytest.raises(PlanRefused, match="Permission denied; this does not mean"):
         latest_in_store(backups, Latest())
 
 
@@ -262,7 +262,7 @@ def test_a_running_cluster_gives_one_snapshot(backups, monkeypatch, capsys) -> N
     assert (snapshot.name, snapshot.manifest) == (manifest.name, manifest)
     assert (snapshot.path.parent, snapshot.info.revision) == (backups.work, 36)
     assert executor.snapshot_after(timeline, 5) is snapshot
-    said = "==> Take a snapshot of the running cluster: no backup is as new\n"
+    said = "==> Take a snapshot of the running cluster: no backup is recent enough\n"
     assert capsys.readouterr().err == said
 
 
@@ -274,7 +274,9 @@ def test_a_plan_goes_on_without_that_snapshot(backups, monkeypatch, capsys, erro
     monkeypatch.setattr(module.create, "snapshot_best_effort", Mock(side_effect=error))
     plan = Plan(Timeline(ID, running=RUNNING), RecoveryPoint(5))
     assert Executor.of_store(backups).later(plan) is None
-    assert capsys.readouterr().err.endswith(f"warning: no snapshot: {why}\n")
+    assert capsys.readouterr().err.endswith(
+        f"warning: could not take a snapshot: {why}\n"
+    )
 
 
 def test_the_hosts_add_their_members_and_backups(backups, monkeypatch, capsys) -> None:
@@ -305,8 +307,9 @@ def test_the_hosts_add_their_members_and_backups(backups, monkeypatch, capsys) -
     assert executor.stored.timeline(ID).backups == [stored]
     assert (executor.locator.run, executor.locator.work) == (backups.run, backups.work)
     assert capsys.readouterr().err.splitlines()[1:] == [
-        "warning: the WAL and the backups of a host cannot be used: etcd02: is off",
-        "warning: writes are missing; a backup with those writes is used only if you name it",
+        "warning: cannot use a host's WAL and backups: etcd02: is off",
+        "warning: writes are missing; a backup with those writes is used only if you"
+        " specify it by name",
     ]
 
 
@@ -319,8 +322,8 @@ def test_an_old_timeline_is_named(backups, capsys, id_, named, warns) -> None:
     executor = Executor(backups, both, both, named=named)
     executor.warn_if_old_timeline(Plan(Timeline(id_), RecoveryPoint(5)))
     warning = (
-        f"warning: that is on timeline {ID}, which is not the present one: a restore, a"
-        " recovery or a deploy lies in between\n"
+        f"warning: that point is on timeline {ID}, which is not the current one: there"
+        " has been a restore, recovery or deploy in between\n"
     )
     assert capsys.readouterr().err == (warning if warns else "")
 

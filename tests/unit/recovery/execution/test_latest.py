@@ -56,16 +56,16 @@ def test_latest(own: str, revision: int) -> None:
     if revision:
         assert plan(catalog([], dated(own)), Latest()).end.revision == revision
         return
-    with pytest.raises(Refused, match="unknown which backup is the latest: ") as caught:
+    with pytest.raises(Refused, match="cannot determine the latest backup: ") as caught:
         plan(catalog([], dated(own)), Latest())
-    assert "name the backup that you want" in caught.value.hint
+    assert "specify a backup by name" in caught.value.hint
 
 
 def test_both_backups_are_named() -> None:
     early, late = dated("a/30/9 a/20/2")[::-1]
     words = (
-        f"{late.name} is dated later than {early.name}, but has a lower revision, so a"
-        " clock was wrong"
+        f"{late.name} is dated later than {early.name} but has a lower revision, so"
+        " either a clock was wrong"
     )
     with pytest.raises(Refused, match=words):
         plan(catalog([], [late, early]), Latest())

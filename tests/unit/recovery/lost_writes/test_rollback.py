@@ -41,7 +41,7 @@ from tests.unit.snapshots import NOW, config, manifest
 from tests.unit.stored_log import catalog
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
-COST = "to bring them back, in place of all writes since the rollback"
+COST = "to restore them and discard all writes since the rollback"
 
 
 def at(*positions: tuple[int, int], reached: str = "") -> dict[str, View]:
@@ -148,8 +148,8 @@ def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
     missing = find(Repository(run_with(tmp_path, further)), further, newer)
     assert missing
     assert (
-        f"the cluster was at revision 200 before (backup {newer[0].name}), and had"
-        " fallen behind that on 20"
+        f"the cluster had reached revision 200 (backup {newer[0].name}), but was"
+        " found below it on 20"
     ) in missing.reason.message
     assert missing.reason.hint == f"{COST}: `inv restore {newer[0].name}`"
 
@@ -227,7 +227,7 @@ def test_data_that_nobody_can_read_is_not_set_aside(
         lambda host, *_: views[host.name],
     )
     monkeypatch.setattr(rollback, "read_data_mark", lambda *_: None)
-    with pytest.raises(Refused, match="its data may be all that is left"):
+    with pytest.raises(Refused, match="this member's data may be the only copy"):
         last_copy.refuse_if_last_copy(run, "etcd03")
 
 
@@ -261,13 +261,13 @@ def test_a_large_database_gets_time_or_is_called_unknown(
     warnings: list[str] = []
     monkeypatch.setattr(run.ui, "warn", warnings.append)
     if needs == 400:
-        with pytest.raises(Refused, match="its data may be all that is left"):
+        with pytest.raises(Refused, match="this member's data may be the only copy"):
             last_copy.refuse_if_last_copy(run, "etcd03")
         assert not warnings
     else:
         assert not last_copy._after_rollback(Repository(run), "etcd03")
         (warning,) = warnings
-        assert "not read within 1124 s, so it is unknown" in warning
+        assert "timed out after 1124 s, so it is unknown" in warning
 
 
 def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:

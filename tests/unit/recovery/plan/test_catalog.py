@@ -192,7 +192,7 @@ def test_a_cluster_that_was_built_anew_has_its_own_low_revisions():
 
     assert timeline_of(5, "deploy", "backup") == "a"
     assert timeline_of(30, "deploy", "backup") == timeline_of(30, "deploy") == "b"
-    with pytest.raises(Refused, match="which timeline is meant") as why:
+    with pytest.raises(Refused, match="which timeline you mean") as why:
         timeline_of(5, "deploy")
     assert [target.timeline for target in why.value.alternatives] == ["b", "a"]
 

@@ -24,14 +24,8 @@ from tests.unit.recovery.plan.situations import (
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, THERE, at, base, catalog, file, record
 
-LATEST = (
-    "to restore them, in place of the data of this restore:"
-    " `inv restore latest --timeline=c1`"
-)
-OF_C2 = (
-    "to restore them, in place of the data of this restore:"
-    " `inv restore latest --timeline=c2`"
-)
+LATEST = "to restore them instead of this data: `inv restore latest --timeline=c1`"
+OF_C2 = "to restore them instead of this data: `inv restore latest --timeline=c2`"
 RESTORE = record("c2", "restore", ago(5), parent=ID)
 FIRST, LAST = (
     base(MIN_BUMPED_REVISION, 5, cluster_id="c2"),
@@ -41,7 +35,7 @@ FIRST, LAST = (
 
 def left_out(store, id_, revision, damage=NO_DAMAGE) -> list[str]:
     reasons = omitted_write_reasons(store, id_, revision, damage)
-    return [one.text.removeprefix("this leaves out ") for one in reasons]
+    return [one.text.removeprefix("this omits ") for one in reasons]
 
 
 def test_later_writes_are_counted():
@@ -53,7 +47,10 @@ def test_later_writes_are_counted():
 @pytest.mark.parametrize(
     ("files", "way"),
     [
-        ([TO_40], "the furthest is: `inv restore --revision=30 --timeline=c1`"),
+        (
+            [TO_40],
+            "the closest you can get is: `inv restore --revision=30 --timeline=c1`",
+        ),
         (BACKUPS, OTHER_BACKUPS_HINT),
     ],
 )
@@ -65,39 +62,39 @@ def test_only_a_command_that_works_is_named(files, way):
 def test_dates_in_the_wrong_order_put_no_write_out_of_reach():
     (text,) = left_out(catalog([], [NEW, base(20, 1)]), ID, 20)
     assert text.endswith(
-        "; to restore them, in place of the data of this restore:"
+        "; to restore them instead of this data:"
         " `inv restore --revision=30 --timeline=c1`"
     )
 
 
 def test_going_back_before_a_restore_leaves_out_all_that_came_after_it():
     store = catalog(ARCHIVE, [*BACKUPS, FIRST, LAST], [RESTORE])
-    assert left_out(store, ID, 40) == [f"7 stored writes of timeline c2; {OF_C2}"]
+    assert left_out(store, ID, 40) == [f"7 stored writes from timeline c2; {OF_C2}"]
     assert left_out(store, "c2", END) == []
 
 
 def test_also_if_retention_has_left_only_one_backup_of_that():
     store = catalog(ARCHIVE, [*BACKUPS, LAST], [RESTORE])
-    assert left_out(store, ID, 40) == [f"all stored writes of timeline c2; {OF_C2}"]
+    assert left_out(store, ID, 40) == [f"all stored writes from timeline c2; {OF_C2}"]
 
 
 @pytest.mark.parametrize("kind", ["gz", "tar"])
 def test_writes_of_old_hosts_that_came_back(kind):
     store = catalog([*ARCHIVE, file(41, 43, 2, kind=kind)], [NEW, FIRST], [RESTORE])
-    assert left_out(store, "c2", END) == [f"3 stored writes of timeline c1; {LATEST}"]
+    assert left_out(store, "c2", END) == [f"3 stored writes from timeline c1; {LATEST}"]
 
 
 @pytest.mark.parametrize("backups", [[], [base(1, 1, cluster_id="c2")]])
 def test_a_cluster_that_nobody_chose_has_none_of_the_stored_writes(backups):
     store = catalog(ARCHIVE, [NEW, *backups], [record("c2", "deploy", ago(2))])
-    assert left_out(store, "c2", 1) == [f"39 stored writes of timeline c1; {LATEST}"]
+    assert left_out(store, "c2", 1) == [f"39 stored writes from timeline c1; {LATEST}"]
     assert left_out(store, ID, 40) == []
 
 
 def test_a_snapshot_of_unknown_origin_may_lack_any_write():
     (text,) = left_out(catalog(ARCHIVE, BACKUPS), "unknown", 50)
     assert text.startswith(
-        "this may lack writes of timeline c1 (stored up to revision 40"
+        "this may be missing writes from timeline c1 (stored up to revision 40"
     )
     assert text.endswith(LATEST)
     assert left_out(catalog([], [base(1, 1)]), "unknown", 50) == []
@@ -106,13 +103,16 @@ def test_a_snapshot_of_unknown_origin_may_lack_any_write():
 @pytest.mark.parametrize(
     ("backup", "words"),
     [
-        (base(50, 1, cluster_id="c2", members=at(THERE)), "is newer, but of another"),
+        (
+            base(50, 1, cluster_id="c2", members=at(THERE)),
+            "is newer, but is from a different cluster",
+        ),
         (base(50, 1, purpose="rescue"), f"has later writes than {NEW.name}"),
         (
             base(35, 1, stored_revision=40),
-            "is newer, but the cluster had lost writes before it",
+            "is newer, but was taken after the cluster lost writes",
         ),
-        (base(50, -1), "is dated in the future; check that"),
+        (base(50, -1), "is dated in the future; check the clocks"),
     ],
 )
 def test_why_a_newer_backup_is_not_the_latest(backup, words):

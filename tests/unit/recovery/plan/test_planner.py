@@ -49,7 +49,9 @@ from tests.unit.recovery.plan.situations import (
 )
 from tests.unit.stored_log import ID, base, catalog, file, record
 
-IF_LOST = "if it is lost, and these hosts replace it: `etcdops init --from=STORE`"
+IF_LOST = (
+    "if that cluster is lost and these hosts replace it: `etcdops init --from=STORE`"
+)
 SAFE_AGAIN = "while the cluster runs, protect it with a new backup: `inv backup`"
 
 
@@ -80,7 +82,7 @@ class TestLatest:
         store = catalog(ARCHIVE, [OLD, newest])
         made = plan(store, Latest())
         assert (made.base, made.replays, made.end.time) == (newest, False, ago(1))
-        assert "lacks 10 later" in refusal(store, Latest(), damaged(newest)).message
+        assert "omits 10 later" in refusal(store, Latest(), damaged(newest)).message
 
     def test_an_older_backup_with_the_same_keys_will_do(self):
         newest = base(32, 1, revision=30)
@@ -90,9 +92,9 @@ class TestLatest:
         why = refusal(catalog([TO_20, TO_40], [OLD]), Latest())
         assert words(why) == (
             "stored-log-broken",
-            f"the store leads only to revision 20 ({show(ago(8))}), which lacks 20 later"
-            " writes of keys: a segment of the WAL archive is missing",
-            f"{SAFE_AGAIN}; to restore what there is: `inv restore --revision=20`",
+            f"the store reaches only revision 20 ({show(ago(8))}), which omits 20"
+            " later writes to keys: a segment of the WAL archive is missing",
+            f"{SAFE_AGAIN}; to restore what is available: `inv restore --revision=20`",
         )
         assert why.alternatives == [AtRevision(20)]
 
@@ -116,7 +118,7 @@ class TestLatest:
             unreadable = ["a record: is bad", f"{backup.document}: is bad"]
             return catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
 
-        assert "lacks 1 later write " in refusal(store(base(41, 7)), Latest()).message
+        assert "omits 1 later write " in refusal(store(base(41, 7)), Latest()).message
         assert plan(store(base(40, 6)), Latest()).end.revision == 40
         # These may be of another timeline.
         assert plan(store(base(41, 8)), Latest()).end.revision == 40
@@ -128,11 +130,11 @@ class TestLatest:
         late = base(20, 6)
         assert words(refusal(catalog([], [NEW, late]), Latest())) == (
             "latest-unknown",
-            f"it is unknown which backup is the latest: {late.name} is dated later than"
-            f" {NEW.name}, but has a lower revision, so a clock was wrong or old data"
-            " has come back",
-            "the furthest is: `inv restore --revision=30`; or name the backup that you"
-            " want instead of latest: `inv snapshot.list`",
+            f"cannot determine the latest backup: {late.name} is dated later than"
+            f" {NEW.name} but has a lower revision, so either a clock was wrong or"
+            " the cluster reverted to older data",
+            "the furthest restorable point is: `inv restore --revision=30`; or"
+            " specify a backup by name instead of latest: `inv snapshot.list`",
         )
         why = refusal(catalog([TO_40], [NEW, base(20, 6.5)]), Latest())
         assert why.alternatives == [AtRevision(40)]
@@ -162,14 +164,16 @@ class TestLatest:
             (
                 [],
                 "",
-                "to make one: `inv backup`; if it has had backups, mount its disk",
+                "to take one: `inv backup`; if the store should have backups,"
+                " mount its disk",
             ),
             ([base(5, 1, purpose="rescue")], " on timeline c1", OTHER_BACKUPS_HINT),
             (
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
                 ", only of dev, test",
                 (
-                    "for a copy beside it: `inv restore latest --of-cluster=NAME`;"
+                    "for a separate copy of that cluster:"
+                    " `inv restore latest --of-cluster=NAME`;"
                     f" {IF_LOST}"
                 ),
             ),
@@ -177,7 +181,8 @@ class TestLatest:
                 [base(5, 1, cluster="dev")],
                 ", only of dev",
                 (
-                    "for a copy beside it: `inv restore latest --of-cluster=dev`;"
+                    "for a separate copy of that cluster:"
+                    " `inv restore latest --of-cluster=dev`;"
                     f" {IF_LOST}"
                 ),
             ),
@@ -207,7 +212,7 @@ class TestAfterARestore:
 
     def test_if_the_store_does_not_reach_the_fork_it_names_what_there_is(self):
         why = refusal(forked(45, base(None, 5.5, revision=42)), Latest())
-        assert "lacks 3 later writes" in why.message
+        assert "omits 3 later writes" in why.message
         assert why.alternatives == [AtRevision(42, timeline=ID)]
         assert refusal(forked(5), Latest()).alternatives == ()
 
@@ -239,13 +244,17 @@ class TestAfterARestore:
         own = base(MIN_BUMPED_REVISION, 4, cluster_id="c2")
         assert plan(forked(25, own), Latest()).base == own
         why = refusal(forked(25, own), Latest(), damaged(own, TO_40))
-        furthest = "the furthest is: `inv restore --revision={} --timeline=c1`"
+        furthest = (
+            "the furthest restorable point is:"
+            " `inv restore --revision={} --timeline=c1`"
+        )
         assert why.message == "damage 1; damage 2"
         assert why.hint == f"{SAFE_AGAIN}; {furthest.format(30)}; {OTHER_BACKUPS_HINT}"
         assert words(refusal(forked(25, unreadable=["bad"]), Latest())) == (
             "no-backup",
             "store: has no backup of 'prod' that can be used: bad",
-            f"put a good copy in its place; {furthest.format(40)}; {OTHER_BACKUPS_HINT}",
+            f"replace that file with an intact copy; {furthest.format(40)};"
+            f" {OTHER_BACKUPS_HINT}",
         )
 
     def test_a_time_is_on_the_timeline_that_was_chosen_then(self):
@@ -322,23 +331,27 @@ class TestRevisionsAndTimes:
         why = refusal(store, AtRevision(5), gap_after(3, 10))
         assert (
             why.message
-            == "no WAL leads from the beginning of the cluster to revision 5: a gap"
+            == "no WAL covers the range from the beginning of the cluster to"
+            " revision 5: a gap"
         )
 
     def test_a_revision_in_a_gap(self):
         why = refusal(catalog(ARCHIVE, BACKUPS), AtRevision(25), damaged(TO_30, TO_40))
         assert words(why) == (
             "log-does-not-reach",
-            f"no WAL leads from {OLD.name} to revision 25: damage 1; damage 2",
-            f"{OTHER_BACKUPS_HINT}; the nearest in the store: --revision=20 and --revision=30",
+            f"no WAL covers the range from {OLD.name} to revision 25:"
+            " damage 1; damage 2",
+            f"{OTHER_BACKUPS_HINT}; the nearest restorable points in the store:"
+            " --revision=20 and --revision=30",
         )
 
     def test_a_revision_before_all_backups(self):
         assert words(refusal(catalog(ARCHIVE, BACKUPS), AtRevision(5))) == (
             "no-earlier-backup",
-            "no usable backup is from before revision 5, and no WAL goes back to the"
-            " beginning of the cluster: no host has that WAL",
-            f"{OTHER_BACKUPS_HINT}; the nearest in the store: --revision=10",
+            "no usable backup predates revision 5, and no WAL goes back to the"
+            " creation of the cluster: no host has that WAL",
+            f"{OTHER_BACKUPS_HINT}; the nearest restorable points in the store:"
+            " --revision=10",
         )
 
     def test_a_revision_after_all_backups(self):
@@ -350,7 +363,7 @@ class TestRevisionsAndTimes:
 
     def test_a_silent_host_is_not_said_to_have_nothing(self):
         store = replace(catalog(), unresponsive=["a", "b"])
-        maybe = "the WAL may be on a, b, which did not answer"
+        maybe = "the WAL may be on a, b, which did not respond"
         assert words(refusal(store, AtRevision(5))) == (
             "no-later-backup",
             f"store: has no backup of 'prod', and {maybe}",
@@ -375,8 +388,8 @@ class TestInDoubt:
     def test_both_timelines_are_named(self):
         assert words(refusal(in_doubt(), AtRevision(25))) == (
             "timeline-unknown",
-            "it is unknown which timeline is meant: c2 (stored up to revision 25 at"
-            f" {show(ago(7))}) or c1 (stored up to revision 40 at {show(ago(6))})",
+            "cannot determine which timeline you mean: c2 (stored up to revision 25"
+            f" at {show(ago(7))}) or c1 (stored up to revision 40 at {show(ago(6))})",
             "choose one: `inv restore --revision=25 --timeline=c2`; or"
             " `inv restore --revision=25 --timeline=c1`",
         )
@@ -433,7 +446,9 @@ class TestOtherTargets:
     @pytest.mark.parametrize(("files", "before"), [([TO_40], 30), ([], END)])
     def test_but_not_from_a_backup_that_adds_none(self, files, before):
         target = ChangesSince(Timeline(ID, BACKUPS, files), 5, before, END)
-        assert "is from before its end, " in refusal(catalog(), target).message
+        assert (
+            "predates the end of the timeline, " in refusal(catalog(), target).message
+        )
 
     def test_the_end_of_the_wal(self):
         target = EndOfWal(Timeline(ID, BACKUPS, ARCHIVE))
@@ -455,7 +470,7 @@ def test_an_empty_store_has_a_timeline_without_an_id():
 @pytest.mark.parametrize("target", [Latest(), AtRevision(5)])
 def test_a_missing_folder_is_not_an_empty_store(target):
     store = replace(catalog(), listing=replace(catalog().listing, is_missing=True))
-    message = "store: the folder does not exist"
+    message = "store: the directory does not exist"
     assert words(refusal(store, target)) == ("no-backup", message, MISSING_STORE_HINT)
 
 

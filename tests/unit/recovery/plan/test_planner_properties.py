@@ -67,9 +67,9 @@ def test_latest_goes_as_far_as_any_backup_leads_and_reports_the_rest(world):
         assert (latest.timeline.id, latest.end.revision) == (id_, stored)
     elif furthest:
         assert [one.revision for one in latest.alternatives] == [furthest]
-        assert f"lacks {stored - furthest} later write" in latest.message
+        assert f"omits {stored - furthest} later write" in latest.message
         reasons = omitted_write_reasons(world.catalog(), id_, furthest, world.damage)
-        assert any(f"out {stored - furthest} stored" in one.text for one in reasons)
+        assert any(f"omits {stored - furthest} stored" in one.text for one in reasons)
     else:
         assert latest.kind == "stored-log-broken"
 

@@ -35,21 +35,21 @@ def berlin(monkeypatch):
 @pytest.mark.parametrize(
     ("at", "revision", "message"),
     [
-        ("14:31", "5", "exclude each other"),
-        ("", None, "is a time, not ''"),  # of a script that has set no time
-        (None, "", "is the number of a revision"),
-        ("half past two", None, "is a time, not 'half past two'"),
-        ("14", None, "is a time"),
-        ("25:00", None, "is a time"),
-        ("14:31 Nowhere/Here", None, "is a time"),
-        ("14:31 ../../etc/passwd", None, "is a time"),
+        ("14:31", "5", "are mutually exclusive"),
+        ("", None, "must be a time, not ''"),  # of a script that has set no time
+        (None, "", "must be a revision number"),
+        ("half past two", None, "must be a time, not 'half past two'"),
+        ("14", None, "must be a time"),
+        ("25:00", None, "must be a time"),
+        ("14:31 Nowhere/Here", None, "must be a time"),
+        ("14:31 ../../etc/passwd", None, "must be a time"),
         ("2026-12-20 15:00", None, "is in the future"),
-        ("2026-10-25 02:30", None, "the clocks were changed"),
-        ("2026-03-29 02:30", None, "the clocks were changed"),
-        ("999999d", None, "is a time"),
-        (None, "0", "is the number of a revision"),
-        (None, "-5", "is the number of a revision"),
-        (None, "latest", "is the number of a revision"),
+        ("2026-10-25 02:30", None, "the clocks changed"),
+        ("2026-03-29 02:30", None, "the clocks changed"),
+        ("999999d", None, "must be a time"),
+        (None, "0", "must be a revision number"),
+        (None, "-5", "must be a revision number"),
+        (None, "latest", "must be a revision number"),
     ],
 )
 def test_no_time_and_no_revision(at, revision, message, monkeypatch):
@@ -103,7 +103,7 @@ CASES = {
         "30/100 31/110 32/120",
         "13:30:30",
         105,
-        "revision 100 at .* .compacted since.",
+        "revision 100 at .* .since compacted.",
     ),
     "a clock went back, and it is known when": (
         "30/100 31/110 20/120 21/130",
@@ -115,7 +115,7 @@ CASES = {
         "20/100 21/110 20/120 21/130",
         "13:20:30",
         1,
-        "it is unknown which revision the cluster had at",
+        "cannot determine which revision the cluster had at",
     ),
     "an incomplete line": ("30/100 31/ 32/120", "13:30:30", 1, 100),
 }
@@ -136,7 +136,7 @@ def test_the_revision_at_a_time(times, at, oldest, expected):
 
 
 def test_a_snapshot_without_times():
-    with pytest.raises(Refused, match="no time is known of this snapshot"):
+    with pytest.raises(Refused, match="this snapshot has no recorded times"):
         AtTime(NOW).choose([], 1, 900)
 
 
@@ -146,7 +146,7 @@ def test_a_revision():
     for outside in (99, 901):
         with pytest.raises(
             OpsError,
-            match=r"has the revisions 100 to 900 \(2026-12-20 14:30:00 CET to ",
+            match=r"covers revisions 100 to 900 \(2026-12-20 14:30:00 CET to ",
         ):
             AtRevision(outside).choose(known, 100, 900)
 
@@ -155,8 +155,8 @@ def test_it_says_how_exact_a_time_is():
     known = moments("30/100 31/110")
     wanted = datetime(2026, 12, 20, 13, 30, 53, tzinfo=UTC)
     said = (
-        "revision 100 (as it was at 2026-12-20 14:30:00 CET, 53 s before the time asked"
-        " for)"
+        "revision 100 (as it was at 2026-12-20 14:30:00 CET, 53 s before the"
+        " requested time)"
     )
     assert AtTime(wanted).choose(known, 1, 900).description == said
     assert time_of(105, known) == datetime(2026, 12, 20, 13, 31, tzinfo=UTC)

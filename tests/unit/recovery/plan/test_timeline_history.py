@@ -99,7 +99,7 @@ def test_only_an_address_or_an_id_proves_that_backups_are_ours():
 def test_in_doubt_latest_names_both_and_each_may_be_backed_up():
     doubtful = store("a:data b:restored a:data")
     with pytest.raises(
-        PlanRefused, match=r"meant: a \(stored up to revision 36"
+        PlanRefused, match=r"you mean: a \(stored up to revision 36"
     ) as why:
         plan(doubtful, Latest())
     assert why.value.hint == (

@@ -276,7 +276,7 @@ def test_retired_key_is_not_trusted(machines: Machines, name: str) -> None:
     assert machines.fetch("before-the-forgery").config.backup.age
     files = {**machines.stored("first").directory.files, "pki/trusted/a.pem": b""}
     machines.forge(files, "leaked.txt")
-    with pytest.raises(Refused, match="a person must check"):
+    with pytest.raises(Refused, match="must be reviewed interactively"):
         machines.fetch(name)
     if name != "new":
         assert "may be forged" in refusal(machines, name).message
@@ -287,7 +287,7 @@ def test_retired_key_is_not_trusted_after_deleting_the_rotation(machines) -> Non
     change(machines, "first", RECIPIENTS, [machines.new_key("age.txt")])
     machines.records[-1].unlink()
     machines.forge(machines.stored("second").directory.files, "leaked.txt")
-    with pytest.raises(Refused, match="a person must check"):
+    with pytest.raises(Refused, match="must be reviewed interactively"):
         machines.fetch("new")
 
 

@@ -51,7 +51,7 @@ def test_stale_directory_does_not_reinstate_a_retired_key(machines: Machines) ->
         machines.stored("first").directory.files | {"pki/a": b""}, "leaked.txt"
     )
     assert "may be forged" in refusal(machines, "first").message
-    with pytest.raises(Refused, match="a person must check"):
+    with pytest.raises(Refused, match="must be reviewed interactively"):
         machines.fetch("new")
 
 
@@ -60,7 +60,7 @@ def test_removed_key_is_not_trusted_before_the_removal_is_stored(machines) -> No
     change(machines, "first", RECIPIENTS, [ours, machines.new_key("bob.txt")])
     machines.set("first", RECIPIENTS, [ours])
     machines.forge(machines.stored("first").directory.files | {"pki/a": b""}, "bob.txt")
-    with pytest.raises(Refused, match="a person must check"):
+    with pytest.raises(Refused, match="must be reviewed interactively"):
         machines.fetch("first", yes=True)
 
 
@@ -69,7 +69,7 @@ def test_key_that_is_no_recipient_authenticates_nothing(machines: Machines) -> N
     files = machines.stored("first").directory.files | {"pki/a": b""}
     machines.forge(files, "stranger.txt")
     assert "may be forged" in refusal(machines, "first").message
-    with pytest.raises(Refused, match="a person must check"):
+    with pytest.raises(Refused, match="must be reviewed interactively"):
         machines.fetch("new")
 
 
@@ -169,7 +169,7 @@ def test_unattended_run_accepts_no_other_program(machines, key, old, new) -> Non
     change(machines, "first", key, old)
     machines.copy("server")
     change(machines, "first", key, new)
-    assert "accepts no new command" in refusal(machines, "server").message
+    assert "does not accept new commands" in refusal(machines, "server").message
 
 
 def test_clone_without_pki_creates_no_new_cas(machines: Machines, capsys) -> None:

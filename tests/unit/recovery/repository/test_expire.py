@@ -53,7 +53,7 @@ def test_old_segments_stay_if_the_backup_after_them_is_damaged(
     prune(archive.run, ID, keep=2)
     assert archive.stored_entries() == {2, 3, 4, 5, 6, 7}
     assert (
-        f"nothing old is deleted from the store: {file.name}" in capsys.readouterr().err
+        f"not deleting old files from the store: {file.name}" in capsys.readouterr().err
     )
 
 
@@ -71,7 +71,7 @@ def test_a_dry_run_deletes_and_reads_nothing(
     assert (2 in archive.stored_entries()) is is_dry
     assert (successor.name in repository.scrub_record.whole) is not is_dry
     done = "would be deleted" if is_dry else "deleted"
-    assert capsys.readouterr().err == f"    1 old file of the WAL archive {done}\n"
+    assert capsys.readouterr().err == f"    1 old WAL archive file {done}\n"
 
 
 def test_a_doubt_stops_every_deletion(archive: Archive, successor, capsys) -> None:
@@ -131,7 +131,7 @@ def test_a_backup_for_another_key_stops_it_until_it_expires(
     store = with_listing(keys=KeyCheck(undecryptable_backups={locked.name}))
     store = replace(store, damage=Damage({locked.name: "another key"}))
     result = retention(tmp_path, store, continuous={"keep": "2h"})
-    why = f"{NEW.file} is encrypted for another key"
+    why = f"{NEW.file} is encrypted for a different key"
     assert result.blocker == (why if is_stopped else "")
     assert [*result.expired_backups] == ([] if is_stopped else [OLD])
 
@@ -154,7 +154,7 @@ def test_the_backup_with_most_of_the_lost_writes_stays(tmp_path: Path) -> None:
     assert expire.backups_with_lost_writes(loss, [OLD]) == [OLD]
     result = retention(tmp_path, health([], [OLD, MIDDLE, NEW]))
     assert result.expired_backups == [OLD]
-    assert result.kept[MIDDLE.name] == "it has writes that the cluster has lost"
+    assert result.kept[MIDDLE.name] == "it contains writes that the cluster has lost"
 
 
 def test_the_backup_of_a_folder_that_keeps_more_stays(tmp_path: Path) -> None:
@@ -162,4 +162,7 @@ def test_the_backup_of_a_folder_that_keeps_more_stays(tmp_path: Path) -> None:
     theirs = base(1, 9, retention=more)
     result = retention(tmp_path, health([], [theirs, base(3, 8), MIDDLE, NEW]))
     assert [backup.revision for backup in result.expired_backups] == [3]
-    assert result.kept[theirs.name] == "its folder keeps more than this one"
+    assert (
+        result.kept[theirs.name]
+        == "it records the longer retention of another project directory"
+    )

@@ -88,4 +88,6 @@ def test_a_backup_is_found_although_the_archive_cannot_be_listed(run) -> None:
 def test_the_way_to_later_writes_outlasts_the_restore(run, id_, way) -> None:
     run.ui = Mock()
     Repository(run, id_, is_optional=True).catalog()
-    assert run.ui.warn.call_args.args[0].endswith(f"this shows them: `inv {way}`")
+    assert run.ui.warn.call_args.args[0].endswith(
+        f"check for later writes: `inv {way}`"
+    )

@@ -142,9 +142,9 @@ def test_pruning_takes_no_moment_of_the_time_that_is_kept(taken, lost) -> None:
     ("entry", "size", "version", "words"),
     [
         (0, 100, "3.6.18", ""),
-        (None, 100, "3.6.16", "leads only to revision 0"),
-        (0, 100, "3.7.4", "is of etcd 3.6.16"),
-        (0, MAX_WAL_BETWEEN_BASES // 10, "3.6.16", "is long"),
+        (None, 100, "3.6.16", "reaches only revision 0"),
+        (0, 100, "3.7.4", "is from etcd 3.6.16"),
+        (0, MAX_WAL_BETWEEN_BASES // 10, "3.6.16", "is too large"),
         (10, MAX_WAL_BETWEEN_BASES // 10, "3.6.16", ""),
     ],
 )
@@ -164,8 +164,12 @@ def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
     ("files", "backups", "why"),
     [
         ([file(11, 20, 0)], [base(10, 30)], ""),
-        ([file(11, 20, 0)], [base(10, 31)], "the WAL since the newest backup is long"),
-        ([], [base(None, 1)], "no backup leads into the WAL archive"),
+        (
+            [file(11, 20, 0)],
+            [base(10, 31)],
+            "the WAL since the newest backup is too large or spans too much time",
+        ),
+        ([], [base(None, 1)], "the WAL archive has no base backup"),
         ([], [NEW, base(20, 1)], ""),  # another one would not correct the dates
         ([], [NEW, base(20, 1, cluster_id="c2")], ""),
     ],
@@ -178,17 +182,18 @@ def test_a_backup_is_due_after_damage_and_after_a_restore() -> None:
     fork = record("c2", "restore", NOW, parent=ID, fork_revision=30)
     store = catalog(ARCHIVE, BACKUPS, [fork])
     assert "damage 1" in backup_due_reason(store, damaged(TO_40), ID, "3.6.16")
-    assert "no backup leads" in backup_due_reason(store, NO_DAMAGE, "c2", "3.6.16")
+    assert "has no base backup" in backup_due_reason(store, NO_DAMAGE, "c2", "3.6.16")
 
 
 def test_a_backup_is_due_if_the_newest_manifest_cannot_be_read():
     unreadable = [f"{base(41, 7).document}: is bad"]
     store = catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
-    assert "lacks 1 later write" in backup_due_reason(store, NO_DAMAGE, ID)
+    assert "omits 1 later write" in backup_due_reason(store, NO_DAMAGE, ID)
 
 
 @pytest.mark.parametrize(
-    ("backups", "words"), [([], "has no backup"), ([base(None, 1)], "no backup leads")]
+    ("backups", "words"),
+    [([], "has no backup"), ([base(None, 1)], "has no base backup")],
 )
 def test_only_the_archiver_asks_for_a_backup_under_the_wal(backups, words):
     store = catalog([], backups)
@@ -216,7 +221,7 @@ def test_each_backup_that_stays_has_a_reason() -> None:
     retention = retain(ARCHIVE, [*BACKUPS, middle, spare], [fork])
     assert retention == Retention(
         kept={
-            OLD.name: "the WAL archive leads on from it",
+            OLD.name: "WAL replay starts from it",
             middle.name: "restore latest needs it",
             NEW.name: "one of the newest 1",
         },

@@ -16,8 +16,8 @@ from tests.unit import build
     ("written", "shown"),
     [
         (
-            "this leaves out 5 writes; to restore them: `inv restore latest`",
-            "this leaves out 5 writes; to restore them:"
+            "this omits 5 writes; to restore them: `inv restore latest`",
+            "this omits 5 writes; to restore them:"
             " `inv restore --of-cluster=prod latest`",
         ),
         (
@@ -26,8 +26,8 @@ from tests.unit import build
             " or `inv restore --of-cluster=prod --revision=9`",
         ),
         (
-            "to make one: `inv backup`",
-            "in the folder of prod: to make one: `inv backup`",
+            "to take one: `inv backup`",
+            "in the project directory of prod: to take one: `inv backup`",
         ),
         ("`inv restore latest --of-cluster=b`", "`inv restore latest --of-cluster=b`"),
         ("back to revision 7", "back to revision 7"),

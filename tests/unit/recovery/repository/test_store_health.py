@@ -63,7 +63,7 @@ def test_from_when_to_when(files, backups, spans) -> None:
         {"from": (NOW - begin * HOUR).isoformat(), "to": (NOW - end * HOUR).isoformat()}
         for begin, end in spans
     ]
-    assert ("but not from" in describe_window(store.window)) == (len(spans) > 1)
+    assert ("except from" in describe_window(store.window)) == (len(spans) > 1)
 
 
 def test_an_empty_file_is_a_gap() -> None:
@@ -81,9 +81,9 @@ def test_the_log_of_another_cluster_does_not_count() -> None:
     ("files", "backups", "words"),
     [
         ([(11, 20, 0.01)], [(10, 1)], []),
-        ([], [(10, 1)], ["no WAL of this cluster yet"]),
-        ([(11, 20, 0.05)], [(10, 1)], ["ends 3 min ago"]),
-        ([(11, 20, -2)], [(10, 1)], ["dated 2 h ahead"]),
+        ([], [(10, 1)], ["no WAL for this cluster yet"]),
+        ([(11, 20, 0.05)], [(10, 1)], ["WAL is 3 min old"]),
+        ([(11, 20, -2)], [(10, 1)], ["dated 2 h in the future"]),
         ([(11, 20, 0.5), (31, 40, 0)], [(10, 1)], ["WAL archive is missing"]),
         # the next segment will reach that backup
         ([(11, 20, 0.5), (31, 40, 0)], [(10, 1), (41, 0)], []),
@@ -101,7 +101,7 @@ def test_the_log_from_before_a_restore_is_not_that_of_the_cluster_now() -> None:
     assert not list(health(*stored, running="").reasons(SETTINGS))
     restored = record("c2", "restore", NOW, parent=ID, fork_revision=20)
     (reason,) = health(*stored, [restored], "c2").reasons(SETTINGS)
-    assert reason.message.endswith("yet, only from before a restore")
+    assert reason.message.endswith("yet, only WAL from before a restore")
 
 
 @pytest.mark.parametrize("settings", [SETTINGS, None])
@@ -116,11 +116,15 @@ def test_a_cluster_that_nobody_chose_is_the_one_finding(settings) -> None:
     ("files", "backups", "words"),
     [
         ([], [], "all data would be lost"),
-        ([], [(10, 2)], "the last 2 h would be lost: the store has revision 10 of"),
+        (
+            [],
+            [(10, 2)],
+            "last 2 h of writes would be lost: the store has revision 10 from",
+        ),
         (
             [(11, 20, 0.05)],
             [(10, 2)],
-            "last 3 min would be lost: the store has revision 20",
+            "last 3 min of writes would be lost: the store has revision 20",
         ),
         ([(12, 20, 0.05)], [(10, 2)], "restore latest would be refused"),
     ],
@@ -134,7 +138,7 @@ def test_a_rollback_is_reported_on_a_machine_without_the_setting() -> None:
     backups = [base(10, 6), base(50, 4, stored_revision=100), base(900, 1)]
     store = health([file(11, 100, 5)], backups)
     (reason,) = store.reasons(None)
-    assert "has lost writes that the store has, up to revision 100" in reason.message
+    assert "has lost writes that are in the store, up to revision 100" in reason.message
 
 
 def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
@@ -146,7 +150,9 @@ def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
 def test_a_restore_that_was_killed_before_its_backup_needs_one() -> None:
     store = health([], [base(100, 1)], [record("c2", "restore", NOW)], "c2")
     (reason,) = store.reasons(None)
-    assert "the furthest is: `inv restore --revision=100" in store.latest.hint
+    assert (
+        "furthest restorable point is: `inv restore --revision=100" in store.latest.hint
+    )
     assert reason.hint == "`inv backup`"
     assert store.cost.endswith("restore latest would be refused")
 

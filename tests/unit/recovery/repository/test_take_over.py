@@ -69,7 +69,7 @@ def away():
 
 
 def test_a_new_segment_refuses_it_whatever_its_date():
-    with pytest.raises(Refused, match=f"prod still runs at {HERE}") as why:
+    with pytest.raises(Refused, match=f"prod is still running at {HERE}") as why:
         check(grown)
     assert "backups --of-cluster=prod --name=staging" in why.value.hint
     assert "--take-over" in why.value.hint
@@ -81,7 +81,7 @@ def test_a_new_segment_refuses_it_whatever_its_date():
 )
 def test_otherwise_it_says_that_it_is_the_real_thing(later, takes_over):
     (warning,) = check(later, takes_over=takes_over)
-    assert warning.startswith("this is no rehearsal")
+    assert warning.startswith("this is not a rehearsal")
 
 
 def test_the_own_hosts_take_nothing_over():

@@ -114,7 +114,7 @@ def test_a_record_waits_while_the_store_is_away(desk, failing):
 
     setattr(desk.store, failing, away)
     desk.begin("c2", "recover", NEW)
-    assert "no record of the new timeline c2 yet: away" in desk.said[0]
+    assert "could not record the new timeline c2 in the store: away" in desk.said[0]
     assert len(UnsentRecords.of(desk.config)) == 1
     delattr(desk.store, failing)
     assert desk.catalog.history.chosen == ["c2"]
@@ -159,7 +159,7 @@ def test_a_record_that_cannot_be_read_leaves_a_doubt(desk, content):
     catalog = desk.catalog
     assert catalog.history.chosen == [ID, "c2"]
     assert catalog.listing.unreadable == [
-        f"timelines/{RESTORE.name}: is not a timeline record"
+        f"timelines/{RESTORE.name}: not a valid timeline record"
     ]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -124,7 +125,7 @@ def test_zeros_in_the_middle_are_not_taken_for_the_end(fake_hosts, tmp_path):
     file.write_bytes(data[:1024] + bytes(512) + data[1536:])
     chain = WalReader(fake_hosts.run(), timeline(fake_hosts), tmp_path, 1)
     assert 1 < len(list(chain.entries())) < 99
-    assert chain.trouble.startswith("etcd01: its WAL has no entry")
+    assert re.match(r"etcd01: WAL entry \d+ is missing or damaged", chain.trouble)
 
 
 def test_a_log_whose_oldest_file_is_damaged(fake_hosts):
@@ -162,7 +163,7 @@ def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last)
     stored = ArchiveReader(settings, store, [file], set())
     chain = WalReader(fake_hosts.run(), timeline(fake_hosts), tmp_path, 1, stored)
     assert [entry.index for entry in chain.entries()] == [*range(1, last + 1)]
-    assert ("its WAL has other writes" in chain.trouble) is (term == 2)
+    assert ("its WAL has diverged" in chain.trouble) is (term == 2)
 
 
 def test_a_host_that_fails_is_left_out(fake_hosts, tmp_path):

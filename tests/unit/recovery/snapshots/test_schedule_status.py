@@ -104,34 +104,31 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
     ),
     "none yet": (
         [view_of_host(age=None, since=2)],
-        "backup: no scheduled one yet, one is due every 6 h",
+        "backup: no scheduled backup yet; one is due every 6 h",
         [],
     ),
     "none at all": (
         [view_of_host(age=None)],
-        "backup: no scheduled one yet, one is due every 6 h",
+        "backup: no scheduled backup yet; one is due every 6 h",
         [f"there is no backup, and one is due every 6 h{WHY}"],
     ),
     "a manifest that cannot be read": (
         [view_of_host(age=None, manifest_text="{")],
-        "backup: no scheduled one yet, one is due every 6 h",
+        "backup: no scheduled backup yet; one is due every 6 h",
         [f"there is no backup, and one is due every 6 h{WHY}"],
     ),
     "not on all hosts": (
         [view_of_host(), asked(View(), SCHEDULE)],
         "backup: 60 min ago on etcd02, revision 123",
         [
-            "etcd02: makes no scheduled backups, but other hosts do;"
+            "etcd02: takes no scheduled backups, but other hosts do;"
             " `inv snapshot.schedule`"
         ],
     ),
     "timer stopped": (
         [view_of_host(units=TIMER_STOPPED)],
         "backup: 60 min ago on etcd02, revision 123",
-        [
-            "etcd01: the timer of its scheduled backups does not run;"
-            " `inv snapshot.schedule`"
-        ],
+        ["etcd01: its backup timer is not active; `inv snapshot.schedule`"],
     ),
     "dated in the future, on one of two": (
         [
@@ -144,13 +141,10 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
         [
             (
                 "etcd01: its backup etcd-cluster-29990101T000000Z-r9 is dated in the"
-                " future; check the clock of etcd01, and if it is right, delete that"
+                " future; check the clock of etcd01, and if it is correct, delete that"
                 " backup"
             ),
-            (
-                "etcd01: the timer of its scheduled backups does not run;"
-                " `inv snapshot.schedule`"
-            ),
+            ("etcd01: its backup timer is not active; `inv snapshot.schedule`"),
             f"the newest backup is 30 h old, and one is due every 6 h{WHY}",
         ],
     ),
@@ -186,10 +180,10 @@ def test_other_hosts_do_not_answer() -> None:
     )
     assert report
     assert backup_line(report) == (
-        "backup: no scheduled one on the hosts that answer, one is due every 6 h"
+        "backup: no scheduled backup on the hosts that respond; one is due every 6 h"
     )
     assert list(map(str, report.reasons)) == [
-        f"there is no backup on the hosts that answer, and one is due every 6 h{WHY}"
+        f"there is no backup on the reachable hosts, and one is due every 6 h{WHY}"
     ]
 
 

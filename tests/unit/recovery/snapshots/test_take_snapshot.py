@@ -285,9 +285,14 @@ def test_damaged_member_is_a_host_error_and_unreadable_file_is_not(
     )
     with pytest.raises(HostError, match=words):
         sent(tmp_path / "bad", bad)
-    with pytest.raises(HostError, match="its snapshot is truncated: 31 bytes follow"):
+    with pytest.raises(
+        HostError,
+        match="its snapshot is truncated: the database is followed by 31 bytes",
+    ):
         sent(tmp_path / "less", whole[:-1])
-    with pytest.raises(HostError, match="its snapshot is damaged: 33 bytes follow"):
+    with pytest.raises(
+        HostError, match="its snapshot is damaged: the database is followed by 33 bytes"
+    ):
         sent(tmp_path / "more", whole + b"x")
     sent(tmp_path / "whole", whole)
 

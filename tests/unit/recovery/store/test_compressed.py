@@ -136,7 +136,7 @@ def test_damage_from_before_it_was_stored(data: bytes) -> None:
     LocalStore(STORE).add(put(Path("source"), data), backup, no_progress)
     with open_store(run_with().config) as store, pytest.raises(DamagedData) as caught:
         store.fetch(backup, Path("target"), no_progress)
-    assert str(caught.value).startswith(f"{backup.file}: cannot be decompressed: ")
+    assert str(caught.value).startswith(f"{backup.file}: could not decompress: ")
     assert "\n" not in str(caught.value)
     assert [*Path().glob("*target*")] == []
 

@@ -212,7 +212,7 @@ def test_add_reads_the_copy_back(
 
     monkeypatch.setattr(stores.os, "posix_fadvise", rot)
     with pytest.raises(
-        OpsError, match="the backup was written, but other bytes were read back"
+        OpsError, match="the backup read back differs from what was written"
     ):
         store.add(source, manifest(DATA), no_progress)
     assert names(directory) == []
@@ -267,8 +267,8 @@ def test_fetch_finds_damage(store: LocalStore, directory: Path, source: Path) ->
     stored = store.add(source, manifest(DATA), no_progress)
     target = directory.parent / "x.db"
     for data, said in {
-        DATA[:-1] + b"X": "is damaged: its SHA-256 is ",
-        DATA[:-1]: f"has {len(DATA) - 1} bytes instead of {len(DATA)}",
+        DATA[:-1] + b"X": "damaged: SHA-256 is ",
+        DATA[:-1]: f"size is {len(DATA) - 1} bytes, expected {len(DATA)}",
     }.items():
         put(directory / stored.file, data)
         with pytest.raises(OpsError, match=f"{stored.file}: {said}"):

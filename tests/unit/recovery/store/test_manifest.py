@@ -91,12 +91,12 @@ def test_load_names_the_invalid_key(wrong: dict[str, Any], said: str) -> None:
     data = json.dumps({**json.loads(manifest().dump()), **wrong}).encode()
     with pytest.raises(OpsError) as caught:
         Manifest.load(data, "a.json")
-    assert str(caught.value).startswith(f"a.json: is not a manifest: {said}")
+    assert str(caught.value).startswith(f"a.json: not a valid manifest: {said}")
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"\xff", b"{}"])
 def test_read_refuses_other_files(data: bytes, tmp_path: Path) -> None:
-    with pytest.raises(OpsError, match=r"a\.json: is not a manifest: "):
+    with pytest.raises(OpsError, match=r"a\.json: not a valid manifest: "):
         Manifest.read(put(tmp_path / "a.json", data))
 
 
@@ -115,16 +115,16 @@ def test_check_file_accepts_only_the_described_file(tmp_path: Path) -> None:
     sums = [manifest(data).sha256 for data in (later, whole)]
     assert (
         complaint(described, later)
-        == f"a.db: is not the file that {NAME}.json describes: its SHA-256 is {sums[0]},"
-        f" not {sums[1]}"
+        == f"a.db: does not match its manifest {NAME}.json: SHA-256 is {sums[0]},"
+        f" expected {sums[1]}"
     )
-    assert "is not the file that" in complaint(described, other)
+    assert "does not match its manifest" in complaint(described, other)
 
 
 def test_values_that_no_tool_writes_give_no_traceback() -> None:
     document = json.loads(manifest().dump())
     too_early = document | {"taken": "0001-01-01T00:00:00+10:00"}
-    with pytest.raises(OpsError, match="is not a manifest: taken"):
+    with pytest.raises(OpsError, match="not a valid manifest: taken"):
         Manifest.load(json.dumps(too_early).encode(), "x")
     document["members"][0]["peer_urls"].append("http://[")
     assert Manifest.load(json.dumps(document).encode(), "x").addresses == {"127.0.0.1"}

@@ -85,12 +85,12 @@ def test_a_packed_snapshot_is_read_and_no_copy_stays(
 @pytest.mark.parametrize(
     ("data", "said"),
     [
-        (gzip.compress(WHOLE)[:-100], "cannot be decompressed"),
-        (zipped({"a": WHOLE})[:-100], "cannot be decompressed"),
+        (gzip.compress(WHOLE)[:-100], "could not decompress"),
+        (zipped({"a": WHOLE})[:-100], "could not decompress"),
         (gzip.compress(WHOLE[:-32]), "has no SHA-256 at its end"),
-        (gzip.compress(b""), "has no etcd database in it"),
-        (zipped({"state.db": b"SQLite format 3\0" * 9}), "has no etcd database in it"),
-        (zipped({"a": WHOLE, "b": WHOLE}), "has 2 databases in it"),
+        (gzip.compress(b""), "contains no etcd database"),
+        (zipped({"state.db": b"SQLite format 3\0" * 9}), "contains no etcd database"),
+        (zipped({"a": WHOLE, "b": WHOLE}), "contains 2 databases"),
     ],
     ids=range(6),
 )
@@ -119,7 +119,7 @@ def test_unpacking_does_not_fill_the_disk(
     disk = SimpleNamespace(free=len(WHOLE))
     monkeypatch.setattr(shutil, "disk_usage", lambda directory: disk)
     put(Path("a.gz"), gzip.compress(WHOLE))
-    with pytest.raises(OpsError, match=r"takes more than the .* has free"):
+    with pytest.raises(OpsError, match=r"to more than the .* available in"):
         verify(run, "a.gz")
     assert files() == {"a.gz", "config.yaml"}
 
@@ -127,7 +127,7 @@ def test_unpacking_does_not_fill_the_disk(
 def test_a_backup_that_was_packed_later_must_match_its_manifest(run: Run) -> None:
     put(Path("a.db.gz"), gzip.compress(snapshots.content("other")))
     put(Path("a.json"), manifest(WHOLE).dump())
-    with pytest.raises(OpsError, match=r"a\.db\.gz: is not the file that"):
+    with pytest.raises(OpsError, match=r"a\.db\.gz: does not match its manifest"):
         verify(run, "a.db.gz")
 
 
@@ -139,7 +139,9 @@ def test_the_database_of_a_member_is_read_with_raw(
         verify(run, "db")
     assert caught.value.hint.endswith("add --raw")
     verify(run, "db", raw=True)
-    assert "without a SHA-256, some damage cannot be found" in capsys.readouterr().out
+    assert (
+        "without a SHA-256, some damage cannot be detected" in capsys.readouterr().out
+    )
     sizes(run, "db", "", raw=True)
     assert "begins with" in capsys.readouterr().out
 
@@ -159,7 +161,7 @@ def test_a_folder_is_answered_with_the_snapshot_in_it(
     Path("saved").mkdir()
     for name, data in content.items():
         put(Path("saved", name), data)
-    with pytest.raises(UsageError, match="is a folder") as caught:
+    with pytest.raises(UsageError, match="is a directory") as caught:
         verify(run, word)
     assert caught.value.hint.endswith(f"such as saved/{next(iter(content))}")
 

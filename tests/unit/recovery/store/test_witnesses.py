@@ -84,7 +84,7 @@ def test_an_inexact_witness_refuses_nothing(start, witnesses):
     ],
 )
 def test_another_revision_names_the_last_that_held(start, witnesses):
-    with pytest.raises(ReplayMismatch, match=r"that held is revision 3 \(20"):
+    with pytest.raises(ReplayMismatch, match=r"matching point is revision 3 \(20"):
         start(look(3, 2), *witnesses).advance_to(END)
     wal = start(look(3, 2), *witnesses, hashed(start, 11))
     wal.advance_to(3)
@@ -96,7 +96,7 @@ def test_after_another_hash_only_a_hash_has_held(start):
     witnesses = hashed(start, 3), look(6, 5), replace(hashed(start, 8), hash=1)
     wal = start(*witnesses)
     wal.advance_to(6)
-    with pytest.raises(ReplayMismatch, match=r"HashKV .* held is revision 3"):
+    with pytest.raises(ReplayMismatch, match=r"HashKV .* matching point is revision 3"):
         wal.confirm(None)
     knowingly = start(*witnesses, trusts=True)
     knowingly.advance_to(END)
@@ -109,7 +109,7 @@ def sent_at(auth_revision: int) -> bytes:
 
 def test_a_request_that_has_seen_more_changes_of_users(start):
     start(requests=[ADD_ROLE, ADD_ROLE, sent_at(2), sent_at(1)]).advance_to(END)
-    with pytest.raises(ReplayMismatch, match="auth revision is 2, not 3"):
+    with pytest.raises(ReplayMismatch, match="auth revision is 2, expected 3"):
         start(requests=[ADD_ROLE, ADD_ROLE, sent_at(3)]).advance_to(END)
 
 
@@ -124,7 +124,9 @@ def test_a_recorded_auth_revision(start, wrong):
     requests = [PUTS[0], ADD_ROLE, *PUTS]
     start(AuthWitness(1, 1), AuthWitness(3, 2), requests=requests).advance_to(END)
     wal = start(look(2, 1), look(3, 3), AuthWitness(3, wrong), requests=requests)
-    with pytest.raises(ReplayMismatch, match=f"is 2, not {wrong}; .* is revision 2"):
+    with pytest.raises(
+        ReplayMismatch, match=f"is 2, expected {wrong}; .* is revision 2"
+    ):
         wal.advance_to(END)
 
 
@@ -140,7 +142,9 @@ def test_the_verdict(start):
     partly = verdict(hashed(start, 4), look(7, 6))
     assert partly.startswith(f"{by_hash} 4")
     assert "only the revisions were checked, up to revision 7" in partly
-    assert verdict().startswith("the keys are unconfirmed beyond revision 1; nothing")
+    assert verdict().startswith(
+        "the keys are unconfirmed beyond revision 1; there are no records"
+    )
 
 
 def test_what_comes_after_the_target_does_no_harm(start):

@@ -79,7 +79,7 @@ DAMAGE = {
     "no object": (gzip.compress(b"[]\n"), "is damaged"),
     "no times": (gzip.compress(b'{"format": 1}\n'), "is damaged"),
     "half an index": (gzip.compress(HEAD + bytes(4)), "is damaged"),
-    "half the data": (gzip.compress(CONTENT[:-1]), "is damaged: entry 8 is cut off"),
+    "half the data": (gzip.compress(CONTENT[:-1]), "is damaged: entry 8 is truncated"),
 }
 
 
@@ -91,7 +91,7 @@ def test_damage_is_found(packed, words):
 def test_a_later_format_is_not_guessed_at():
     error = error_of(gzip.compress(b'{"format": 2}\n'))
     assert (error.message, error.hint) == (
-        "a.gz: has the format 2",
+        "a.gz: has unsupported format 2",
         "use a newer etcdops",
     )
 
