@@ -1,5 +1,7 @@
-"""Starts an S3 server (rclone) and an sshd on 127.0.0.1 for the tests, and makes keys
-of age."""
+"""Fixtures for the store tests: an S3 server (rclone), an sshd and age keys.
+
+The servers listen on 127.0.0.1.
+"""
 
 from __future__ import annotations
 
@@ -41,8 +43,10 @@ SFTP_ONLY = ("Subsystem sftp internal-sftp", "ForceCommand internal-sftp")
 
 @dataclass
 class S3Server:
-    """One running `rclone serve s3`: objects are files in ``directory``, and requests need
-    a valid signature."""
+    """An `rclone serve s3` process that stores objects as files in ``directory``.
+
+    Requests must have a valid signature.
+    """
 
     directory: Path
     port: int
@@ -61,8 +65,9 @@ class S3Server:
             "--config",
             os.devnull,
         ]
-        # Short, so that the next request sees what a test does to the files. With 0,
-        # rclone would only clean its cache while a file is open.
+        # Keep the cache time short, so that the next request sees a test's changes to
+        # the files. With 0, rclone would spend all its time cleaning the cache while a
+        # file is open.
         command += ["--dir-cache-time", "1ms"]
         command += [
             "--addr",
@@ -92,7 +97,7 @@ class S3Server:
             ):
                 return
             time.sleep(0.02)
-        raise AssertionError("it does not answer")
+        raise AssertionError("the S3 server did not start listening")
 
     def kill(self) -> None:
         for process in self.processes:
@@ -108,8 +113,10 @@ class S3Server:
 
 @pytest.fixture(scope="session")
 def _parsed_once() -> Iterator[None]:
-    """boto3 reads the description of S3, some MB, for each store anew; these tests open
-    hundreds."""
+    """Cache boto3's service definitions.
+
+    boto3 parses several MB of JSON for each store, and these tests open hundreds.
+    """
     loader = JSONFileLoader()
     with mock.patch.object(
         JSONFileLoader, "load_file", staticmethod(functools.cache(loader.load_file))
@@ -121,8 +128,10 @@ def _parsed_once() -> Iterator[None]:
 def credentials(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, _parsed_once: None
 ) -> None:
-    """Give boto3 these credentials, and no others from this machine or from the
-    metadata service of a cloud."""
+    """Give boto3 the test credentials.
+
+    Also prevent it from using this machine's credentials or a cloud metadata service.
+    """
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEY)
@@ -143,7 +152,7 @@ def s3(tmp_path: Path, credentials: None) -> Iterator[S3Server]:
 
 @pytest.fixture
 def faulty(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyS3]:
-    """A server before ``s3``. In this process, boto3 tries again without a pause."""
+    """A fault-injecting proxy for ``s3``, with boto3's retry delay disabled."""
     monkeypatch.setattr(ExponentialBackoff, "delay_amount", lambda *_: 0)
     with faulty_s3(s3.port) as server:
         yield server
@@ -151,14 +160,14 @@ def faulty(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyS3]:
 
 @dataclass
 class Place:
-    """A store, and the folder that contains its files."""
+    """A store and the directory that contains its files."""
 
     store: Store
     directory: Path
 
 
 def age(tmp_path: Path) -> AgeSection:
-    """Create a pair of keys, with the secret one in a file like that of age-keygen."""
+    """Generate an age key pair, and write the secret key in age-keygen's format."""
     identity = pyrage.x25519.Identity.generate()
     path = tmp_path / "identity.txt"
     path.write_text(
@@ -219,21 +228,24 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
 
 
 def descendants(pid: int) -> list[int]:
-    """Without root, sshd serves a connection in a child of its child."""
+    """Return the IDs of all processes descended from ``pid``.
+
+    When sshd does not run as root, it serves each connection in a grandchild.
+    """
     try:
         words = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    except (FileNotFoundError, ProcessLookupError):  # it has just ended
+    except (FileNotFoundError, ProcessLookupError):  # the process just exited
         return []
     return [each for word in words for each in (int(word), *descendants(int(word)))]
 
 
 @pytest.fixture
 def hang_up() -> Callable[[Sshd], None]:
-    """Kill the processes that serve an sshd's connections, but not itself."""
+    """A function that drops an sshd's connections but leaves the listener running."""
 
     def kill(sshd: Sshd) -> None:
         for pid in descendants(sshd.process.pid):
-            # it has ended already, with its parent
+            # The process may already have exited with its parent.
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
 
@@ -242,7 +254,7 @@ def hang_up() -> Callable[[Sshd], None]:
 
 @pytest.fixture(autouse=True)
 def nothing_left(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Close all connections of a test, and wait for their threads."""
+    """Close the test's SFTP connections, and wait for its threads to exit."""
     earlier = set(threading.enumerate())
     opened: list[Sftp] = []
     connect = Sftp.__init__

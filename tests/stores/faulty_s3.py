@@ -1,5 +1,7 @@
-"""A server on 127.0.0.1 that stands before the S3 server of the tests, and fails as
-real ones do: with errors, lost answers, slowness, locks and cold storage."""
+"""A proxy on 127.0.0.1 that injects faults in front of the test S3 server.
+
+It simulates errors, lost responses, latency, object locks and cold storage.
+"""
 
 from __future__ import annotations
 
@@ -35,17 +37,17 @@ class Request:
 
     @property
     def key(self) -> str:
-        """The name of the object; '' for a listing."""
+        """The object key, or '' for a listing."""
         return unquote(re.sub(r"^/[^/?]*/?|\?.*", "", self.path))
 
     def forward(self) -> Answer:
-        """What the real server answers."""
+        """Send the request to the real server and return its response."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
         with closing(connection):
             connection.putrequest(
                 self.method, self.path, skip_host=True, skip_accept_encoding=True
             )
-            # with the host, which is part of the signature
+            # Keep the Host header, because it is part of the signature.
             for name, value in self.headers.items():
                 if name.lower() != "expect":
                     connection.putheader(name, value)
@@ -59,7 +61,7 @@ class Request:
             return Answer(response.status, response.read(), headers)
 
 
-# Answers a request in place of the real server; None: it leaves that to others.
+# A fault responds instead of the real server, or returns None to pass the request on.
 Fault = Callable[[Request], Answer | None]
 NO_ANSWER = Answer(0)
 
@@ -75,7 +77,7 @@ LOCKED = error(409, "ObjectLockedByBucketPolicy", "The object is locked.")
 
 
 def lost_answer(request: Request) -> Answer:
-    """The server does it, but the client never hears of that."""
+    """Let the server execute the request, but drop the response."""
     request.forward()
     return NO_ANSWER
 
@@ -106,7 +108,10 @@ PASSING: dict[str, Fault] = {
 
 
 def only(pattern: str, fault: Fault, times: float = inf) -> Fault:
-    """``fault`` for the first requests that match a pattern such as 'PUT log/.*'."""
+    """Apply ``fault`` to the first ``times`` requests that match ``pattern``.
+
+    The pattern is matched against the method and key, for example 'PUT log/.*'.
+    """
 
     def limited(request: Request) -> Answer | None:
         nonlocal times
@@ -119,7 +124,7 @@ def only(pattern: str, fault: Fault, times: float = inf) -> Fault:
 
 
 def locks(exists: Callable[[str], bool]) -> Fault:
-    """No object can be overwritten or deleted, as with the bucket locks of R2."""
+    """Refuse to overwrite or delete objects, like Cloudflare R2's bucket locks."""
     return only(
         "(PUT|POST|DELETE) .+",
         lambda request: LOCKED(request) if exists(request.key) else None,
@@ -128,7 +133,7 @@ def locks(exists: Callable[[str], bool]) -> Fault:
 
 @dataclass
 class Glacier:
-    """The objects ``keys`` can be read only after a request to restore them."""
+    """A fault that makes the objects in ``keys`` unreadable until they are restored."""
 
     keys: set[str]
     restored: set[str] = field(default_factory=set)
@@ -155,7 +160,7 @@ class Glacier:
 
 
 class FaultyS3(ThreadingHTTPServer):
-    """Each request goes to the ``faults`` in turn, and then to the real server."""
+    """A proxy that offers each request to ``faults`` and then to the real server."""
 
     request_queue_size = 128
 
@@ -163,7 +168,7 @@ class FaultyS3(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.real_port = real_port
         self.faults: list[Fault] = []
-        self.requests: Counter[str] = Counter()  # such as 'PUT log/NAME'
+        self.requests: Counter[str] = Counter()  # keyed like 'PUT log/NAME'
 
     def section(self, bucket: str = "backups") -> S3Section:
         return S3Section(bucket=bucket, endpoint=f"http://127.0.0.1:{self.server_port}")
@@ -175,7 +180,7 @@ class FaultyS3(ThreadingHTTPServer):
 
 
 class _Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"  # so that it answers `Expect: 100-continue`
+    protocol_version = "HTTP/1.1"  # required for `Expect: 100-continue`
     disable_nagle_algorithm = True
     server: FaultyS3
 
@@ -191,14 +196,14 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_response(answer.status)
         for name, value in (headers | answer.headers).items():
             self.send_header(name, value)
-        with suppress(ConnectionError):  # the client need not read all
+        with suppress(ConnectionError):  # the client may stop reading early
             self.end_headers()
             self.wfile.write(answer.body)
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = handle_request
 
     def log_message(self, *args: object) -> None:
-        """Print nothing."""
+        """Suppress the request log."""
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""A real store with made-up backups and segments, and what the tasks make of it."""
+"""A real store with synthetic backups and segments, and the tasks that use it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ from tests.unit.stored_log import ID, base, piece
 
 @dataclass
 class Archive:
-    """``settings`` are those below ``backup``. Each segment has two entries."""
+    """A store in which each segment has two entries.
+
+    ``settings`` is the ``backup`` section of config.yaml.
+    """
 
     directory: Path
     settings: dict[str, Any]
@@ -69,7 +72,7 @@ class Archive:
             return repository.health()
 
     def findings(self) -> str:
-        """What status complains of."""
+        """Return the problems that status would report, one per line."""
         reasons = self.health().reasons(self.run.config.backup.continuous)
         return "\n".join(map(str, reasons))
 
@@ -80,7 +83,7 @@ class Archive:
             return {entry.index for entry in reader.entries_from(1)}
 
     def stored_entries(self) -> set[int]:
-        """Those that the names of the files promise."""
+        """Return the entries that the archive contains according to its file names."""
         files = self.health().catalog.listing.archive
         return {
             entry for file in files for entry in range(file.first, file.end.entry + 1)

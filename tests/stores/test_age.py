@@ -1,5 +1,4 @@
-"""Stores that encrypt with age: who can read a backup, and the errors if it cannot be
-read."""
+"""Encrypted stores: which keys can read a backup, and the errors if none can."""
 
 from __future__ import annotations
 
@@ -95,9 +94,7 @@ def test_unencrypted_backups_stay_readable(
     assert (tmp_path / "target").read_bytes() == (tmp_path / "source").read_bytes()
 
 
-def test_each_of_several_recipients_can_read_it(
-    directory: Path, tmp_path: Path
-) -> None:
+def test_each_recipient_can_decrypt_a_backup(directory: Path, tmp_path: Path) -> None:
     sections = []
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
@@ -114,7 +111,7 @@ def test_each_of_several_recipients_can_read_it(
         ).read_bytes()
 
 
-def test_a_post_quantum_key_beside_the_right_one_does_no_harm(
+def test_post_quantum_key_next_to_the_right_key_is_ignored(
     store: EncryptedStore, keys: AgeSection, tmp_path: Path
 ) -> None:
     store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
@@ -124,7 +121,7 @@ def test_a_post_quantum_key_beside_the_right_one_does_no_harm(
     assert (tmp_path / "target").read_bytes() == (tmp_path / "source").read_bytes()
 
 
-def test_another_key_cannot_read_it(
+def test_unrelated_key_cannot_decrypt_a_backup(
     store: EncryptedStore, directory: Path, tmp_path: Path
 ) -> None:
     store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
@@ -157,7 +154,7 @@ def test_another_key_cannot_read_it(
         ("AGE-SECRET-KEY-PQ-1ABC\n", "line 1 is a post-quantum age key"),
     ],
 )
-def test_invalid_identity_files(
+def test_invalid_identity_file_is_reported(
     store: EncryptedStore,
     keys: AgeSection,
     tmp_path: Path,
@@ -186,7 +183,7 @@ def test_invalid_identity_files(
         lambda text: f"\u200b {text}".encode(),
     ],
 )
-def test_identity_files_as_people_save_them(
+def test_identity_file_may_have_other_encodings_and_extra_text(
     store: EncryptedStore,
     keys: AgeSection,
     tmp_path: Path,

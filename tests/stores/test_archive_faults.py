@@ -1,6 +1,6 @@
-"""The WAL archive in a bucket that fails, locks its objects, or archives them.
+"""The WAL archive in a bucket with faults, object locks or cold storage.
 
-ETCDOPS_ARCHIVE_SEEDS says with how many seeds the random test runs.
+ETCDOPS_ARCHIVE_SEEDS sets the number of seeds for the randomized test.
 """
 
 from __future__ import annotations
@@ -45,14 +45,14 @@ SEEDS = range(int(os.environ.get("ETCDOPS_ARCHIVE_SEEDS", "6")))
 def archive(
     faulty: FaultyS3, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Archive:
-    # to make a client takes longer than all its requests
+    # Creating a client takes longer than all of its requests.
     monkeypatch.setattr(s3_module, "_client", functools.cache(s3_module._client))
     bucket = {"bucket": BUCKET, "endpoint": faulty.section().endpoint}
     return Archive(tmp_path, {"s3": bucket, "age": age(tmp_path).model_dump()})
 
 
 class MadeUpArchiver(Archiver):
-    """It asks no member: the cluster has ``last`` entries, as of ``hours_ago``."""
+    """An archiver for a simulated cluster that had ``last`` entries ``hours_ago``."""
 
     last = 1
     read = 1
@@ -70,7 +70,7 @@ class MadeUpArchiver(Archiver):
 
 
 def at_random(dice: random.Random) -> Fault:
-    """Now and then a fault hits some requests, often more than boto3 repeats."""
+    """Return a fault that occurs in random bursts, often beyond boto3's retries."""
     coming: list[Fault] = []
 
     def fault(request: Request) -> Answer | None:
@@ -92,10 +92,10 @@ def until_it_works(work: Callable[[], object]) -> None:
 
 @pytest.mark.fault
 @pytest.mark.parametrize("seed", SEEDS)
-def test_random_faults_cost_no_entry(
+def test_random_faults_lose_no_entries(
     archive: Archive, s3: S3Server, faulty: FaultyS3, seed: int
 ) -> None:
-    """With odd seeds, the bucket also refuses to overwrite and to delete."""
+    """With odd seeds, the bucket also refuses to overwrite or delete objects."""
     dice = random.Random(seed)
     locked = [locks(lambda key: (s3.bucket / key).exists())] if seed % 2 else []
     entry_at = {}
@@ -125,8 +125,8 @@ def test_random_faults_cost_no_entry(
     assert archive.entries() == {*range(entry_at[30] + 1, archive.entry + 1)}
 
 
-def test_two_looks_within_a_second_overwrite_nothing(archive, s3):
-    """That happens when the first one has waited for a backup."""
+def test_two_polls_within_a_second_overwrite_nothing(archive, s3):
+    """This happens when the first poll had to wait for a backup."""
     with open_store(archive.run.config) as store:
         archiver = MadeUpArchiver(archive.run, store, pytest.fail)
         (file,) = archiver.copy()
@@ -137,7 +137,7 @@ def test_two_looks_within_a_second_overwrite_nothing(archive, s3):
         assert archiver.copy() != [file]
 
 
-@pytest.mark.parametrize("fault", [SLOW_DOWN, DENIED], ids=["passing", "lasting"])
+@pytest.mark.parametrize("fault", [SLOW_DOWN, DENIED], ids=["transient", "permanent"])
 def test_nothing_is_deleted_while_a_manifest_cannot_be_read(
     archive: Archive, faulty: FaultyS3, fault: Fault
 ) -> None:
@@ -151,7 +151,7 @@ def test_nothing_is_deleted_while_a_manifest_cannot_be_read(
     assert archive.entries() == {*range(2, 8)}
 
 
-def test_a_segment_whose_answer_was_lost_is_not_sent_again(
+def test_segment_is_not_resent_after_a_lost_response(
     archive: Archive, faulty: FaultyS3
 ) -> None:
     with open_store(archive.run.config) as store:
@@ -175,7 +175,7 @@ def test_each_hour_is_bundled_once_if_nothing_may_be_deleted(
     archive.back_up(3)
     archive.write(2.9, 2.8, 2.7, 1.9, 1.8, 0)
     faulty.requests.clear()
-    # The lock of the first segment has ended.
+    # Only the lock on the first segment has expired.
     faulty.faults = [only("DELETE .*", Request.forward, 1), only("DELETE .*", DENIED)]
     for _ in range(2):
         with pytest.raises(DeletionRefused):
@@ -192,7 +192,7 @@ def test_each_hour_is_bundled_once_if_nothing_may_be_deleted(
     assert kinds == [".tar", ".age", ".age", ".tar", ".age"]
 
 
-def test_files_in_glacier_are_named_before_they_are_needed(
+def test_files_in_glacier_are_reported_before_they_are_needed(
     archive: Archive, s3: S3Server, faulty: FaultyS3
 ) -> None:
     expired = archive.back_up(40)

@@ -1,4 +1,4 @@
-"""What all stores must do, with real servers."""
+"""Behavior that all stores must share, tested against real servers."""
 
 from __future__ import annotations
 
@@ -29,8 +29,10 @@ OTHERS = {"taken": NOW + timedelta(hours=1), "revision": 9}
 
 
 def names(place: Place) -> set[str]:
-    """The files in the store's folder, which rclone deletes with the last object, but
-    for .gitignore."""
+    """Return the file names in the store's directory, except .gitignore.
+
+    The directory may be missing, because rclone deletes it with its last object.
+    """
     return (
         {path.name for path in place.directory.iterdir()} - {".gitignore"}
         if place.directory.exists()
@@ -79,7 +81,9 @@ def test_a_second_listing_downloads_nothing(place: Place, tmp_path: Path) -> Non
     prefetch.assert_called_once_with({})
 
 
-def test_newest_first_and_remove_deletes_one(place: Place, tmp_path: Path) -> None:
+def test_listing_is_newest_first_and_remove_deletes_one_backup(
+    place: Place, tmp_path: Path
+) -> None:
     first, second = make(tmp_path / "one", 100), make(tmp_path / "two", 200, **OTHERS)
     place.store.add(tmp_path / "one", first, no_progress)
     place.store.add(tmp_path / "two", second, no_progress)
@@ -146,8 +150,10 @@ def test_a_file_that_differs_from_its_manifest_is_not_stored(
         assert names(place) == set()
 
 
-def test_two_backups_of_the_same_second(place: Place, tmp_path: Path) -> None:
-    """Their names differ in the random digits."""
+def test_backups_taken_in_the_same_second_are_both_kept(
+    place: Place, tmp_path: Path
+) -> None:
+    """The names differ only in their random digits."""
     mine, theirs = (
         make(tmp_path / "mine", digits="0001"),
         make(tmp_path / "theirs", 100, digits="0002"),
@@ -167,7 +173,7 @@ def test_two_backups_of_the_same_second(place: Place, tmp_path: Path) -> None:
 
 def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
     def interrupt(name: str, done: int, total: int) -> None:
-        # the progress of boto3 comes from another thread
+        # boto3 reports progress from another thread.
         signal.raise_signal(signal.SIGINT)
 
     manifest = make(tmp_path / "source", 20_000_000)
@@ -182,13 +188,15 @@ def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir() if "target" in path.name] == []
 
 
-def test_plain_files_in_a_folder(place: Place, tmp_path: Path) -> None:
-    """As the log needs them. They are not among the backups."""
+def test_plain_files_can_be_managed_in_a_subdirectory(
+    place: Place, tmp_path: Path
+) -> None:
+    """The WAL archive uses these operations. Its files are not listed as backups."""
     store = place.store
     assert store.files("log") == {}
     source = tmp_path / "source"
     backup = store.add(source, make(source), no_progress)
-    for name in ("log/a.gz", "log/a.gz", "log/b.gz"):  # two runs may write the same
+    for name in ("log/a.gz", "log/a.gz", "log/b.gz"):  # two runs may store one file
         store.put(name, b"abc")
     assert store.files("log") == {"a.gz": 3, "b.gz": 3}
     assert b"".join(store.read("log/a.gz")) == b"abc"
@@ -196,12 +204,14 @@ def test_plain_files_in_a_folder(place: Place, tmp_path: Path) -> None:
     store.delete("log/a.gz")
     store.delete("log/a.gz")
     assert store.files("log") == {"b.gz": 3}
-    store.put("log/b.gz", b"abcd")  # as after a crash that has cut the first one short
+    store.put("log/b.gz", b"abcd")  # as if a crash had truncated the first write
     assert store.files("log") == {"b.gz": 4}
 
 
 @pytest.mark.parametrize("place", ["folder"], indirect=True)
-def test_a_share_that_fails_is_no_damage(place: Place, tmp_path: Path) -> None:
+def test_network_share_failure_is_not_treated_as_damage(
+    place: Place, tmp_path: Path
+) -> None:
     place.store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     stale = OSError(errno.ESTALE, "Stale file handle")
     with patch.object(Path, "open", side_effect=stale), pytest.raises(HostError):

@@ -1,4 +1,4 @@
-"""The address that status prints leads ``init --from`` to real servers."""
+"""``init --from`` works on real servers with the address that status prints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit.snapshots import make, no_progress
 
 
 @pytest.mark.parametrize("kind", ["s3", pytest.param("sftp", marks=pytest.mark.sshd)])
-def test_the_folder_comes_back(
+def test_project_directory_is_fetched_from_the_store(
     request: pytest.FixtureRequest, tmp_path: Path, kind: str
 ) -> None:
     keys = age(tmp_path)

@@ -19,7 +19,7 @@ from tests.stores.conftest import Place, age
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import HOUR, base, piece
 
-# the first and last entry of each segment, and how many hours it is old
+# The first entry, last entry and age in hours of each segment.
 PIECES = [(1, 2, 2.9), (3, 4, 2.5), (4, 5, 2.4), (6, 5, 1.5), (6, 7, 1.4), (8, 9, 0)]
 
 
@@ -58,7 +58,7 @@ def indexes(reader: ArchiveReader, first: int = 1) -> set[int]:
     return {entry.index for entry in entries}
 
 
-def test_bundles_have_all_that_their_pieces_had(log: Log) -> None:
+def test_bundles_contain_all_entries_of_their_segments(log: Log) -> None:
     assert {file.kind for file in log.files} == {
         "gz.age" if log.config.backup.age else "gz"
     }
@@ -79,7 +79,7 @@ def test_bundles_have_all_that_their_pieces_had(log: Log) -> None:
 
 
 @pytest.mark.parametrize("is_bundled", [False, True])
-def test_damage_takes_one_piece_only(log: Log, is_bundled: bool) -> None:
+def test_damage_affects_only_one_segment(log: Log, is_bundled: bool) -> None:
     damaged = log.files[0]
     path = log.place.directory / damaged.path
     content = bytearray(path.read_bytes())

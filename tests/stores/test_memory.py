@@ -1,4 +1,4 @@
-"""A large snapshot needs no more memory on this machine than a small one."""
+"""The control machine's memory use does not grow with the snapshot size."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.linux
 
 SIZE = 200_000_000
-LIMIT = 200  # MiB; the file has 191, and Python with its libraries needs about 80
+LIMIT = 200  # MiB; the file is 191 MiB, and Python with its libraries uses about 80
 
 PROGRAM = """
 import sys

@@ -1,5 +1,7 @@
-"""status is green only if the store, read with the keys of this machine, gives what the
-settings promise."""
+"""Status is healthy only if the store delivers what the settings promise.
+
+The store must also be readable with this machine's keys.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ def archive(tmp_path: Path) -> Archive:
 
 
 def change_key(archive: Archive) -> str:
-    """Returns the old secret key, which is no longer in its file."""
+    """Replace the key pair, and return the contents of the old identity file."""
     old = (archive.directory / "identity.txt").read_text()
     archive.settings["age"] = age(archive.directory).model_dump()
     return old
@@ -47,7 +49,7 @@ def is_backup_due(archive: Archive) -> bool:
     return bool(archive.health().backup_due_reason)
 
 
-def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
+def test_recipients_without_a_local_secret_key_are_reported(archive: Archive) -> None:
     readable = archive.back_up(2)
     (archive.directory / "identity.txt").write_text(change_key(archive))
     archive.entry += 1
@@ -60,8 +62,8 @@ def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
     assert readable in archive.health().catalog.own_backups
 
 
-def test_the_last_backup_is_gone(archive: Archive) -> None:
-    """An older one leads to all writes, but the next backup would be refused."""
+def test_missing_last_backup_is_reported(archive: Archive) -> None:
+    """An older backup reaches all writes, but the next backup would be refused."""
     archive.back_up(3)
     archive.write(2)
     last = archive.back_up(1)
@@ -75,7 +77,7 @@ def test_the_last_backup_is_gone(archive: Archive) -> None:
     assert f"is no longer in {store}; mount its disk" in archive.findings()
 
 
-def test_a_backup_ends_while_status_looks(archive: Archive) -> None:
+def test_backup_that_completes_during_status_is_not_missing(archive: Archive) -> None:
     listed = Repository(archive.run)
     half_listed = Repository(archive.run)
     listed.listing()
@@ -85,7 +87,7 @@ def test_a_backup_ends_while_status_looks(archive: Archive) -> None:
     assert not half_listed.health().shortfall
 
 
-def test_a_machine_without_the_secret_key(archive: Archive) -> None:
+def test_missing_secret_key_is_reported_only_if_configured(archive: Archive) -> None:
     archive.back_up(1)
     archive.write(0)
     (archive.directory / "identity.txt").unlink()
@@ -95,7 +97,7 @@ def test_a_machine_without_the_secret_key(archive: Archive) -> None:
 
 
 @pytest.mark.parametrize("was_encrypted", [True, False])
-def test_other_recipients_make_a_backup_due(
+def test_changed_recipients_make_a_backup_due(
     archive: Archive, was_encrypted: bool
 ) -> None:
     if not was_encrypted:
@@ -110,8 +112,10 @@ def test_other_recipients_make_a_backup_due(
 
 
 @pytest.mark.parametrize("is_lost", [True, False])
-def test_the_old_key_is_not_here(archive: Archive, is_lost: bool) -> None:
-    """One bundle has segments for both keys."""
+def test_backup_for_a_missing_old_key_is_reported_until_resolved(
+    archive: Archive, is_lost: bool
+) -> None:
+    """One bundle contains segments for both keys."""
     old = archive.back_up(4)
     archive.write(3.5, 1.9)
     key = change_key(archive)
@@ -153,7 +157,9 @@ def test_a_later_segment_for_another_key_is_found(archive: Archive) -> None:
 
 
 @pytest.mark.parametrize("for_old_key", range(5))
-def test_backups_that_note_no_recipients(archive: Archive, for_old_key: int) -> None:
+def test_keys_are_checked_for_backups_that_record_no_recipients(
+    archive: Archive, for_old_key: int
+) -> None:
     old = [archive.back_up(20 - hour) for hour in range(for_old_key)]
     change_key(archive)
     new = [archive.back_up(10 - hour) for hour in range(4 - for_old_key)]
@@ -165,7 +171,7 @@ def test_backups_that_note_no_recipients(archive: Archive, for_old_key: int) -> 
 
 @pytest.fixture
 def backups(archive: Archive) -> list[Manifest]:
-    """Of 40, 30 and 6 hours ago, with all of the WAL since."""
+    """Backups from 40, 30 and 6 hours ago, with all WAL since the first."""
     made = []
     for hours in (40, 30, 6):
         made.append(archive.back_up(hours))
@@ -173,7 +179,7 @@ def backups(archive: Archive) -> list[Manifest]:
     return made
 
 
-def test_somebody_else_deletes_what_keep_promises(
+def test_external_deletion_inside_the_window_is_reported(
     archive: Archive, backups: list[Manifest]
 ) -> None:
     archive.maintain_archive()
@@ -205,7 +211,7 @@ def test_a_damaged_newest_manifest_makes_a_backup_due(archive: Archive) -> None:
     assert not is_backup_due(archive)
 
 
-def test_a_longer_keep_promises_nothing_that_has_expired(
+def test_extending_keep_does_not_report_expired_files_as_missing(
     archive: Archive, backups: list[Manifest]
 ) -> None:
     archive.maintain_archive()
@@ -216,7 +222,7 @@ def test_a_longer_keep_promises_nothing_that_has_expired(
     assert archive.findings() == ""
 
 
-def test_clocks_of_hosts_that_jump_ahead_expire_nothing(
+def test_host_clocks_that_jump_ahead_expire_nothing(
     archive: Archive, backups: list[Manifest], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     here = SimpleNamespace(now=lambda zone: NOW - timedelta(hours=20))
@@ -229,12 +235,12 @@ def test_clocks_of_hosts_that_jump_ahead_expire_nothing(
     ("hours_behind", "seconds_ago", "has_lasted", "is_shown"),
     [
         (1, 3000, False, True),
-        (0, 0, True, True),  # upkeep has archived in its place
+        (0, 0, True, True),  # upkeep archived the WAL instead
         (0, 0, False, False),
-        (0, 3000, True, False),  # it runs on another machine by now
+        (0, 3000, True, False),  # the archiver has moved to another machine
     ],
 )
-def test_the_last_error_of_the_archiver(
+def test_last_archiver_error_is_shown_only_while_relevant(
     archive: Archive, hours_behind, seconds_ago, has_lasted, is_shown
 ) -> None:
     archive.back_up(2)

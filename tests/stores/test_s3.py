@@ -62,7 +62,7 @@ def refused(work: Callable[[], object], kind: type[OpsError]) -> OpsError:
         ({"AWS_PROFILE": "nobody's"}, UsageError, "nobody's"),
     ],
 )
-def test_refused_credentials(
+def test_invalid_credentials_are_reported(
     s3: S3Server,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -88,7 +88,7 @@ def test_refused_credentials(
     )
 
 
-def test_missing_bucket(s3: S3Server, tmp_path: Path) -> None:
+def test_missing_bucket_is_a_usage_error(s3: S3Server, tmp_path: Path) -> None:
     store = S3Store(s3.section(bucket="elsewhere"))
     assert (
         refused(store.manifests, UsageError).message
@@ -98,14 +98,14 @@ def test_missing_bucket(s3: S3Server, tmp_path: Path) -> None:
     refused(lambda: store.add(tmp_path / "source", manifest, no_progress), UsageError)
 
 
-def test_server_is_down(credentials: None) -> None:
+def test_unreachable_server_hint_names_the_endpoint_setting(credentials: None) -> None:
     store = S3Store(
         S3Section(bucket="backups", endpoint=f"http://127.0.0.1:{free_port()}")
     )
     assert "backup.s3.endpoint" in refused(store.manifests, HostError).hint
 
 
-def test_server_without_tls(s3: S3Server) -> None:
+def test_https_to_a_plain_http_server_is_reported(s3: S3Server) -> None:
     store = S3Store(
         S3Section(bucket="backups", endpoint=f"https://127.0.0.1:{s3.port}")
     )
@@ -116,14 +116,15 @@ def test_server_without_tls(s3: S3Server) -> None:
 
 
 def kernel_holds() -> int:
-    """The number of bytes that the kernel may still hold between two sockets after the
-    sender has ended."""
+    """Return how many bytes the kernel may still deliver after a sender has died."""
     limits = (Path("/proc/sys/net/ipv4") / name for name in ("tcp_rmem", "tcp_wmem"))
     return sum(int(limit.read_text().split()[-1]) for limit in limits)
 
 
 @pytest.mark.linux
-def test_server_dies_during_a_transfer(s3: S3Server, tmp_path: Path) -> None:
+def test_server_crash_during_a_transfer_leaves_no_partial_file(
+    s3: S3Server, tmp_path: Path
+) -> None:
     store = S3Store(s3.section())
     manifest = make(tmp_path / "source", 30_000_000 + kernel_holds())
 
@@ -162,7 +163,7 @@ def test_a_failed_upload_leaves_no_parts(
     assert "Uploads" not in store._client.list_multipart_uploads(Bucket="backups")
 
 
-def test_changed_bytes_are_found(
+def test_corrupted_upload_is_detected(
     s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = S3Store(s3.section())
@@ -180,7 +181,7 @@ def test_changed_bytes_are_found(
     assert store.manifests() == store.damaged == []
 
 
-@pytest.mark.parametrize("known", [True, False], ids=["as Amazon's", "of another kind"])
+@pytest.mark.parametrize("known", [True, False], ids=["Amazon ETag", "other ETag"])
 def test_a_snapshot_with_the_expected_etag_is_not_read_back(
     s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, known: bool
 ) -> None:
@@ -207,7 +208,7 @@ def test_a_snapshot_with_the_expected_etag_is_not_read_back(
 @pytest.mark.parametrize(
     "answer", [BACKBLAZE, CLOUDFLARE], ids=["Backblaze B2", "Cloudflare R2"]
 )
-def test_server_that_wants_md5_and_refuses_other_checksums(
+def test_server_that_accepts_only_md5_checksums_is_supported(
     s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: Refusal
 ) -> None:
     manifest = make(tmp_path / "source", 20_000_000)
@@ -228,7 +229,7 @@ def test_server_that_wants_md5_and_refuses_other_checksums(
     assert S3Store(s3.section()).files() == {}
 
 
-def test_more_objects_than_fit_on_one_page(s3: S3Server, tmp_path: Path) -> None:
+def test_listing_spans_multiple_pages(s3: S3Server, tmp_path: Path) -> None:
     store = S3Store(s3.section())
     for number in range(1200):
         (s3.bucket / f"a-stranger-{number}").touch()
@@ -268,7 +269,7 @@ def test_missing_boto3_names_the_command_that_installs_it(
     assert "\nboto3==" in lock.read_text()
 
 
-def test_address_of_amazon_follows_from_bucket_and_region(credentials: None) -> None:
+def test_amazon_url_is_derived_from_bucket_and_region(credentials: None) -> None:
     store = S3Store(S3Section(bucket="backups", region="eu-central-1"))
     url = store._client.generate_presigned_url(
         "get_object", Params={"Bucket": "backups", "Key": "x"}
@@ -286,12 +287,12 @@ def test_address_of_amazon_follows_from_bucket_and_region(credentials: None) -> 
         ("404", "to list the backups: `inv snapshot.list`"),
     ],
 )
-def test_the_way_out_is_not_in_the_servers_log(code: str, hint: str) -> None:
+def test_known_error_codes_have_specific_hints(code: str, hint: str) -> None:
     assert error_from_response("s3://backups", {"Error": {"Code": code}}).hint == hint
 
 
 def test_boto3_prints_nothing(s3: S3Server) -> None:
-    """Runs a whole process: stdout has only the list, and stderr nothing."""
+    """Use a separate process, so that all of stdout and stderr can be checked."""
     code = f"""
 from etcdops.config.settings import S3Section
 from etcdops.recovery.store.s3 import S3Store

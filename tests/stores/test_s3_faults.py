@@ -1,4 +1,4 @@
-"""An S3 server that fails for a while, locks its objects, or archives them."""
+"""S3 servers with transient errors, object locks or cold storage."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from tests.unit.snapshots import make, no_progress
 
 
 def open_bucket(faulty: FaultyS3) -> Store:
-    """Inside another store, as tasks get it."""
+    """Return an S3 store wrapped in another store, as tasks receive it."""
     return EncryptedStore(S3Store(faulty.section()), None, Path)
 
 
@@ -55,7 +55,7 @@ def backup(store: Store, tmp_path: Path) -> Manifest:
     return store.add(tmp_path / "source", make(tmp_path / "source", 100), no_progress)
 
 
-def test_a_passing_error_is_no_damage(
+def test_transient_error_is_not_treated_as_damage(
     backup: Manifest, faulty: FaultyS3, tmp_path: Path
 ) -> None:
     for name, fault in PASSING.items():
@@ -70,7 +70,9 @@ def test_a_passing_error_is_no_damage(
         assert store.manifests() == [backup], name
 
 
-def test_a_failed_listing_is_no_empty_store(store: Store, faulty: FaultyS3) -> None:
+def test_failed_listing_is_not_treated_as_an_empty_store(
+    store: Store, faulty: FaultyS3
+) -> None:
     page = Answer(200, b"<html><body>Please log in</body></html>")
     for fault in (*PASSING.values(), lambda request: page):
         faulty.faults = [fault]
@@ -78,7 +80,7 @@ def test_a_failed_listing_is_no_empty_store(store: Store, faulty: FaultyS3) -> N
             store.files()
 
 
-def test_a_forbidden_manifest_is_named(
+def test_forbidden_manifest_is_reported_by_name(
     store: Store, backup: Manifest, faulty: FaultyS3
 ) -> None:
     faulty.faults = [only("GET .+", DENIED)]
@@ -86,7 +88,7 @@ def test_a_forbidden_manifest_is_named(
     assert [backup.document in line for line in store.damaged] == [True]
 
 
-def test_manifests_are_read_together(
+def test_manifests_are_read_concurrently(
     store: Store, s3: S3Server, faulty: FaultyS3, tmp_path: Path
 ) -> None:
     for revision in range(2 * PREFETCH_BATCH_SIZE):
@@ -103,7 +105,7 @@ def test_manifests_are_read_together(
     assert set(faulty.requests.values()) == {1}
 
 
-def test_a_lost_answer_of_a_bucket_that_refuses_to_overwrite(
+def test_write_to_a_locked_bucket_survives_a_lost_response(
     store: Store, s3: S3Server, faulty: FaultyS3, tmp_path: Path
 ) -> None:
     faulty.faults = [
@@ -121,7 +123,9 @@ def test_a_lost_answer_of_a_bucket_that_refuses_to_overwrite(
     assert store.files("log") == {"a.gz": 3}
 
 
-def test_deletions(store: Store, faulty: FaultyS3) -> None:
+def test_delete_distinguishes_missing_refused_and_transient(
+    store: Store, faulty: FaultyS3
+) -> None:
     faulty.faults = [error(404, "NoSuchKey")]
     store.delete("log/gone.gz")
     for fault in (DENIED, LOCKED):
@@ -133,7 +137,7 @@ def test_deletions(store: Store, faulty: FaultyS3) -> None:
         store.delete("log/a.gz")
 
 
-def test_archived_files_are_known_from_the_listing(
+def test_cold_storage_is_detected_from_the_listing(
     store: Store, backup: Manifest, faulty: FaultyS3, tmp_path: Path
 ) -> None:
     store.put("log/a.tar", b"abc")
@@ -155,13 +159,15 @@ def test_archived_files_are_known_from_the_listing(
     assert store.archived.keys() == {"log/a.tar"}
 
 
-def test_expired_credentials(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_credentials_are_reported(
+    s3: S3Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("AWS_CREDENTIAL_EXPIRATION", "2020-01-01T00:00:00Z")
     with pytest.raises(HostError, match=r"the credentials cannot be used: .*expired"):
         S3Store(s3.section()).manifests()
 
 
-def test_a_credential_process_that_fails(
+def test_failing_credential_process_is_reported(
     s3: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
@@ -200,10 +206,10 @@ def test_aws_login_profile_is_refused_with_the_export_command(
     assert S3Store(s3.section()).files() == {}
 
 
-def test_a_changed_ca_bundle_counts_when_the_store_is_opened_again(
+def test_changed_ca_bundle_takes_effect_when_the_store_is_reopened(
     faulty: FaultyS3, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """The archiver does that after each error, in the same process."""
+    """The archiver reopens the store after each error, in the same process."""
     valid = ("ecdsa-p256", timedelta(days=1), datetime.now(UTC))
     ca = CA.create("New", *valid)
     pair = ca.issue(LeafRequest("server", "s3", ("127.0.0.1",)), *valid)

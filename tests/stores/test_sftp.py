@@ -47,7 +47,7 @@ def refused(work: Callable[[], object], kind: type[OpsError] = HostError) -> Ops
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 2 MiB. Start the sshd after it, or it does not see it."""
+    """A 2 MiB file system. Request it before starting sshd, or sshd cannot see it."""
     directory = tmp_path / "small"
     directory.mkdir()
     subprocess.run(
@@ -57,7 +57,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", str(directory)], check=True)
 
 
-def test_only_the_owner_can_read_folders_and_files(
+def test_only_the_owner_can_read_directories_and_files(
     ground: Ground, tmp_path: Path
 ) -> None:
     directory = ground.directory / "a" / "b"
@@ -73,7 +73,7 @@ def test_only_the_owner_can_read_folders_and_files(
     ]
 
 
-def test_a_relative_path_starts_in_the_home_folder(
+def test_relative_path_starts_in_the_home_directory(
     ground: Ground, tmp_path: Path
 ) -> None:
     sshd = ground.sshd(SUBSYSTEM)
@@ -86,9 +86,8 @@ def test_a_relative_path_starts_in_the_home_folder(
 
 
 @pytest.mark.root
-def test_login_in_a_chroot(ground: Ground, tmp_path: Path) -> None:
-    """sshd accepts only a folder that belongs to root, with all folders above it: so it
-    is in /run."""
+def test_store_works_in_a_chroot(ground: Ground, tmp_path: Path) -> None:
+    """The chroot is in /run, because sshd requires root to own it and its parents."""
     jail = Path("/run") / f"etcdops-{os.getpid()}"
     (jail / "in").mkdir(parents=True)
     store = store_on(
@@ -108,7 +107,7 @@ def test_login_in_a_chroot(ground: Ground, tmp_path: Path) -> None:
             path.unlink() if path.is_file() else path.rmdir()
 
 
-def test_server_that_allows_one_session(ground: Ground, tmp_path: Path) -> None:
+def test_store_needs_only_one_session(ground: Ground, tmp_path: Path) -> None:
     store = store_on(ground, ground.sshd(SUBSYSTEM, "MaxSessions 1"))
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
@@ -123,7 +122,7 @@ def test_server_that_allows_one_session(ground: Ground, tmp_path: Path) -> None:
         (("Subsystem sftp /bin/false",), "does not allow SFTP for root"),
     ],
 )
-def test_server_without_sftp(
+def test_server_without_sftp_is_reported(
     ground: Ground, options: tuple[str, ...], words: str
 ) -> None:
     error = refused(store_on(ground, ground.sshd(*options)).manifests)
@@ -174,7 +173,7 @@ def test_connection_through_a_jump_host(ground: Ground, tmp_path: Path) -> None:
     assert "direct-tcpip" in jump.log
 
 
-def test_server_is_down_and_the_hint_names_the_section(ground: Ground) -> None:
+def test_unreachable_server_hint_names_the_config_section(ground: Ground) -> None:
     sshd = ground.sshd(SUBSYSTEM)
     sshd.stop()
     error = refused(store_on(ground, sshd).manifests)
@@ -182,7 +181,7 @@ def test_server_is_down_and_the_hint_names_the_section(ground: Ground) -> None:
     assert error.hint.count("backup.sftp") == 1
 
 
-def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:
+def test_inaccessible_directory_is_reported(ground: Ground, tmp_path: Path) -> None:
     (ground.directory / "locked").mkdir(mode=0o600)
     store = store_on(
         ground,
@@ -200,7 +199,7 @@ def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "size", [9_000_000, 3_000_000], ids=["while it is sent", "among the last requests"]
 )
-def test_full_disk_on_the_server(
+def test_full_disk_on_the_server_leaves_no_partial_file(
     ground: Ground, small_disk: Path, tmp_path: Path, size: int
 ) -> None:
     store = store_on(ground, ground.sshd(SUBSYSTEM), str(small_disk))
@@ -216,7 +215,7 @@ def test_full_disk_on_the_server(
     store.close()
 
 
-def test_connection_breaks_during_a_transfer(
+def test_broken_connection_leaves_no_partial_backup(
     ground: Ground, tmp_path: Path, hang_up: Callable[[Sshd], None]
 ) -> None:
     sshd = ground.sshd(SUBSYSTEM)
@@ -239,7 +238,7 @@ def test_connection_breaks_during_a_transfer(
     store.close()
 
 
-def test_server_hangs(ground: Ground, tmp_path: Path) -> None:
+def test_hanging_server_times_out(ground: Ground, tmp_path: Path) -> None:
     sshd = ground.sshd(SUBSYSTEM)
     store = store_on(
         ground, sshd, str(ground.directory / "backups"), command_timeout=1.0
@@ -261,7 +260,7 @@ def test_server_hangs(ground: Ground, tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_backup_of_a_member_is_sent_again_after_a_run_was_killed(
+def test_upload_replaces_the_leftovers_of_a_killed_run(
     ground: Ground, tmp_path: Path
 ) -> None:
     directory = ground.directory / "sent"
@@ -310,7 +309,7 @@ def test_unfinished_files_are_deleted_after_a_day(
 @pytest.mark.parametrize(
     "options", [(SUBSYSTEM,), SFTP_ONLY], ids=["shell", "sftp only"]
 )
-def test_changed_bytes_are_found(
+def test_corrupted_upload_is_detected(
     ground: Ground,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -335,17 +334,17 @@ def test_changed_bytes_are_found(
     store.close()
 
 
-def test_invalid_address(ground: Ground) -> None:
+def test_invalid_address_is_a_usage_error(ground: Ground) -> None:
     store = SftpStore(SftpSection(host="a@b@c:d", path="x"), ground.ssh(), Path)
     assert (
         "is not a valid address for SSH" in refused(store.manifests, UsageError).message
     )
 
 
-def test_server_that_knows_a_size_only_after_closing(
+def test_put_works_if_the_server_cannot_stat_open_files(
     ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As SFTPGo with a bucket behind it."""
+    """SFTPGo with a bucket backend cannot stat a file until it is closed."""
     store = store_on(ground, ground.sshd(SUBSYSTEM), str(tmp_path / "store"))
     (tmp_path / "store/log").mkdir(parents=True)
     monkeypatch.setattr(SFTPFile, "stat", Mock(side_effect=FileNotFoundError))
@@ -353,12 +352,12 @@ def test_server_that_knows_a_size_only_after_closing(
     assert store.files("log") == {"a.gz": 3}
 
 
-def test_manifests_are_read_together(
+def test_manifests_are_read_in_one_batch(
     ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = store_on(ground, ground.sshd(SUBSYSTEM))
     source = tmp_path / "source"
-    times = ("2026-12-20T14:31:02Z 81240",) * 4000  # more than one request reads
+    times = ("2026-12-20T14:31:02Z 81240",) * 4000  # too large for one read request
     backups = [
         store.add(source, make(source, 10, revision=number, times=times), no_progress)
         for number in (3, 2, 1)
@@ -368,7 +367,7 @@ def test_manifests_are_read_together(
     assert store.prefetch({"gone.json": 5, backups[0].document: 5}) == {}
 
 
-def test_no_segment_is_written_below_a_mount_point(
+def test_no_segment_is_written_below_an_empty_mount_point(
     ground: Ground, tmp_path: Path
 ) -> None:
     store = store_on(ground, ground.sshd(SUBSYSTEM), str(tmp_path / "mount/store"))

@@ -1,5 +1,4 @@
-"""A backup goes to a store and comes back over a link on which that takes much longer
-than any time limit."""
+"""Transfers that take much longer than any timeout succeed while data flows."""
 
 from __future__ import annotations
 
@@ -25,13 +24,13 @@ from tests.unit.snapshots import make, no_progress
 pytestmark = pytest.mark.slow
 
 LIMIT = 4  # seconds
-RATE = 4_000_000  # bytes a second
+RATE = 4_000_000  # bytes per second
 SIZE = 2 * LIMIT * RATE
 
 
 @contextmanager
 def slow_link(port: int) -> Iterator[int]:
-    """Another port for ``port``, whose connections together move ``RATE`` bytes."""
+    """Yield a port that relays to ``port`` at a total of ``RATE`` bytes per second."""
     line = threading.Lock()
 
     def pass_on(source: socket.socket, target: socket.socket) -> None:
@@ -68,15 +67,17 @@ def there_and_back(store: Store, directory: Path) -> None:
     assert (directory / "target").read_bytes() == (directory / "source").read_bytes()
 
 
-def test_s3(s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3_store, "CONNECT_TIMEOUT", LIMIT)  # also for each write
+def test_s3_transfer_may_outlast_the_timeouts(
+    s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(s3_store, "CONNECT_TIMEOUT", LIMIT)  # also limits each write
     monkeypatch.setattr(s3_store, "READ_TIMEOUT", LIMIT)
     with slow_link(s3.port) as port:
         there_and_back(s3_store.S3Store(replace(s3, port=port).section()), tmp_path)
 
 
 @pytest.mark.sshd
-def test_sftp(ground: Ground, tmp_path: Path) -> None:
+def test_sftp_transfer_may_outlast_the_timeout(ground: Ground, tmp_path: Path) -> None:
     with slow_link(ground.sshd(*SFTP_ONLY).port) as port:
         directory = str(ground.directory / "backups")
         section = SftpSection(host="127.0.0.1", port=port, path=directory)

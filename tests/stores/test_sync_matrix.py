@@ -101,7 +101,8 @@ SETTINGS = {
 }
 REQUIRED = {"cluster.version", "members"}
 COMMANDS = ("notify.command", "cluster.unit.Service.ExecStartPre")
-# test_sync.py has the age keys and include_folder. The others name another cluster.
+# test_sync.py covers the age keys and include_folder. The other settings identify a
+# different cluster.
 ELSEWHERE = (
     "backup.age.recipients",
     "backup.include_folder",
@@ -173,7 +174,7 @@ def check_one_change_behind(
 
 
 def cases(names, *quick: str) -> list:
-    """The quick tier has a sample, with the default policy."""
+    """Return a sample with the default policy, and the full matrix marked as slow."""
     return [
         *(pytest.param(name, [Sync.DEFAULT], id=f"{name}-default") for name in quick),
         *(

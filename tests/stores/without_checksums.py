@@ -1,5 +1,4 @@
-"""A fault of an S3 server whose buckets have Object Lock, and which refuses all
-checksums but MD5."""
+"""A fault that simulates a bucket with Object Lock that accepts only MD5 checksums."""
 
 from __future__ import annotations
 
@@ -8,7 +7,7 @@ from base64 import b64encode
 
 from tests.stores.faulty_s3 import Answer, Fault, Request, error
 
-# What the stores answer to an unknown header: status, code, message.
+# Each provider's response to an unknown header: status, code and message.
 BACKBLAZE = (
     400,
     "InvalidArgument",
@@ -20,7 +19,7 @@ CLOUDFLARE = (
     "Header '{name}' with value '{value}' not implemented",
 )
 Refusal = tuple[int, str, str]
-# What Amazon answers to an upload without any checksum
+# Amazon's response to an upload without a checksum.
 NO_CHECKSUM = (
     400,
     "InvalidRequest",
@@ -35,8 +34,10 @@ WRONG_CHECKSUM = (
 
 
 def only_md5(refusal: Refusal) -> Fault:
-    """Gives ``refusal`` to each request with another checksum than MD5, and refuses
-    uploads without that."""
+    """Return a fault that requires MD5 on uploads and rejects other checksums.
+
+    ``refusal`` is the response to a request with another kind of checksum.
+    """
 
     def check(request: Request) -> Answer | None:
         status, code, message = refusal

@@ -1,4 +1,4 @@
-"""Starts of a replay that have no file."""
+"""Starting points for a replay that are not backed by a file."""
 
 from __future__ import annotations
 

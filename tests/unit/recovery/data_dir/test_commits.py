@@ -22,7 +22,10 @@ FOREIGN = b"other " * 600
 
 
 def database(path: Path, value: bytes, *, has_copy: bool = False) -> Path:
-    """The value is in the pages 2 to 4. A different bucket stands in for free pages."""
+    """Write a database whose only value occupies pages 2 to 4.
+
+    With ``has_copy``, a second bucket simulates a copy of the value in free pages.
+    """
     record = MvccRecord(key=b"/k", created=2, changed=2, version=1, value=value)
     items = [(encode_revision(2), record.SerializeToString())]
     write_database(path, {b"key": items, b"unused": items if has_copy else []})
@@ -48,7 +51,9 @@ def verdict(path: Path, page: bytes = b"", **options: bool) -> tuple[str, bool] 
     ],
     ids=["zeroed page", "tar file", "former leaf", "former value"],
 )
-def test_suspect_values(tmp_path: Path, value, page, evidence, is_damaged) -> None:
+def test_suspect_value_is_reported_with_its_evidence(
+    tmp_path: Path, value, page, evidence, is_damaged
+) -> None:
     text, found = verdict(database(tmp_path / "db", value, has_copy=True), page)
     assert text.startswith("the value of /k at revision 2 ")
     assert evidence in text

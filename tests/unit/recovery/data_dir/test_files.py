@@ -22,7 +22,9 @@ def opened(path: Path) -> MemberFiles:
 @pytest.mark.parametrize(
     "part", ["", "member", "member/snap", "member/snap/db", "member/wal", WAL]
 )
-def test_any_part_stands_for_the_directory(tmp_path: Path, part: str) -> None:
+def test_path_inside_a_data_directory_resolves_to_the_directory(
+    tmp_path: Path, part: str
+) -> None:
     files = [tmp_path / "member/snap/db", tmp_path / WAL]
     for file in files:
         file.parent.mkdir(parents=True)

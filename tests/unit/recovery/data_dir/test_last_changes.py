@@ -41,7 +41,8 @@ REVOKE = root_request("lease revoke", (1, 7))
 ALARM = root_request("alarm", (1, 1), (2, 1), (3, 1))
 GAP = None
 
-# the records, the requests, and the resulting change of `k`: its value and certainty
+# Each case has the records, the requests, and the expected change to `k` (its value and
+# certainty).
 CASES = {
     "current": ([record(5, b"b")], [put(b"a"), put(b"b")], None),
     "outdated": ([record(5, b"a")], [put(b"a"), put(b"b")], (b"b", CERTAIN)),
@@ -82,7 +83,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_last_change(name: str) -> None:
+def test_last_change_is_derived_from_records_and_requests(name: str) -> None:
     records, requests, expected = CASES[name]
     entries = [
         WalEntry(index, 1, data) for index, data in enumerate(requests, 1) if data

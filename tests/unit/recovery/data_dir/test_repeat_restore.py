@@ -1,4 +1,4 @@
-"""A restore of the base that fails says why."""
+"""Errors from restoring the base snapshot with etcdutl."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from tests.unit.recovery.data_dir.starts import start_at
         ("exec sleep 60", "timed out after 1 s"),
     ],
 )
-def test_etcdutl_fails(tmp_path: Path, monkeypatch, script: str, why: str) -> None:
+def test_etcdutl_failure_is_reported_with_its_cause(
+    tmp_path: Path, monkeypatch, script: str, why: str
+) -> None:
     if "sleep" in script:
         monkeypatch.setattr(repeat_restore, "START_TIMEOUT", 1)
     tool = tmp_path / "etcdutl"

@@ -1,4 +1,4 @@
-"""What the planner makes of the starts of a data folder."""
+"""Which starting points of a data directory are replayed and which are rewound."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which of two starts is used, and when the result counts as confirmed."""
+"""Which of two starting points is used, and when the result counts as confirmed."""
 
 from __future__ import annotations
 
@@ -58,7 +58,9 @@ def rebuild_with(monkeypatch, errors: dict[StartPoint, Exception]) -> RebuildRes
 
 
 @pytest.mark.parametrize(("fails", "used"), [(NEW, OLD), (OLD, NEW)])
-def test_the_start_with_which_etcd_works_is_used(monkeypatch, capsys, fails, used):
+def test_other_starting_point_is_used_if_etcd_fails_on_one(
+    monkeypatch, capsys, fails, used
+):
     found = rebuild_with(monkeypatch, {fails: EtcdFailed("etcd has stopped")})
     assert (found.start, found.confirming_start) == (used, None)
     assert "etcd has stopped" in capsys.readouterr().err
@@ -105,7 +107,7 @@ def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, wh
         (result(StartPoint(None)), ""),
         (result(OLD, comparison=REPRODUCED), ""),
         (result(NEW), "no independent starting point"),
-        # no key was written between the commits, so they share all pages of the keys
+        # No key was written between the commits, so they share all key pages.
         (
             result(OLD, comparison=RecordComparison(3, 4), confirming_start=NEW),
             "no independent starting point",
@@ -114,12 +116,12 @@ def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, wh
         (result(replace(OLD, doubt="zeros"), comparison=REPRODUCED), "zeros"),
         (result(OLD, comparison=replace(REPRODUCED, different=1)), "differ"),
         (
-            result(replace(BASE, unverified_assumption="that it fits")),
+            result(replace(BASE, unverified_assumption="that it matches")),
             "could not verify that it",
         ),
         (
             result(
-                replace(BASE, unverified_assumption="that it fits"),
+                replace(BASE, unverified_assumption="that it matches"),
                 comparison=REPRODUCED,
             ),
             "",
@@ -162,7 +164,7 @@ def test_a_base_is_refused_if_too_many_records_differ(
         ([NEW, OLD], Mismatch("a lease"), NEW, "may be damaged: a lease"),
     ],
 )
-def test_history_is_read_from_the_previous_commit_only_if_the_latest_is_damaged(
+def test_history_uses_the_previous_commit_only_if_latest_is_damaged(
     monkeypatch, capsys, starts, mismatch, used, warning
 ) -> None:
     def audit(snapshot: Path, wal: ScannedWal, last_entry: int) -> list[Mismatch]:

@@ -1,4 +1,4 @@
-"""Which entries the WAL of a data folder gives, and what it says of the others."""
+"""Which entries a data directory's WAL yields, and how damage is reported."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.wal_files import ZEROS
 LOG = wal_files.log("clients-3.6") + ZEROS
 FIRST, *_, LAST = (entry.index for entry in wal_files.read("clients-3.6"))
 MIDDLE = (FIRST + LAST) // 2
-# where each entry ends
+# The offset at which each entry ends.
 ENDS = {
     read_fields(content)[0][3]: end
     for kind, content, _, end in wal.records(io.BytesIO(LOG))
@@ -35,7 +35,7 @@ def with_other_byte(entry: int) -> bytes:
     return LOG[:at] + bytes([LOG[at] ^ 1]) + LOG[at + 1 :]
 
 
-def test_a_whole_wal(tmp_path: Path) -> None:
+def test_intact_wal_yields_all_entries(tmp_path: Path) -> None:
     log = read(tmp_path, LOG)
     assert [entry.index for entry in log.entries_from(MIDDLE)] == [
         *range(MIDDLE, LAST + 1)
@@ -44,7 +44,7 @@ def test_a_whole_wal(tmp_path: Path) -> None:
     assert "the database had already reached" in log.problem_after(LAST + 1)
 
 
-def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None:
+def test_damage_stops_only_a_replay_that_starts_before_it(tmp_path: Path) -> None:
     log = read(tmp_path, with_other_byte(MIDDLE))
     end = log.last_reachable_from(FIRST - 1)
     assert [entry.index for entry in log.entries_from(FIRST)] == [
@@ -69,13 +69,13 @@ def test_damage_ends_only_a_replay_that_begins_before_it(tmp_path: Path) -> None
     ],
     ids=["garbage", "cut", "only zeros"],
 )
-def test_a_bad_end_is_said(tmp_path: Path, content: bytes, said: str) -> None:
+def test_damaged_end_is_reported(tmp_path: Path, content: bytes, said: str) -> None:
     log = read(tmp_path, content)
     assert log.last < LAST
     assert said in log.problem_after(log.last)
 
 
-def test_a_torn_record_at_the_end_is_no_damage(tmp_path: Path) -> None:
+def test_torn_record_at_the_end_is_not_damage(tmp_path: Path) -> None:
     log = read(tmp_path, LOG[: ENDS[MIDDLE] - 20] + ZEROS)
     assert (log.last, log.is_torn, log.problem_after(log.last)) == (
         MIDDLE - 1,
@@ -92,7 +92,7 @@ def test_entries_after_a_damaged_region_are_read(
     end = start + 512
     log = read(tmp_path, LOG[:start] + bytes([filler]) * 512 + LOG[end:])
     first = log.ranges[-1].start
-    # The region costs the records that it touches, and the next one.
+    # The records that overlap the region are lost, and so is the next one.
     assert first <= min(index for index in ENDS if ENDS[index] > end) + 2
     expected = [
         entry for entry in wal_files.read("clients-3.6") if entry.index >= first
@@ -114,7 +114,7 @@ def test_entries_after_a_damaged_region_are_read(
     ],
     ids=["torn record", "truncated file", "hole"],
 )
-def test_etcds_own_repair_is_a_loss_only_if_it_removed_more_than_a_torn_record(
+def test_etcd_repair_is_a_loss_only_if_more_than_a_torn_record_is_cut(
     tmp_path: Path, original: bytes, is_loss: bool
 ) -> None:
     (tmp_path / f"{0:016x}-{0:016x}.wal.broken").write_bytes(original)
@@ -136,5 +136,5 @@ def test_the_uncommitted_tail_of_a_torn_earlier_file_is_dropped(
     assert log.last_reachable_from(FIRST - 1) == (committed if is_torn else MIDDLE)
 
 
-def test_no_wal() -> None:
+def test_missing_wal_is_reported() -> None:
     assert ScannedWal.read([]).problem_after(7) == "the data directory has no WAL"

@@ -1,4 +1,4 @@
-"""`latest` has the same plan in every folder, whatever that has remembered."""
+"""The plan for `latest` does not depend on a project directory's local records."""
 
 from __future__ import annotations
 

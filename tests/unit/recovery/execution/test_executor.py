@@ -1,4 +1,4 @@
-"""Carrying out a plan from a real folder store."""
+"""Executing a plan against a real local store."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ from tests.unit.stored_log import (
 )
 
 
-def test_an_outage_of_the_store_is_no_reason_to_take_an_older_backup(
+def test_store_outage_does_not_cause_fallback_to_an_older_backup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     archive = Archive(tmp_path, {"age": age(tmp_path).model_dump()})
@@ -111,7 +111,7 @@ def test_a_damaged_backup_is_ruled_out(backups: Backups, capsys) -> None:
 
 
 def fail_to_read(monkeypatch: pytest.MonkeyPatch, name: str, number: int) -> None:
-    """As for a user who is not root."""
+    """Make opening ``name`` fail with errno ``number``, even when running as root."""
     open_ = Path.open
 
     def open_others(path: Path, *args, **kwargs):
@@ -124,7 +124,7 @@ def fail_to_read(monkeypatch: pytest.MonkeyPatch, name: str, number: int) -> Non
 
 
 @pytest.mark.parametrize("part", ["file", "document"])
-def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, part):
+def test_permission_error_is_not_reported_as_data_loss(backups, monkeypatch, part):
     name = getattr(store(backups, 1), part)
     fail_to_read(monkeypatch, name, errno.EACCES)
     with pytest.raises(PlanRefused) as refusal:
@@ -136,27 +136,31 @@ def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, par
     assert (exit_code(refusal.value), refusal.value.alternatives) == (1, ())
 
 
-def test_a_denial_is_remembered_beside_damage(backups, monkeypatch) -> None:
+def test_permission_error_is_reported_even_if_there_is_damage_too(
+    backups, monkeypatch
+) -> None:
     store(backups, 2, is_damaged=True)
     fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
     with pytest.raises(PlanRefused, match="Permission denied; this does not mean"):
         latest_in_store(backups, Latest())
 
 
-def test_another_backup_with_the_same_writes_needs_no_access(backups, monkeypatch):
+def test_equivalent_backup_replaces_an_inaccessible_one(backups, monkeypatch):
     older = store(backups, 2)
     fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
     assert latest_in_store(backups, Latest()).manifest == older
 
 
-def test_a_full_disk_is_no_damage(backups, monkeypatch) -> None:
+def test_full_disk_is_not_treated_as_damage(backups, monkeypatch) -> None:
     backup = store(backups, 1)
     fail_to_read(monkeypatch, backup.file, errno.ENOSPC)
     with pytest.raises(DiskFull):
         Executor.of_store(backups).fetch(backup)
 
 
-def test_a_store_that_is_away_is_the_cause_of_a_refusal(backups, monkeypatch) -> None:
+def test_unreachable_store_is_reported_as_the_cause_of_a_refusal(
+    backups, monkeypatch
+) -> None:
     monkeypatch.setattr(LocalStore, "files", Mock(side_effect=HostError("is off")))
     with open_backups(backups.run) as optional:
         with pytest.raises(PlanRefused, match="is off") as refusal:
@@ -166,7 +170,7 @@ def test_a_store_that_is_away_is_the_cause_of_a_refusal(backups, monkeypatch) ->
     assert exit_code(refusal.value) == 4
 
 
-def test_the_same_gap_twice_ends_the_attempts(backups: Backups) -> None:
+def test_hitting_the_same_gap_twice_stops_the_retries(backups: Backups) -> None:
     executor = Executor.of_store(backups)
     gap = Damage(gaps=[Gap(ID, end_at(5, 1), "no entry 6")])
     with executor.attempt():
@@ -176,14 +180,14 @@ def test_the_same_gap_twice_ends_the_attempts(backups: Backups) -> None:
     assert refusal.value.kind == "log-does-not-reach"
 
 
-def test_an_id_tells_which_cluster_of_this_name_is_ours(backups: Backups) -> None:
+def test_cluster_id_distinguishes_clusters_with_the_same_name(backups: Backups) -> None:
     store(backups, 1, cluster_id="a")
     ours = base(5, 2, members=at(THERE))
     backups.repository._manifests = [*backups.repository.manifests(), ours]
     assert Executor.of_store(backups, ID).stored.own_backups == [ours]
 
 
-def test_the_hosts_are_not_asked_about_another_cluster(backups: Backups) -> None:
+def test_hosts_are_not_queried_about_another_cluster(backups: Backups) -> None:
     store(backups, 1, cluster_id="a")
     theirs = base(5, 2, members=at(THERE))
     backups.repository._manifests = [*backups.repository.manifests(), theirs]
@@ -194,7 +198,9 @@ def test_the_hosts_are_not_asked_about_another_cluster(backups: Backups) -> None
 
 
 @pytest.mark.parametrize("has_manifest", [True, False])
-def test_a_named_snapshot_has_its_history_without_wal(backups, has_manifest) -> None:
+def test_named_snapshot_provides_its_history_without_a_wal(
+    backups, has_manifest
+) -> None:
     backup = store(backups, 1)
     file = snapshots.put(backups.work / "file.db", WHOLE)
     named = Backup(backup.name) if has_manifest else LocalFile("file.db", file)
@@ -209,7 +215,7 @@ def test_a_named_snapshot_has_its_history_without_wal(backups, has_manifest) -> 
             executor.plan(AtRevision(outside, named))
 
 
-def test_a_named_backup_has_the_times_of_the_others_too(backups: Backups) -> None:
+def test_named_backup_uses_times_recorded_in_other_backups(backups: Backups) -> None:
     lines = [f"{NOW - hours * HOUR:%FT%T}Z 35" for hours in (3, 2.99)]
     store(backups, 2, times=lines)
     named = Backup(store(backups, 1).name)
@@ -217,7 +223,7 @@ def test_a_named_backup_has_the_times_of_the_others_too(backups: Backups) -> Non
     assert plan.end.revision == 35
 
 
-def test_without_a_named_snapshot_a_refusal_stays(backups: Backups) -> None:
+def test_refusal_propagates_without_a_named_snapshot(backups: Backups) -> None:
     with pytest.raises(PlanRefused):
         Executor.of_store(backups).plan(module.AtPoint(Timeline(ID), RecoveryPoint(5)))
 
@@ -236,7 +242,7 @@ def test_the_times_in_the_segments_around_a_time_are_read(
     assert executor.catalog.timeline(ID).archived_times == set(segment.times * is_read)
 
 
-def test_the_snapshot_after_a_revision_is_the_first_whole_one(backups) -> None:
+def test_snapshot_after_a_revision_is_the_first_intact_one(backups) -> None:
     store(backups, 3, is_damaged=True)
     whole = store(backups, 2)
     executor = Executor.of_store(backups)
@@ -247,7 +253,7 @@ def test_the_snapshot_after_a_revision_is_the_first_whole_one(backups) -> None:
     assert executor.later(plan).manifest == whole
 
 
-def test_a_running_cluster_gives_one_snapshot(backups, monkeypatch, capsys) -> None:
+def test_running_cluster_is_snapshotted_only_once(backups, monkeypatch, capsys) -> None:
     manifest = snapshots.manifest()
 
     def take(run, views, path):
@@ -270,7 +276,9 @@ def test_a_running_cluster_gives_one_snapshot(backups, monkeypatch, capsys) -> N
     ("error", "why"),
     [(HostError("a"), "a"), (HostsFailed([HostError("a"), HostError("b")]), "a; b")],
 )
-def test_a_plan_goes_on_without_that_snapshot(backups, monkeypatch, capsys, error, why):
+def test_plan_continues_if_the_live_snapshot_fails(
+    backups, monkeypatch, capsys, error, why
+):
     monkeypatch.setattr(module.create, "snapshot_best_effort", Mock(side_effect=error))
     plan = Plan(Timeline(ID, running=RUNNING), RecoveryPoint(5))
     assert Executor.of_store(backups).later(plan) is None
@@ -316,7 +324,9 @@ def test_the_hosts_add_their_members_and_backups(backups, monkeypatch, capsys) -
 @pytest.mark.parametrize(
     ("id_", "named", "warns"), [("c2", None, False), (ID, None, True), (ID, 1, False)]
 )
-def test_an_old_timeline_is_named(backups, capsys, id_, named, warns) -> None:
+def test_restoring_from_an_old_timeline_prints_a_warning(
+    backups, capsys, id_, named, warns
+) -> None:
     restore = record("c2", "restore", NOW - 2 * HOUR, parent=ID)
     both = catalog([], [base(5, 3), base(9, 1, cluster_id="c2")], [restore])
     executor = Executor(backups, both, both, named=named)
@@ -328,7 +338,7 @@ def test_an_old_timeline_is_named(backups, capsys, id_, named, warns) -> None:
     assert capsys.readouterr().err == (warning if warns else "")
 
 
-def test_the_history_of_a_snapshot_begins_with_its_compaction() -> None:
+def test_snapshot_history_starts_at_its_compaction_revision() -> None:
     snapshot = SimpleNamespace(info=snapshots.info())
     inside = [
         revision for revision in range(40) if history_includes(snapshot, revision)
@@ -347,7 +357,7 @@ def test_a_running_or_named_timeline_is_ours(backups, monkeypatch, is_named) -> 
     assert executor.stored.own_backups == [ours]
 
 
-def test_a_history_that_was_never_compacted_begins_at_1(backups, monkeypatch) -> None:
+def test_uncompacted_history_starts_at_revision_1(backups, monkeypatch) -> None:
     info = replace(snapshots.info(), compact_revision=None)
     monkeypatch.setattr(backups, "find", lambda _: Snapshot("a", Path(), info, None))
     assert Executor.of_store(backups).plan(AtRevision(1, Backup("a"))).end.revision == 1

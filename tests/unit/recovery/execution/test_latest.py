@@ -21,8 +21,7 @@ from tests.unit.stored_log import catalog
 
 
 def dated(what: str) -> list[Manifest]:
-    """Manifests of backups, each given as ``id/revision/age``, with the age in hours;
-    the newest first."""
+    """Return manifests, newest first, for backups given as ``id/revision/hours``."""
     made = [backup.split("/") for backup in what.split()]
     manifests = [
         manifest(age=timedelta(hours=float(age)), cluster_id=id_, revision=int(rev))
@@ -31,7 +30,7 @@ def dated(what: str) -> list[Manifest]:
     return sorted(manifests, key=by_age, reverse=True)
 
 
-# The backups; and as expected, the revision, or 0 if unknown.
+# Each case has the backups and the expected revision, or 0 if it is undecidable.
 LATEST = {
     "the newest": ("a/10/3 a/20/2 a/30/1", 30),
     "our clock is behind all dates": ("a/10/-1 a/20/-2 a/30/-3", 30),
@@ -52,7 +51,9 @@ LATEST = {
 
 
 @pytest.mark.parametrize(("own", "revision"), LATEST.values(), ids=LATEST.keys())
-def test_latest(own: str, revision: int) -> None:
+def test_latest_is_chosen_by_date_and_revision_or_refused(
+    own: str, revision: int
+) -> None:
     if revision:
         assert plan(catalog([], dated(own)), Latest()).end.revision == revision
         return
@@ -61,7 +62,7 @@ def test_latest(own: str, revision: int) -> None:
     assert "specify a backup by name" in caught.value.hint
 
 
-def test_both_backups_are_named() -> None:
+def test_refusal_names_both_conflicting_backups() -> None:
     early, late = dated("a/30/9 a/20/2")[::-1]
     words = (
         f"{late.name} is dated later than {early.name} but has a lower revision, so"
@@ -72,10 +73,10 @@ def test_both_backups_are_named() -> None:
 
 
 @pytest.mark.parametrize("hours", [0, 2])
-def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
+def test_future_dates_are_judged_by_the_host_clocks(
     hours: int,
 ) -> None:
-    """This machine is two hours behind, and knows it once a host has answered."""
+    """The local clock is two hours behind, which is known once a host has responded."""
     run = Run(Path("config.yaml"))
     run.config = config()
     run._clock.record_offset("etcd01", 3600 * hours)

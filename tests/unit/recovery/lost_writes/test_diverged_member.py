@@ -1,4 +1,4 @@
-"""Whether only one member has some writes, by its WAL and those of the others."""
+"""Detecting writes that only one member has, by comparing the members' WALs."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ OTHERS = [*committed(1, 5), put(6, term=2), put(7, term=2), commit(7)]
     ],
     ids=[
         "behind",
-        "the cluster has come as far with other writes",
+        "same length with different writes",
         "ahead",
         "both",
         "not committed",
-        "the others have no log of that time",
+        "the other WALs start later",
     ],
 )
-def test_find(
+def test_find_counts_the_writes_that_only_the_member_has(
     fake_hosts: FakeHosts,
     own: Sequence[Record],
     others: Sequence[Record],

@@ -1,4 +1,4 @@
-"""Whether the cluster lacks writes that it once had."""
+"""Detecting that the cluster is missing writes that it once had."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ COST = "to restore them and discard all writes since the rollback"
 
 
 def at(*positions: tuple[int, int], reached: str = "") -> dict[str, View]:
-    """Members of which each has this revision, and has applied so many entries."""
+    """Return a member view for each (revision, applied index) pair."""
     return {
         name: asked(
             view(name, status=status(name, revision=revision, applied=applied)),
@@ -81,22 +81,24 @@ SAME = [(100, 500)] * 3
     ("views", "backups"),
     [
         (at(*SAME), [backup(100), backup(90)]),
-        # from before a restore to an earlier moment: another cluster
+        # A backup from before a point-in-time restore has a different cluster ID.
         (at(*SAME), [backup(900, cluster=7)]),
         (at(*SAME, reached=f"{CLUSTER_ID} 100"), []),
         (at(*SAME, reached=f"7 900 {BEHIND_SINCE}"), []),
-        (at(*SAME, reached=f"{CLUSTER_ID}"), []),  # it was cut off
+        (at(*SAME, reached=f"{CLUSTER_ID}"), []),  # truncated record
         (at(*SAME, reached=f"{CLUSTER_ID} 100 2026-1"), []),
-        # followers that have not applied everything yet
+        # Followers have not applied everything yet.
         (at((100, 500), (90, 480), (95, 495)), [backup(98)]),
-        # nobody can tell what the members that are away have
+        # The revisions of unreachable members are unknown.
         (
             {"etcd01": asked(View(status=status(revision=5), healthy=False), *PROBES)},
             [backup(100)],
         ),
     ],
 )
-def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
+def test_healthy_cluster_is_not_reported_as_rolled_back(
+    views: dict[str, View], backups: list[str]
+) -> None:
     assert found(views, *backups) is None
 
 
@@ -106,19 +108,19 @@ def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
         (at(*SAME), [backup(200), backup(150)], 200, "-r200"),
         (at(*SAME, reached=f"{CLUSTER_ID} 200"), [backup(150)], 200, "-r150"),
         (at(*SAME, reached=f"{CLUSTER_ID} 200"), [], 200, "inv snapshot.list"),
-        # clients have gone on writing, and there are new backups since
+        # Clients have continued writing, and new backups have been taken since.
         (
             at(*SAME, reached=f"{CLUSTER_ID} 90 {BEHIND_SINCE}"),
             [backup(80), backup(99, hours=-1)],
             90,
             "-r80",
         ),
-        # one had newer data, and has joined the others again
+        # One member had newer data and has rejoined the others.
         (at((100, 500), (100, 500), (200, 500)), [backup(200)], 200, "-r200"),
         (at((200, 501), (100, 500), (100, 500)), [], 200, "inv restore etcd01"),
     ],
 )
-def test_writes_are_missing(
+def test_rollback_is_detected_and_a_remedy_is_suggested(
     views: dict[str, View], backups: list[str], furthest: int, way: str
 ) -> None:
     missing = found(views, *backups)
@@ -127,8 +129,8 @@ def test_writes_are_missing(
     assert plain(missing.reason.hint).endswith(way)
 
 
-def test_a_member_that_was_asked_later_has_not_lost_anything() -> None:
-    """One write came between its two figures; a moment later, all have that."""
+def test_write_during_a_query_is_not_mistaken_for_a_rollback() -> None:
+    """A write arrived between reading its two values; soon all members have it."""
     first, later = at((101, 500), (100, 500), (100, 500)), at(*[(105, 505)] * 3)
     assert compare(later, [*members_ahead(first).values()]) is None
 
@@ -140,7 +142,7 @@ def run_with(directory: Path, views: dict[str, View]) -> Run:
     return run
 
 
-def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
+def test_rollback_is_still_reported_after_further_writes(tmp_path: Path) -> None:
     newer = [manifest(revision=200, cluster_id=f"{CLUSTER_ID:x}")]
     behind, further = HostResults(at(*SAME)), HostResults(at(*[(250, 900)] * 3))
     assert find(Repository(run_with(tmp_path, further)), further, newer) is None
@@ -154,7 +156,7 @@ def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
     assert missing.reason.hint == f"{COST}: `inv restore {newer[0].name}`"
 
 
-def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
+def test_backup_with_lost_writes_is_kept_and_no_older_one_advised(
     tmp_path: Path,
 ) -> None:
     older, good, later = (
@@ -187,7 +189,7 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
 def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
     tmp_path: Path, hours: int, address: str, is_advised: bool
 ) -> None:
-    """The data is lost, and the empty cluster has its first id again."""
+    """The data was lost, and the empty cluster has its original ID again."""
     first = manifest(revision=583, cluster_id=f"{CLUSTER_ID:x}", age=timedelta(hours=5))
     other = manifest(
         revision=10**15,
@@ -205,7 +207,7 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
         )
 
 
-def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
+def test_member_data_is_preferred_to_a_backup_with_another_id() -> None:
     views = at((200, 501), (100, 500), (100, 500))
     earlier_cluster = manifest(revision=900, cluster_id="b")
     missing = compare(views, [*members_ahead(views).values()], [earlier_cluster])
@@ -213,7 +215,7 @@ def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
     assert missing.command == f"{COST}: `inv restore etcd01`"
 
 
-def test_data_that_nobody_can_read_is_not_set_aside(
+def test_unreadable_member_data_is_not_set_aside(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     views = {
@@ -232,10 +234,10 @@ def test_data_that_nobody_can_read_is_not_set_aside(
 
 
 @pytest.mark.parametrize("needs", [400, 9000])
-def test_a_large_database_gets_time_or_is_called_unknown(
+def test_large_database_gets_a_longer_timeout_and_then_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, needs: int
 ) -> None:
-    """Only the 2 GiB of the stopped member show that writes are missing."""
+    """Only the stopped member's 2 GiB database shows that writes are missing."""
     views = {**at(*SAME), "etcd03": asked(View(), *PROBES)}
 
     def read(script: object, seconds: str, **_: object) -> CommandResult:
@@ -270,13 +272,13 @@ def test_a_large_database_gets_time_or_is_called_unknown(
         assert "timed out after 1124 s, so it is unknown" in warning
 
 
-def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:
+def test_records_that_were_not_queried_are_not_treated_as_empty(tmp_path: Path) -> None:
     views = HostResults({name: view(name) for name in NAMES})
     with pytest.raises(KeyError):
         find(Repository(run_with(tmp_path, views)), views)
 
 
-def test_backup_notices_what_only_the_record_of_a_host_shows(
+def test_backup_detects_a_rollback_from_a_host_record(
     tmp_path: Path, fake_hosts: FakeHosts
 ) -> None:
     header = {"cluster_id": CLUSTER_ID, "member_id": 1, "revision": 100}
@@ -292,7 +294,7 @@ def test_backup_notices_what_only_the_record_of_a_host_shows(
     for name in NAMES[1:]:
         fake_hosts[name].is_reachable = False
     run = fake_hosts.run(config(tmp_path))
-    with pytest.raises(OpsError):  # this etcdctl makes no snapshot
+    with pytest.raises(OpsError):  # this etcdctl cannot take a snapshot
         backup_task.backup(run)
     seen = FellBehind.read(run.config)
     assert seen

@@ -1,5 +1,7 @@
-"""A cluster and its store, as far as the planner can tell them: what happens to them,
-and which writes each file has."""
+"""A model of a cluster and its store, for property tests of the planner.
+
+The model applies random events and tracks which writes each file contains.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ STEP = timedelta(seconds=20)
 
 @dataclass
 class Cluster:
-    """Each entry is one write. ``keys`` are those with which it began."""
+    """A cluster in which each entry is one write; ``keys`` are its initial keys."""
 
     id: str
     first_revision: int = 1
@@ -80,7 +82,7 @@ class World:
             entries.append(f"{self.running.id}/{len(entries)}")
 
     def back_up(self, _: int) -> None:
-        """Of whichever cluster runs, as `inv backup FILE` would."""
+        """Back up the running cluster, chosen or not, like `inv backup FILE`."""
         one = self.running
         known = {"cluster_id": one.id, "revision": one.revision, "taken": self._tick()}
         known["accepted"] = one is self.chosen
@@ -91,7 +93,7 @@ class World:
             self.write(number)
         one = self.running
         if one is not self.chosen and one.was_chosen and not self.is_unaware:
-            return  # the archiver has seen the record that has replaced it
+            return  # the archiver knows that its timeline was replaced
         end = WalPosition(len(one.entries), self._tick(), one.revision)
         self.segments.append(ArchiveFile(one.id, one.archived + 1, end, "gz", 100))
         one.archived = end.entry
@@ -121,7 +123,7 @@ class World:
         self.chosen.was_chosen = True
 
     def lose(self, number: int) -> None:
-        """Each timeline that was chosen keeps one backup, though perhaps damaged."""
+        """Delete a file, except the (possibly damaged) anchor of a chosen timeline."""
         files = self.segments if number % 2 else self.backups
         if files and files[number % len(files)] not in self.anchors:
             del files[number % len(files)]
@@ -131,7 +133,7 @@ class World:
         self.damaged[files[number % len(files)].name] = "is damaged"
 
     def replay(self, plan: Plan) -> tuple[str, ...]:
-        """The keys that the files of a plan give."""
+        """Return the keys that result from replaying the files of ``plan``."""
         backup = plan.later if plan.no_wal else plan.base
         assert backup in self.backups and backup.name not in self.damaged
         cluster = self.clusters[backup.cluster_id]
@@ -146,7 +148,7 @@ class World:
         return keys
 
     def reachable(self) -> list[int]:
-        """The revision to which each usable backup of the chosen cluster leads."""
+        """Return how far each usable backup of the chosen cluster can be replayed."""
         one = self.chosen
         entries = {
             entry

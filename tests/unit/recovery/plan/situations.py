@@ -1,4 +1,4 @@
-"""Small stores and hosts for examples of plans."""
+"""Small stores and hosts for the planner examples."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from etcdops.recovery.plan.member_wal import FOREVER, MemberWal, WalFile
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, base, end_at, file
 
-# Two backups, and an archive that leads from the older one to revision 40
+# Two backups, and an archive that runs from the older one to revision 40.
 BACKUPS = OLD, NEW = base(10, 9), base(30, 7)
 ARCHIVE = TO_20, TO_30, TO_40 = file(11, 20, 8), file(21, 30, 7), file(31, 40, 6)
 
@@ -32,7 +32,7 @@ def gap_after(entry: int, hours_ago: float, id_: str = ID) -> Damage:
 
 
 def wal_from(entry: int, hours_ago: float = 10) -> list[tuple[str, MemberWal]]:
-    """The WAL on one host. With entry 0 it begins with the empty cluster."""
+    """Return one host's WAL, which starts at the empty cluster if ``entry`` is 0."""
     files = (WalFile(entry, entry, NOW),)
     beginning = WalBeginning(0xC1, has_first_entry=not entry, is_empty=not entry)
     wal = MemberWal("", "", files, beginning, ago(hours_ago), FOREVER, None, None)
@@ -44,6 +44,6 @@ def running_at(revision: int) -> dict[str, View]:
 
 
 def on_hosts(store: Catalog, id_: str = ID, **known) -> Catalog:
-    """The catalog with what the hosts have of a timeline."""
+    """Return the catalog with host data added to one timeline."""
     timeline = replace(store.timeline(id_), **known)
     return replace(store, timelines={**store.timelines, id_: timeline})

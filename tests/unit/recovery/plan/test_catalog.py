@@ -1,4 +1,4 @@
-"""Which source has a moment, and how far back they reach together."""
+"""Which source covers a recovery target, and how far back all sources reach."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def line(number: float, revision: int) -> str:
 
 
 def log(since: int, history: int | None = None, until: int = 0, id_: int = 0xA):
-    """Complete since this hour; set aside at ``until``."""
+    """Return a WAL that is complete from hour ``since`` and set aside at ``until``."""
     return MemberWal(
         aside="aside-1" if until else "",
         directory="",
@@ -63,7 +63,7 @@ def log(since: int, history: int | None = None, until: int = 0, id_: int = 0xA):
 
 
 def view(*logs: MemberWal, runs=0xA, revision=900, scheduled=(), times=()) -> View:
-    """A host whose member ``runs`` in the cluster with this id, or not for 0."""
+    """Return the view of a member of cluster ``runs``, or of a stopped one if 0."""
     taken = " ".join(f"{hour(number):%Y%m%d%H%M%S}" for number in scheduled)
     report = answer_lines(schedule=f"now=0\nsince=0\ntaken={taken}\n") if taken else ""
     status = SimpleNamespace(cluster_id=runs, revision=revision) if runs else None
@@ -79,7 +79,7 @@ def backup(taken: float, since: float = 0, id_="a", revision=7, **more) -> Manif
 
 
 def look(views, backups, loss=None, records=()):
-    """The running cluster, a, has replaced any other at 10:00."""
+    """Return a catalog in which cluster a replaced cluster b, if any, at 10:00."""
     if not records and any(one.cluster_id == "b" for one in backups):
         records = [record("a", "restore", hour(10), parent="b")]
     return with_hosts(catalog([], backups, records), views, [], loss, hour(12))
@@ -93,30 +93,30 @@ EMPTY = replace(
 )
 CASES = {
     "only the history": ([view(log(2, 10))], [], 10),
-    "of any member": ([view(log(2, 12)), view(log(2, 10)), view()], [], 10),
-    "but not of one that is down": ([view(log(2, 10), runs=0)], [], None),
-    "the log leads on from a backup": ([view(log(2, 10))], [backup(3)], 3),
-    "also if no member runs": ([view(log(2, 10), runs=0)], [backup(3)], 3),
-    "which a member has made": ([view(log(2, 10), scheduled=(1, 4, 6))], [], 4),
-    "not from one before it begins": ([view(log(4, 10))], [backup(3)], 10),
-    "nor from a rescue": ([view(log(2, 10))], [backup(3, purpose="rescue")], 10),
+    "history of any member": ([view(log(2, 12)), view(log(2, 10)), view()], [], 10),
+    "history of a stopped member": ([view(log(2, 10), runs=0)], [], None),
+    "WAL continues from a backup": ([view(log(2, 10))], [backup(3)], 3),
+    "WAL of a stopped member": ([view(log(2, 10), runs=0)], [backup(3)], 3),
+    "scheduled backup": ([view(log(2, 10), scheduled=(1, 4, 6))], [], 4),
+    "backup predates the WAL": ([view(log(4, 10))], [backup(3)], 10),
+    "rescue backup": ([view(log(2, 10))], [backup(3, purpose="rescue")], 10),
     "the log of a new cluster": ([view(EMPTY)], [], 2),
     "a backup has a longer history": ([view(log(2, 10))], [backup(3, 1)], 1),
-    "one after the other": ([view(log(10, 10))], [backup(6, 2), backup(10, 5)], 2),
+    "overlapping histories": ([view(log(10, 10))], [backup(6, 2), backup(10, 5)], 2),
     "there is a gap": ([view(log(10, 10))], [backup(6, 2), backup(10, 7)], 7),
     "from before a restore": (
         [view(log(10, 10), log(2, until=10, id_=0xB))],
         [backup(3, id_="b")],
         3,
     ),
-    "whose old data was dropped": ([view(log(10, 10))], [backup(3, id_="b")], 10),
-    "no host answers": ([], [backup(6, 2)], None),
-    "nobody records times": (
+    "old data deleted after a restore": ([view(log(10, 10))], [backup(3, id_="b")], 10),
+    "no host responds": ([], [backup(6, 2)], None),
+    "no recorded times": (
         [view(replace(log(2), recorded_since=None))],
         [backup(6)],
         None,
     ),
-    "not across the time since a member went down": (
+    "gap after a member stopped": (
         [
             view(log(20, 21)),
             view(replace(log(2), files=(WalFile(3, 70, hour(5)),)), runs=0),
@@ -128,13 +128,13 @@ CASES = {
 
 
 @pytest.mark.parametrize(("views", "backups", "expected"), CASES.values(), ids=CASES)
-def test_how_far_back(views, backups, expected):
+def test_earliest_restore_time_combines_all_sources(views, backups, expected):
     views = dict(enumerate(views))
     begin = earliest_restore_time(look(views, backups), views)
     assert begin == (expected and hour(expected))
 
 
-def test_what_has_lost_writes_is_left_out():
+def test_sources_with_lost_writes_are_excluded():
     loss = HighWaterMark(0xA, 60, "", behind_since=hour(8), fell_to=20)
     before, lost, later = [
         backup(taken, revision=revision)
@@ -144,13 +144,13 @@ def test_what_has_lost_writes_is_left_out():
     (timeline,) = look(views, [before, lost, later], loss).followed
     assert timeline.backups == [before, later]
     assert [one.aside for _, one in timeline.wals] == [""]
-    # it may have had other writes than those that the cluster has gone on with
+    # The excluded backup may contain writes that diverge from the cluster's.
     assert backup_after(Coverage(timeline, NO_DAMAGE), 5) == later
     assert earliest_restore_time(look(views, [lost], loss), views) == hour(10)
 
 
 def after_a_restore():
-    """At 10:00, and a host that was off has the old data."""
+    """Return a catalog after a restore at 10:00 that one offline host missed."""
     records = [("b", "\n".join(line(9 + n / 60, 500 + n) for n in range(59)))]
     views = {
         "a": view(
@@ -166,24 +166,24 @@ def after_a_restore():
     ("wanted", "id_", "revision"),
     [
         (AtRevision(41), "b", 41),
-        (AtRevision(560), "b", 560),  # only the log has it
+        (AtRevision(560), "b", 560),  # only in the WAL
         (AtRevision(RAISED + 3), "a", RAISED + 3),
         (AtTime(hour(9.5)), "b", 530),
         (AtTime(hour(9.99)), "b", 558),
         (AtTime(hour(10.02)), "a", RAISED),
     ],
 )
-def test_the_history_that_has_a_moment(wanted, id_, revision):
+def test_target_resolves_to_the_timeline_that_contains_it(wanted, id_, revision):
     made = plan(after_a_restore(), wanted)
     assert (made.timeline.id, made.end.revision) == (id_, revision)
 
 
-def test_a_revision_that_is_still_to_come():
+def test_future_revision_is_refused():
     with pytest.raises(Refused, match=r"to 2026-12-2\d .*\)$"):
         plan(after_a_restore(), AtRevision(2 * RAISED))
 
 
-def test_a_cluster_that_was_built_anew_has_its_own_low_revisions():
+def test_redeployed_cluster_has_its_own_low_revisions():
     def timeline_of(revision, *causes):
         records = [record("a", cause, hour(10), parent="b") for cause in causes]
         backups = [backup(3, id_="b", revision=40)]
@@ -197,8 +197,8 @@ def test_a_cluster_that_was_built_anew_has_its_own_low_revisions():
     assert [target.timeline for target in why.value.alternatives] == ["b", "a"]
 
 
-def test_the_first_backup_after_a_revision():
-    """Or a later one that still has it in its history."""
+def test_backup_after_returns_the_first_that_includes_the_revision():
+    """A later backup also qualifies if its history still includes the revision."""
     first, second, rescue = backups = [
         backup(1, revision=100),
         backup(2, revision=200),
@@ -212,8 +212,8 @@ def test_the_first_backup_after_a_revision():
     assert after == [first, second, rescue, second, None]
 
 
-def test_a_replay_begins_with_nothing_from_after_the_moment():
-    """Somebody may have added a user between two backups with the same revision."""
+def test_replay_never_starts_from_a_backup_after_the_target():
+    """A user may have been added between two backups with the same revision."""
     old, early, late, _, _ = backups = [
         backup(1, revision=5),
         backup(2, revision=7),
@@ -228,14 +228,12 @@ def test_a_replay_begins_with_nothing_from_after_the_moment():
 
 
 @pytest.mark.parametrize(("hours", "revision"), [(5.1, 50), (5, 40)])
-def test_of_later_bundles_a_replaced_timeline_has_only_that_of_its_last_hour(
-    hours, revision
-):
+def test_replaced_timeline_keeps_only_the_bundle_of_its_last_hour(hours, revision):
     files = [*ARCHIVE, file(41, 50, hours, kind="tar"), file(51, 60, 2, kind="tar")]
     assert Timeline(ID, BACKUPS, files).until(ago(5.5)).stored_revision == revision
 
 
-def test_a_timeline_that_ran_beside_the_chosen_one_does_not_take_its_past():
+def test_newly_chosen_timeline_does_not_claim_earlier_times():
     times = [f"{ago(hours).isoformat()} 3" for hours in (8.5, 6, 2, 1)]
     beside = base(3, 1, cluster_id="c2", times=times)
     records = [record("c2", "deploy", ago(8.5)), record("c2", "backup", ago(1))]
@@ -248,12 +246,12 @@ def test_a_timeline_that_ran_beside_the_chosen_one_does_not_take_its_past():
     ("marks", "later"),
     [
         ([], base(35, 1, stored_revision=40)),
-        ([], base(38, 1, revision=35)),  # two entries cannot make five revisions
+        ([], base(38, 1, revision=35)),  # two entries cannot add five revisions
         ([], base(9, 1)),  # no WAL connects it, so its date counts
         ([file(41, 40, 6, kind="stop", size=0)], base(45, 1)),
     ],
 )
-def test_the_archive_is_never_mixed_with_what_came_after_a_rollback(marks, later):
+def test_archive_is_never_mixed_with_backups_after_a_rollback(marks, later):
     store = catalog([*ARCHIVE, *marks], [*BACKUPS, later])
     assert store.timeline(ID).backups == [*BACKUPS]
     seen = with_hosts(store, {"a": view(runs=0xC1)}, [], None, ago(0)).timeline(ID)
@@ -261,8 +259,11 @@ def test_the_archive_is_never_mixed_with_what_came_after_a_rollback(marks, later
 
 
 def chosen_again(*files, cause="backup", id_=ID):
-    """c2 was restored elsewhere at 7.5 hours ago, and 5 hours ago c1 has got its place
-    back, or a restore has gone on from it."""
+    """Return a catalog in which c1 is chosen again after a restore elsewhere.
+
+    c2 was restored 7.5 hours ago. Five hours ago, c1 was either chosen again or used as
+    the source of another restore.
+    """
     other = base(RAISED, 7.4, cluster_id="c2")
     records = [
         record("c2", "restore", ago(7.5), parent=ID, addresses=(THERE,)),
@@ -292,22 +293,22 @@ def test_a_timeline_that_is_chosen_again_owns_the_time_in_between():
     ],
     ids=["a gap", "not caught up", "begun later", "the beginning has expired"],
 )
-def test_but_only_if_its_wal_has_no_gap(files, expected):
+def test_rechosen_timeline_owns_the_interval_only_without_a_wal_gap(files, expected):
     assert owners(chosen_again(*files)) == expected
 
 
 @pytest.mark.parametrize(("hours", "expected"), [(8, [ID]), (7, [ID, "c2", ID])])
-def test_that_wal_may_be_on_a_host(hours, expected):
+def test_wal_of_a_rechosen_timeline_may_be_on_a_host(hours, expected):
     assert owners(on_hosts(chosen_again(), wals=wal_from(5, hours))) == expected
 
 
-def test_a_restore_of_what_has_gone_on_beside_a_rehearsal_chooses_it_again():
+def test_restoring_a_timeline_that_outlived_a_rehearsal_rechooses_it():
     store = chosen_again(*ARCHIVE, cause="restore", id_="c3")
     assert owners(store) == [ID, "c3"]
     assert plan(store, AtTime(ago(6))).end.revision == 40
 
 
-def test_a_restore_of_an_older_timeline_leaves_the_time_in_between_alone():
+def test_restoring_an_older_timeline_does_not_claim_the_interval():
     records = [
         record(id_, "restore", ago(hours), parent=ID)
         for id_, hours in (("c2", 5), ("c3", 2))

@@ -1,4 +1,4 @@
-"""What a restore says of the stored writes and backups that it does not use."""
+"""What a restore reports about stored writes and backups that it does not use."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_later_writes_are_counted():
         (BACKUPS, OTHER_BACKUPS_HINT),
     ],
 )
-def test_only_a_command_that_works_is_named(files, way):
+def test_only_a_working_command_is_suggested(files, way):
     (text,) = left_out(catalog(ARCHIVE, BACKUPS), ID, 10, damaged(*files))
     assert text.endswith(f"; not all of them can be restored; {way}")
 
@@ -67,31 +67,31 @@ def test_dates_in_the_wrong_order_put_no_write_out_of_reach():
     )
 
 
-def test_going_back_before_a_restore_leaves_out_all_that_came_after_it():
+def test_restore_to_an_old_timeline_omits_writes_of_the_new_one():
     store = catalog(ARCHIVE, [*BACKUPS, FIRST, LAST], [RESTORE])
     assert left_out(store, ID, 40) == [f"7 stored writes from timeline c2; {OF_C2}"]
     assert left_out(store, "c2", END) == []
 
 
-def test_also_if_retention_has_left_only_one_backup_of_that():
+def test_all_writes_are_omitted_if_a_timeline_has_only_one_backup():
     store = catalog(ARCHIVE, [*BACKUPS, LAST], [RESTORE])
     assert left_out(store, ID, 40) == [f"all stored writes from timeline c2; {OF_C2}"]
 
 
 @pytest.mark.parametrize("kind", ["gz", "tar"])
-def test_writes_of_old_hosts_that_came_back(kind):
+def test_writes_from_returning_old_hosts_are_reported_as_omitted(kind):
     store = catalog([*ARCHIVE, file(41, 43, 2, kind=kind)], [NEW, FIRST], [RESTORE])
     assert left_out(store, "c2", END) == [f"3 stored writes from timeline c1; {LATEST}"]
 
 
 @pytest.mark.parametrize("backups", [[], [base(1, 1, cluster_id="c2")]])
-def test_a_cluster_that_nobody_chose_has_none_of_the_stored_writes(backups):
+def test_unchosen_cluster_omits_all_stored_writes(backups):
     store = catalog(ARCHIVE, [NEW, *backups], [record("c2", "deploy", ago(2))])
     assert left_out(store, "c2", 1) == [f"39 stored writes from timeline c1; {LATEST}"]
     assert left_out(store, ID, 40) == []
 
 
-def test_a_snapshot_of_unknown_origin_may_lack_any_write():
+def test_snapshot_of_unknown_origin_may_be_missing_any_write():
     (text,) = left_out(catalog(ARCHIVE, BACKUPS), "unknown", 50)
     assert text.startswith(
         "this may be missing writes from timeline c1 (stored up to revision 40"
@@ -115,7 +115,7 @@ def test_a_snapshot_of_unknown_origin_may_lack_any_write():
         (base(50, -1), "is dated in the future; check the clocks"),
     ],
 )
-def test_why_a_newer_backup_is_not_the_latest(backup, words):
+def test_warning_explains_why_a_newer_backup_is_skipped(backup, words):
     others = [
         base(50, 1, cluster="test"),
         base(30, 2, purpose="rescue", cluster_id="c3"),
@@ -130,16 +130,14 @@ def test_why_a_newer_backup_is_not_the_latest(backup, words):
     ("hours", "command"),
     [(5.1, "prod-20261122T145400Z-r45-rescue"), (6.1, "latest --timeline=c1")],
 )
-def test_a_restore_is_undone_by_its_own_rescue_or_else_by_the_old_timeline(
-    hours, command
-):
+def test_undo_uses_the_rescue_backup_or_else_the_old_timeline(hours, command):
     rescue = base(45, hours, purpose="rescue")
     store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
     assert undo_command(store, "c2") == f"`inv restore {command}`"
     assert undo_command(store, ID) == ""
 
 
-def test_a_restore_under_a_clock_that_is_behind_has_left_nothing_out():
+def test_restore_under_a_slow_clock_reports_no_omitted_writes():
     fork = record("c2", "restore", ago(8), parent=ID, fork_revision=40)
     store = catalog(
         ARCHIVE, [*BACKUPS, base(MIN_BUMPED_REVISION, 8, cluster_id="c2")], [fork]
@@ -147,7 +145,7 @@ def test_a_restore_under_a_clock_that_is_behind_has_left_nothing_out():
     assert left_out(store, "c2", END) == []
 
 
-def test_a_rescue_that_the_store_has_not_taken_undoes_the_restore() -> None:
+def test_undo_can_use_a_rescue_backup_outside_the_store() -> None:
     restore = record("c2", "restore", NOW - HOUR, parent=ID)
     store = catalog([], [base(10, 5)], [restore])
     here = {"/my folder/a.db": base(20, 1.1, purpose="rescue")}

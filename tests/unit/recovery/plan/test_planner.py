@@ -1,4 +1,4 @@
-"""Examples of plans, and the words of each refusal."""
+"""Example plans, and the wording of each refusal."""
 
 from __future__ import annotations
 
@@ -68,12 +68,12 @@ def words(why: PlanRefused) -> tuple[str, str, str]:
 
 
 class TestLatest:
-    def test_it_replays_the_archive_from_the_newest_backup(self):
+    def test_replays_the_archive_from_the_newest_backup(self):
         store = catalog(ARCHIVE, BACKUPS)
         end = RecoveryPoint(40, ago(6), 40, is_end=True)
         assert plan(store, Latest()) == Plan(store.timeline(ID), end, NEW, [TO_40])
 
-    def test_or_from_an_older_one_if_that_is_damaged(self):
+    def test_older_backup_is_used_if_the_newest_is_damaged(self):
         made = plan(catalog(ARCHIVE, BACKUPS), Latest(), damaged(NEW))
         assert (made.base, made.segments, made.end.revision) == (OLD, [*ARCHIVE], 40)
 
@@ -84,11 +84,11 @@ class TestLatest:
         assert (made.base, made.replays, made.end.time) == (newest, False, ago(1))
         assert "omits 10 later" in refusal(store, Latest(), damaged(newest)).message
 
-    def test_an_older_backup_with_the_same_keys_will_do(self):
+    def test_older_backup_with_the_same_keys_is_sufficient(self):
         newest = base(32, 1, revision=30)
         assert plan(catalog([], [NEW, newest]), Latest(), damaged(newest)).base == NEW
 
-    def test_it_never_stops_silently_at_a_gap(self):
+    def test_gap_in_the_archive_is_refused(self):
         why = refusal(catalog([TO_20, TO_40], [OLD]), Latest())
         assert words(why) == (
             "stored-log-broken",
@@ -98,33 +98,33 @@ class TestLatest:
         )
         assert why.alternatives == [AtRevision(20)]
 
-    def test_nor_before_entries_that_change_no_key(self):
+    def test_damaged_entries_that_change_no_key_are_refused(self):
         users = replace(TO_40, end=replace(TO_40.end, revision=30))
         why = refusal(catalog([users], [NEW]), Latest(), damaged(users))
         assert why.alternatives == [AtRevision(30)]
 
-    def test_a_damaged_segment_without_entries_costs_nothing(self):
+    def test_damaged_empty_segment_is_skipped(self):
         quiet = file(41, 40, 1)
         made = plan(catalog([TO_40, quiet], [NEW]), Latest(), damaged(quiet))
         assert made.end.time == ago(6)
 
-    def test_all_backups_are_damaged(self):
+    def test_refused_if_all_backups_are_damaged(self):
         why = refusal(catalog(ARCHIVE, BACKUPS), Latest(), damaged(OLD, NEW))
         hint = f"{SAFE_AGAIN}; {OTHER_BACKUPS_HINT}"
         assert words(why) == ("stored-log-broken", "damage 1; damage 2", hint)
 
-    def test_the_name_of_an_unreadable_manifest_tells_what_is_missing(self):
+    def test_name_of_an_unreadable_manifest_reveals_missing_writes(self):
         def store(backup):
             unreadable = ["a record: is bad", f"{backup.document}: is bad"]
             return catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
 
         assert "omits 1 later write " in refusal(store(base(41, 7)), Latest()).message
         assert plan(store(base(40, 6)), Latest()).end.revision == 40
-        # These may be of another timeline.
+        # These backups may belong to another timeline.
         assert plan(store(base(41, 8)), Latest()).end.revision == 40
         assert plan(store(base(41, 7)), Latest(ID)).end.revision == 40
 
-    def test_dates_may_contradict_revisions_only_as_far_as_clocks_differ(self):
+    def test_dates_may_contradict_revisions_only_within_the_clock_skew(self):
         close = base(20, 0, taken=NEW.taken + CLOCK_SKEW)
         assert plan(catalog([], [NEW, close]), Latest()).base == NEW
         late = base(20, 6)
@@ -142,7 +142,9 @@ class TestLatest:
 
     @pytest.mark.parametrize("hours", [-1, 1, 6.5])
     @pytest.mark.parametrize(("files", "stored"), [(ARCHIVE, None), ([TO_40], 19)])
-    def test_the_wal_or_the_store_itself_tells_the_order(self, hours, files, stored):
+    def test_wal_or_stored_revision_determines_the_backup_order(
+        self, hours, files, stored
+    ):
         ahead = base(20, hours, stored_revision=stored)
         made = plan(catalog(files, [NEW, ahead]), Latest())
         assert (made.base, made.end.revision) == (NEW, 40)
@@ -153,7 +155,7 @@ class TestLatest:
         assert plan(catalog([TO_40], [ahead]), Latest()).base == ahead
         assert plan(catalog([TO_40], [NEW, base(35, 6)]), Latest()).base.entry == 35
 
-    def test_a_backup_dated_ahead_hides_no_change_of_users(self):
+    def test_backup_dated_in_the_future_hides_no_user_changes(self):
         users = replace(TO_40, end=replace(TO_40.end, revision=30))
         made = plan(catalog([users], [base(30, 1)]), Latest())
         assert (made.replays, made.end.entry) == (True, 40)
@@ -188,7 +190,7 @@ class TestLatest:
             ),
         ],
     )
-    def test_there_is_no_backup(self, backups, more, hint):
+    def test_refusal_without_a_backup_has_a_specific_hint(self, backups, more, hint):
         why = refusal(catalog([], backups), Latest())
         assert words(why) == (
             "no-backup",
@@ -198,7 +200,7 @@ class TestLatest:
 
 
 def forked(revision: int, *backups, entry: int = 0, **listed):
-    """Timeline c2 has begun five hours ago with this revision of c1."""
+    """Return a store in which c2 forked from c1 at ``revision`` five hours ago."""
     fork = record(
         "c2", "restore", ago(5), parent=ID, fork_revision=revision, fork_entry=entry
     )
@@ -206,17 +208,17 @@ def forked(revision: int, *backups, entry: int = 0, **listed):
 
 
 class TestAfterARestore:
-    def test_until_its_first_backup_latest_is_the_fork(self):
+    def test_latest_is_the_fork_until_the_first_backup(self):
         made = plan(forked(25), Latest())
         assert (made.base, made.end) == (OLD, RecoveryPoint(25, ago(5)))
 
-    def test_if_the_store_does_not_reach_the_fork_it_names_what_there_is(self):
+    def test_unreachable_fork_is_refused_with_an_alternative(self):
         why = refusal(forked(45, base(None, 5.5, revision=42)), Latest())
         assert "omits 3 later writes" in why.message
         assert why.alternatives == [AtRevision(42, timeline=ID)]
         assert refusal(forked(5), Latest()).alternatives == ()
 
-    def test_the_rescue_of_a_restore_is_not_what_it_began_with(self):
+    def test_rescue_backup_is_not_used_as_the_base_of_the_fork(self):
         assert (
             plan(
                 forked(30, base(35, 5.5, revision=30, purpose="rescue")), Latest()
@@ -232,12 +234,12 @@ class TestAfterARestore:
         )
         assert plan(store, Latest(), damaged(NEW)).base == OLD
 
-    def test_unless_users_have_changed_after_that_backup(self):
+    def test_backup_at_the_fork_is_replayed_if_users_changed_later(self):
         assert not plan(forked(30, entry=NEW.entry), Latest()).replays
         made = plan(forked(30, entry=NEW.entry + 1), Latest())
         assert (made.base, made.replays, made.end.entry) == (NEW, True, NEW.entry + 1)
 
-    def test_but_not_one_of_old_hosts_that_came_back(self):
+    def test_later_backup_of_returning_old_hosts_is_not_used(self):
         assert plan(forked(40, base(40, 1)), Latest()).base == NEW
 
     def test_the_fork_does_not_stand_in_for_a_damaged_backup(self):
@@ -270,7 +272,7 @@ class TestAfterARestore:
         for target in (Latest(ID), AtRevision(50, timeline=ID)):
             assert plan(store, target).base == base(50, 1)
 
-    def test_an_unknown_timeline(self):
+    def test_unknown_timeline_is_refused(self):
         assert words(refusal(forked(25), Latest("c3"))) == (
             "no-such-timeline",
             "prod has no timeline 'c3'",
@@ -284,7 +286,7 @@ class TestRevisionsAndTimes:
         ("revision", "first", "segments", "later"),
         [(10, OLD, ARCHIVE, OLD), (29, OLD, ARCHIVE, NEW), (40, NEW, [TO_40], None)],
     )
-    def test_from_the_backup_before_to_the_one_after(
+    def test_plan_uses_the_backups_before_and_after_the_revision(
         self, revision, first, segments, later
     ):
         store = catalog(ARCHIVE, BACKUPS)
@@ -292,12 +294,12 @@ class TestRevisionsAndTimes:
         expected = Plan(store.timeline(ID), end, first, [*segments], later=later)
         assert plan(store, AtRevision(revision)) == expected
 
-    def test_a_damaged_backup_is_not_needed_to_compare_with(self):
+    def test_damaged_later_backup_is_not_required_for_comparison(self):
         made = plan(catalog(ARCHIVE, BACKUPS), AtRevision(25), damaged(NEW))
         assert (made.base, made.later) == (OLD, None)
 
     @pytest.mark.parametrize(("hours", "revision"), [(9, 10), (7.99, 20), (7.98, 30)])
-    def test_both_ends_of_the_window_are_in_it(self, hours, revision):
+    def test_window_includes_both_ends(self, hours, revision):
         store = catalog([TO_20, file(21, 30, 7.98)], [OLD])
         assert plan(store, AtTime(ago(hours))).end.revision == revision
 
@@ -308,19 +310,19 @@ class TestRevisionsAndTimes:
 
     @pytest.mark.parametrize("target", [AtRevision(1), AtTime(ago(7.01))])
     @pytest.mark.parametrize("compacted", [None, 1])
-    def test_without_wal_the_history_of_a_backup_has_the_keys(self, target, compacted):
+    def test_backup_history_provides_the_keys_without_a_wal(self, target, compacted):
         times = [f"{ago(7.02).isoformat()} 1"]
         backup = base(30, 7, compact_revision=compacted, times=times)
         made = plan(catalog([], [backup]), target)
         assert (made.timeline.id, made.end.revision, made.later) == (ID, 1, backup)
         assert made.no_wal.kind == "no-earlier-backup"
 
-    def test_or_that_of_a_running_member(self):
+    def test_running_member_provides_the_keys_without_a_wal(self):
         store = on_hosts(catalog([], BACKUPS), running=running_at(50))
         made = plan(store, AtRevision(45))
         assert (made.later, made.no_wal.kind) == (None, "log-does-not-reach")
 
-    def test_a_backup_from_before_a_rollback_is_not_compared_with(self):
+    def test_backup_from_before_a_rollback_is_not_used_for_comparison(self):
         timeline = Timeline(ID, BACKUPS, rolled_back=NEW.taken)
         assert backup_after(Coverage(timeline, NO_DAMAGE), 5) == NEW
 
@@ -335,7 +337,7 @@ class TestRevisionsAndTimes:
             " revision 5: a gap"
         )
 
-    def test_a_revision_in_a_gap(self):
+    def test_revision_in_a_gap_is_refused(self):
         why = refusal(catalog(ARCHIVE, BACKUPS), AtRevision(25), damaged(TO_30, TO_40))
         assert words(why) == (
             "log-does-not-reach",
@@ -345,7 +347,7 @@ class TestRevisionsAndTimes:
             " --revision=20 and --revision=30",
         )
 
-    def test_a_revision_before_all_backups(self):
+    def test_revision_before_all_backups_is_refused(self):
         assert words(refusal(catalog(ARCHIVE, BACKUPS), AtRevision(5))) == (
             "no-earlier-backup",
             "no usable backup predates revision 5, and no WAL goes back to the"
@@ -354,14 +356,14 @@ class TestRevisionsAndTimes:
             " --revision=10",
         )
 
-    def test_a_revision_after_all_backups(self):
+    def test_revision_after_all_backups_is_refused(self):
         why = refusal(catalog([], BACKUPS), AtRevision(31))
         assert (why.kind, why.alternatives) == (
             "revision-not-in-history",
             [AtRevision(30)],
         )
 
-    def test_a_silent_host_is_not_said_to_have_nothing(self):
+    def test_refusal_mentions_unresponsive_hosts(self):
         store = replace(catalog(), unresponsive=["a", "b"])
         maybe = "the WAL may be on a, b, which did not respond"
         assert words(refusal(store, AtRevision(5))) == (
@@ -379,13 +381,13 @@ class TestRevisionsAndTimes:
 
 
 def in_doubt(*files):
-    """A store without records, in which c2 has run beside c1 for an hour."""
+    """Return a store without records in which c2 ran alongside c1 for an hour."""
     other = [base(15, 8, cluster_id="c2"), base(25, 7, cluster_id="c2")]
     return catalog([*ARCHIVE, *files], [*BACKUPS, *other])
 
 
 class TestInDoubt:
-    def test_both_timelines_are_named(self):
+    def test_refusal_names_both_timelines(self):
         assert words(refusal(in_doubt(), AtRevision(25))) == (
             "timeline-unknown",
             "cannot determine which timeline you mean: c2 (stored up to revision 25"
@@ -395,7 +397,7 @@ class TestInDoubt:
         )
 
     @pytest.mark.parametrize("target", [AtRevision(40), AtTime(ago(9)), AtTime(ago(6))])
-    def test_what_only_one_of_them_spans_is_not_in_doubt(self, target):
+    def test_target_on_only_one_timeline_is_unambiguous(self, target):
         assert plan(in_doubt(), target).timeline.id == ID
 
     @pytest.mark.parametrize("target", [AtRevision(20), AtTime(ago(8))])
@@ -403,7 +405,7 @@ class TestInDoubt:
         why = refusal(in_doubt(), target)
         assert why.alternatives == [replace(target, timeline=ID)]
 
-    def test_only_commands_that_work_are_named(self):
+    def test_only_working_commands_are_suggested(self):
         store = in_doubt()
         ways = refusal(store, Latest(), damaged(TO_40)).alternatives
         assert ways == [AtRevision(30, timeline=ID), Latest("c2")]
@@ -412,11 +414,11 @@ class TestInDoubt:
             == OTHER_BACKUPS_HINT
         )
 
-    def test_backups_without_an_id(self):
+    def test_timeline_without_an_id_is_not_offered_as_an_alternative(self):
         store = catalog([], [base(5, 9, cluster_id=""), NEW])
         assert refusal(store, Latest()).alternatives == [Latest(ID)]
 
-    def test_a_cluster_that_nobody_chose_is_used_only_if_it_is_named(self):
+    def test_unchosen_cluster_is_used_only_if_specified(self):
         store = on_hosts(catalog([], BACKUPS), "c2", running=running_at(90))
         why = refusal(store, AtRevision(80))
         assert why.message.endswith(" or c2 (without a backup)")
@@ -444,13 +446,13 @@ class TestOtherTargets:
         assert (made.base, made.end) == (first, RecoveryPoint(40))
 
     @pytest.mark.parametrize(("files", "before"), [([TO_40], 30), ([], END)])
-    def test_but_not_from_a_backup_that_adds_none(self, files, before):
+    def test_changes_are_not_read_from_a_backup_that_adds_none(self, files, before):
         target = ChangesSince(Timeline(ID, BACKUPS, files), 5, before, END)
         assert (
             "predates the end of the timeline, " in refusal(catalog(), target).message
         )
 
-    def test_the_end_of_the_wal(self):
+    def test_end_of_wal_is_replayed_from_the_newest_usable_backup(self):
         target = EndOfWal(Timeline(ID, BACKUPS, ARCHIVE))
         made = plan(catalog(), target)
         assert (made.base, made.end) == (NEW, RecoveryPoint(END))
@@ -468,13 +470,13 @@ def test_an_empty_store_has_a_timeline_without_an_id():
 
 
 @pytest.mark.parametrize("target", [Latest(), AtRevision(5)])
-def test_a_missing_folder_is_not_an_empty_store(target):
+def test_missing_directory_is_not_an_empty_store(target):
     store = replace(catalog(), listing=replace(catalog().listing, is_missing=True))
     message = "store: the directory does not exist"
     assert words(refusal(store, target)) == ("no-backup", message, MISSING_STORE_HINT)
 
 
-def test_no_flag_can_name_another_timeline_without_an_id():
+def test_hint_suggests_no_flag_for_a_timeline_without_an_id():
     records = [record("c2", "restore", ago(5))]
     assert (
         refusal(catalog([], [base(5, 9, cluster_id="")], records), Latest()).hint
@@ -482,7 +484,7 @@ def test_no_flag_can_name_another_timeline_without_an_id():
     )
 
 
-def test_a_plan_or_none():
+def test_plan_or_none_returns_none_instead_of_refusing():
     store = catalog(ARCHIVE, BACKUPS)
     assert plan_or_none(store, Latest(), NO_DAMAGE) == plan(store, Latest())
     assert plan_or_none(store, Latest(), damaged(TO_40)) is None

@@ -1,4 +1,4 @@
-"""What holds for every plan, whatever has happened to the cluster and its store."""
+"""Properties of every plan, for any history of the cluster and its store."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.unit.stored_log import THERE
 
 
 def targets(world: World) -> list:
-    """`latest`, and some times and revisions of every cluster."""
+    """Return `latest`, and some times and revisions of every cluster."""
     times = [AtTime(file.end.time) for file in world.segments[::2]]
     revisions = [AtRevision(one.revision) for one in world.clusters.values()]
     return [Latest(), *times, *revisions]
@@ -47,7 +47,7 @@ def choices(world: World, wanted: list, **directory) -> list:
 
 
 @given(worlds)
-def test_a_plan_gives_the_keys_that_the_cluster_had(world):
+def test_plan_reproduces_the_keys_that_the_cluster_had(world):
     for one in results(world, targets(world)):
         if isinstance(one, Plan):
             expected = world.clusters[one.timeline.id].keys_at(one.end.revision)
@@ -55,7 +55,7 @@ def test_a_plan_gives_the_keys_that_the_cluster_had(world):
 
 
 @given(worlds)
-def test_latest_goes_as_far_as_any_backup_leads_and_reports_the_rest(world):
+def test_latest_reaches_as_far_as_possible_and_reports_the_rest(world):
     (latest,) = results(world, [Latest()])
     id_ = world.chosen.id
     stored = max(
@@ -75,13 +75,13 @@ def test_latest_goes_as_far_as_any_backup_leads_and_reports_the_rest(world):
 
 
 @given(worlds)
-def test_the_folder_does_not_matter(world):
+def test_plans_do_not_depend_on_the_project_directory(world):
     wanted = targets(world)
     assert choices(world, wanted) == choices(world, wanted, address=THERE)
 
 
 def stores_more(world: World) -> list:
-    """Returns targets that only the new files have."""
+    """Store more files, and return targets that only those files cover."""
     world.archive(1)
     world.back_up(0)
     world.archive(1)
@@ -97,7 +97,7 @@ def is_without_effect(world: World) -> bool:
 
 
 @given(worlds)
-def test_an_old_cluster_that_comes_back_changes_no_plan(world):
+def test_returning_old_cluster_changes_no_plan(world):
     old = world.chosen
     world.restore(0)
     world.running = old
@@ -105,7 +105,7 @@ def test_an_old_cluster_that_comes_back_changes_no_plan(world):
 
 
 @given(worlds)
-def test_a_rehearsal_never_becomes_latest_if_production_goes_on(world):
+def test_rehearsal_never_becomes_latest_while_production_continues(world):
     production = world.chosen
     world.restore(0)
     rehearsal = world.running
@@ -119,7 +119,7 @@ def test_a_rehearsal_never_becomes_latest_if_production_goes_on(world):
 
 @given(worlds, st.integers(0, 30), st.integers(-3600, 3600))
 def test_one_wrong_clock_changes_neither_latest_nor_status(world, number, seconds):
-    """The archive leads through all backups of the chosen timeline."""
+    """The archive covers all backups of the chosen timeline."""
     world.restore(0)
     for step in range(3):
         world.archive(number + step)
@@ -156,7 +156,7 @@ def test_status_has_a_reason_whenever_latest_has_no_plan(world, loses_backups):
 
 
 @given(worlds)
-def test_a_timeline_that_nobody_chose_changes_no_plan(world):
+def test_unchosen_timeline_changes_no_plan(world):
     wanted = targets(world)
     before = choices(world, wanted)
     world.deploy(0)
@@ -165,7 +165,7 @@ def test_a_timeline_that_nobody_chose_changes_no_plan(world):
 
 
 @given(worlds)
-def test_each_time_that_status_shows_has_a_plan_and_the_last_is_latest(world):
+def test_every_time_in_the_window_has_a_plan_and_the_last_is_latest(world):
     window = stored_window(world.catalog(), world.damage)
     times = [AtTime(time) for a, z in window for time in (a, a + (z - a) / 2, z)]
     *shown, latest = results(world, [*times, Latest()])
@@ -190,7 +190,7 @@ def test_the_order_of_the_listing_does_not_matter(world, chance):
     assert choices(world, wanted) == before
 
 
-def test_the_work_grows_about_as_the_store_does():
+def test_planning_work_grows_about_linearly_with_the_store():
     def calls(backups: int) -> int:
         world = World()
         for _ in range(backups):
@@ -211,10 +211,8 @@ def test_the_work_grows_about_as_the_store_does():
 
 
 @given(worlds, st.none() | st.integers(1, 20))
-def test_retention_takes_nothing_from_latest_or_from_the_time_that_is_kept(
-    world, steps
-):
-    """Without a time to keep, as on a machine that lacks the setting, all counts."""
+def test_retention_preserves_latest_and_the_retention_period(world, steps):
+    """On a machine without a retention period, all times must stay restorable."""
     world.damaged.clear()
     keep = steps and steps * STEP
     since = world.now - (keep or timedelta(days=2))

@@ -1,4 +1,4 @@
-"""Which revision a time or a number stands for, and what is refused."""
+"""Resolving a time or a revision to a recovery point, and the refusals."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def berlin(monkeypatch):
     ("at", "revision", "message"),
     [
         ("14:31", "5", "are mutually exclusive"),
-        ("", None, "must be a time, not ''"),  # of a script that has set no time
+        ("", None, "must be a time, not ''"),  # from a script with an unset variable
         (None, "", "must be a revision number"),
         ("half past two", None, "must be a time, not 'half past two'"),
         ("14", None, "must be a time"),
@@ -52,7 +52,7 @@ def berlin(monkeypatch):
         (None, "latest", "must be a revision number"),
     ],
 )
-def test_no_time_and_no_revision(at, revision, message, monkeypatch):
+def test_invalid_time_or_revision_is_a_usage_error(at, revision, message, monkeypatch):
     run = Run(Path("config.yaml"), _fleet=Answering({}))
     monkeypatch.setattr(run, "now", lambda: NOW)
     with pytest.raises(UsageError, match=message):
@@ -60,7 +60,7 @@ def test_no_time_and_no_revision(at, revision, message, monkeypatch):
 
 
 def moments(times: str, **more):
-    """What a backup of 14:00 UTC records: ``times`` are MINUTE/REVISION."""
+    """Return the times recorded in a backup of 14:00 UTC, given as MINUTE/REVISION."""
     lines = [f"2026-12-20T13:{time.replace('/', ':00Z ')}" for time in times.split()]
     return from_backup(
         manifest(
@@ -72,8 +72,8 @@ def moments(times: str, **more):
     )
 
 
-# The records; the time asked for; the oldest revision in the history; the result, or a
-# part of the refusal
+# Each case has the records, the requested time, the oldest revision in the history, and
+# either the expected revision or a pattern for the refusal.
 CASES = {
     "between two records": ("30/100 31/110 32/120", "13:31:40", 1, 110),
     "at a record": ("30/100 31/110 32/120", "13:31:00", 1, 110),
@@ -89,16 +89,21 @@ CASES = {
         1,
         "the nearest known is revision 900 at",
     ),
-    "when the backup was begun": ("58/100 59/110", "14:00:00", 1, 110),
-    "when it was begun, and there is no record": ("", "14:00:00", 1, 900),
+    "at the start of the backup": ("58/100 59/110", "14:00:00", 1, 110),
+    "at the start of a backup without records": ("", "14:00:00", 1, 900),
     "a member was down": (
         "30/100 50/110",
         "13:40:00",
         1,
         "revision 100 at .* and revision 110 at",
     ),
-    "right after its last record": ("30/100 50/110", "13:33:00", 1, 100),
-    "it was down, and nothing was written": ("30/100 50/100", "13:40:00", 1, 100),
+    "right after the last record before an outage": (
+        "30/100 50/110",
+        "13:33:00",
+        1,
+        100,
+    ),
+    "an outage without writes": ("30/100 50/100", "13:40:00", 1, 100),
     "compacted": (
         "30/100 31/110 32/120",
         "13:30:30",
@@ -124,7 +129,7 @@ CASES = {
 @pytest.mark.parametrize(
     ("times", "at", "oldest", "expected"), CASES.values(), ids=CASES
 )
-def test_the_revision_at_a_time(times, at, oldest, expected):
+def test_time_resolves_to_a_revision_or_is_refused(times, at, oldest, expected):
     known = moments(times)
     wanted = datetime.fromisoformat(f"2026-12-20T{at}Z")
     if isinstance(expected, int):
@@ -135,12 +140,12 @@ def test_the_revision_at_a_time(times, at, oldest, expected):
     assert "--revision" in refused.value.hint
 
 
-def test_a_snapshot_without_times():
+def test_snapshot_without_times_is_refused():
     with pytest.raises(Refused, match="this snapshot has no recorded times"):
         AtTime(NOW).choose([], 1, 900)
 
 
-def test_a_revision():
+def test_revision_must_be_within_the_history():
     known = moments("30/100 31/110")
     assert AtRevision(105).choose(known, 100, 900).revision == 105
     for outside in (99, 901):
@@ -151,7 +156,7 @@ def test_a_revision():
             AtRevision(outside).choose(known, 100, 900)
 
 
-def test_it_says_how_exact_a_time_is():
+def test_description_states_how_precise_the_time_is():
     known = moments("30/100 31/110")
     wanted = datetime(2026, 12, 20, 13, 30, 53, tzinfo=UTC)
     said = (
@@ -163,11 +168,11 @@ def test_it_says_how_exact_a_time_is():
     assert time_of(901, known) is None
 
 
-def test_older_backups_are_known_times_as_well():
+def test_older_backups_contribute_known_times():
     new = manifest(revision=900, times=[f"{NOW:%FT%TZ} 800"])
     others = [
         manifest(age=timedelta(hours=30), revision=300),
-        # its date comes from another clock
+        # This date comes from a different clock.
         manifest(age=timedelta(hours=30), revision=850),
         manifest(age=timedelta(hours=30), revision=200, cluster_id="b"),
     ]
@@ -175,10 +180,7 @@ def test_older_backups_are_known_times_as_well():
 
 
 def test_records_of_other_backups_fill_a_gap() -> None:
-    """The member that made it was down from 13:31 to 13:50.
-
-    Nobody wrote from 13:40 on.
-    """
+    """The source member was down from 13:31 to 13:50, and writes stopped at 13:40."""
     complete = [
         f"2026-12-20T13:{minute}:20Z {min(minute, 40)}" for minute in range(10, 60)
     ]
@@ -193,7 +195,7 @@ def test_records_of_other_backups_fill_a_gap() -> None:
         [manifest(revision=80, times=complete)],
     )
     assert known == sorted(known, key=lambda moment: moment.time)
-    # only where there is a gap does the clock of the other one count
+    # The other member's clock is used only inside the gap.
     for minute in range(12, 60):
         wanted = datetime(2026, 12, 20, 13, minute, 10, tzinfo=UTC)
         assert AtTime(wanted).choose(known, 1, 90).revision == min(
@@ -201,7 +203,7 @@ def test_records_of_other_backups_fill_a_gap() -> None:
         )
 
 
-def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> None:
+def test_earlier_backup_supplies_a_revision_missed_during_an_outage() -> None:
     taken = datetime(2026, 12, 20, 13, 40, 57, tzinfo=UTC)
     proof = manifest(taken=taken, revision=16, times=["2026-12-20T13:40:01Z 11"])
     times = ["2026-12-20T13:39:01Z 5", "2026-12-20T13:40:01Z 11"]
@@ -214,10 +216,10 @@ def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> No
     )
 
 
-def test_each_backup_fills_what_the_others_lack() -> None:
+def test_records_of_several_backups_complement_each_other() -> None:
     """The backup is from a new member.
 
-    Of two others, each was off for a while, and one backup took long.
+    The two other members were each down for a while, and one of their backups was slow.
     """
     day = datetime(2026, 12, 20, tzinfo=UTC)
     lines = {
@@ -245,10 +247,10 @@ def test_each_backup_fills_what_the_others_lack() -> None:
         )
 
 
-def test_what_was_written_right_after_a_backup_had_begun_is_not_from_before() -> None:
-    """It is in the snapshot.
+def test_writes_just_after_a_backup_starts_are_not_dated_earlier() -> None:
+    """A snapshot can include writes made just after the backup started.
 
-    So the time of a backup counts only if the backup has no records.
+    The backup's own time is therefore used only if it has no records.
     """
     begun = datetime(2026, 12, 20, 14, tzinfo=UTC)
     old = manifest(taken=begun, revision=108, times=["2026-12-20T13:59:30Z 100"])
@@ -265,9 +267,7 @@ def test_what_was_written_right_after_a_backup_had_begun_is_not_from_before() ->
     )
 
 
-def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came() -> (
-    None
-):
+def test_backup_of_a_new_member_includes_earlier_records_of_others() -> None:
     own = ["2026-12-20T13:10:00Z 50", "2026-12-20T13:11:00Z 60"]
     new = manifest(
         revision=70, taken=datetime(2026, 12, 20, 13, 11, 30, tzinfo=UTC), times=own
@@ -285,8 +285,8 @@ def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came()
     assert merge_member_records(new, []) == tuple(own)
 
 
-def test_what_members_have_recorded_together():
-    """One was down for some minutes, and another came later."""
+def test_records_of_several_members_are_merged():
+    """One member was down for a few minutes, and another joined later."""
     lines = [f"2026-12-20T13:{minute}:00Z {minute}" for minute in range(10, 20)]
     known = from_member_records(
         ["\n".join([*lines[:2], *lines[6:]]), "\n".join(lines[3:]), ""]
@@ -294,7 +294,7 @@ def test_what_members_have_recorded_together():
     assert [moment.revision for moment in known] == [10, 11, *range(13, 20)]
 
 
-def test_a_record_may_tell_the_entry_of_the_log():
+def test_record_may_include_the_wal_entry():
     known = from_member_records(
         ["2026-12-20T13:10:00Z 5 70\n2026-12-20T13:11:00Z 5 72"]
     )

@@ -1,4 +1,4 @@
-"""Which timeline is the chosen one: by the records, and in stores without them."""
+"""Which timeline is chosen, in stores with and without timeline records."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ REVISIONS = {"data": 36, "empty": 1, "restored": MIN_BUMPED_REVISION, "rescue": 
 
 
 def store(events: str, place: str = "", id_: str = ""):
-    """Each word is an hour, such as 'a:data@there' for a backup of timeline a at other
-    addresses, or 'b:restore<a' for the record of a restore."""
+    """Return a catalog built from ``events``, one per word and one hour apart.
+
+    For example, 'a:data@there' is a backup of timeline a at other addresses, and
+    'b:restore<a' records that b was restored from a.
+    """
     backups = []
     records = []
     for age, word in enumerate(reversed(events.split()), 1):
@@ -37,21 +40,22 @@ def store(events: str, place: str = "", id_: str = ""):
     return catalog([], backups, records, address=PLACES[place], ids=[id_])
 
 
-# What has happened; where the members are now; the chosen timelines
+# Each case has the events, the members' current location, and the chosen timelines.
+# "old:" marks a store without timeline records.
 CASES = {
     "nothing": ("", "", ""),
     "a first deploy": ("a:deploy a:data", "", "a"),
-    "another one, before any backup": ("a:deploy b:deploy b:data", "", "b"),
-    "or any write": ("a:deploy a:empty b:deploy", "", "b"),
+    "redeployed before any backup": ("a:deploy b:deploy b:data", "", "b"),
+    "redeployed before any write": ("a:deploy a:empty b:deploy", "", "b"),
     "an empty cluster": ("a:data b:deploy b:data", "", "a"),
-    "on other addresses": ("a:data b:deploy@new b:data@new", "new", "a"),
-    "which the operator chooses": ("a:data b:deploy b:empty b:backup", "", "b"),
+    "redeployed at other addresses": ("a:data b:deploy@new b:data@new", "new", "a"),
+    "an empty cluster is chosen": ("a:data b:deploy b:empty b:backup", "", "b"),
     "a restore": ("a:data b:restore<a b:restored", "", "b"),
     "old hosts come back": ("a:data b:recover<a b:restored a:data", "", "b"),
-    "and are chosen": ("a:data b:recover<a b:restored a:data a:backup", "", "a"),
+    "old hosts are chosen": ("a:data b:recover<a b:restored a:data a:backup", "", "a"),
     "restored elsewhere": ("a:data b:restore<a@there b:restored@there", "", "b"),
     "a rehearsal": ("a:data b:restore<a@there b:restored@there a:data", "", "a b"),
-    "and the real one": (
+    "a real restore after a rehearsal": (
         "a:data b:restore<a@there b:restored@there a:data c:restore<a",
         "",
         "c",
@@ -59,7 +63,7 @@ CASES = {
     "restored by an earlier release": ("a:data a:backup b:restored", "", "b"),
     "deployed by an earlier release": ("a:data a:backup b:data", "", "a"),
     "a record cannot be read": ("a:data b:unreadable b:data", "", "a b"),
-    "but a later one can": ("a:data b:unreadable b:data b:backup", "", "b"),
+    "a later record is readable": ("a:data b:unreadable b:data b:backup", "", "b"),
     "old: restored twice": ("a:data b:restored c:restored", "", "c"),
     "old: by etcd 3.4": ("a:data a:rescue b:data", "", "b"),
     "old: long after a rescue": ("a:rescue a:data b:data", "", "a b"),
@@ -67,24 +71,24 @@ CASES = {
     "old: an empty cluster": ("a:data b:empty", "", "a"),
     "old: an empty one elsewhere": ("a:data b:empty@new", "new", "a"),
     "old: a new one with some writes": ("a:data b:data", "", "a b"),
-    "old: and at new addresses": ("a:data b:data@new", "new", "a b"),
-    "old: unless the first goes on": ("a:data b:data@new a:data", "new", "b"),
-    "old: or was empty": ("a:empty b:data@new", "new", "b"),
-    "old: or it is chosen": ("a:data b:data@new b:backup@new", "new", "b"),
-    "old: or restored": ("a:data b:data@new c:restored@new", "new", "c"),
+    "old: new cluster at new addresses": ("a:data b:data@new", "new", "a b"),
+    "old: the first cluster continues": ("a:data b:data@new a:data", "new", "b"),
+    "old: the first cluster was empty": ("a:empty b:data@new", "new", "b"),
+    "old: the new cluster is chosen": ("a:data b:data@new b:backup@new", "new", "b"),
+    "old: restored at new addresses": ("a:data b:data@new c:restored@new", "new", "c"),
     "old: undone, or old hosts came back": ("a:data b:restored a:data", "", "a b"),
-    "old: and restored again": ("a:data b:restored a:data c:restored", "", "c"),
+    "old: restored again": ("a:data b:restored a:data c:restored", "", "c"),
     "old: it has moved": ("a:data a:data@there b:restored@there", "", "b"),
     "two without writes": ("a:empty b:empty@there", "", "a"),
     "another cluster of this name": ("a:data b:data@there", "", "a"),
-    "seen from that one": ("a:data@v6 b:data@there", "v6", "a"),
+    "same name, with an IPv6 address": ("a:data@v6 b:data@there", "v6", "a"),
     "new hosts, and one cluster": ("a:data b:restored", "new", "b"),
     "new hosts, and two": ("a:data b:data@there", "new", "a b"),
 }
 
 
 @pytest.mark.parametrize(("events", "place", "chosen"), CASES.values(), ids=CASES)
-def test_the_chosen_timeline(events, place, chosen):
+def test_chosen_timeline_follows_from_the_stored_events(events, place, chosen):
     assert sorted(store(events, place).history.chosen) == chosen.split()
 
 
@@ -96,7 +100,7 @@ def test_only_an_address_or_an_id_proves_that_backups_are_ours():
     assert not store("a:data b:deploy@new", "new", "b").history.is_ours
 
 
-def test_in_doubt_latest_names_both_and_each_may_be_backed_up():
+def test_ambiguous_timelines_are_both_named_and_both_accepted():
     doubtful = store("a:data b:restored a:data")
     with pytest.raises(
         PlanRefused, match=r"you mean: a \(stored up to revision 36"
@@ -121,7 +125,7 @@ def test_a_timeline_may_be_chosen_although_its_only_backup_is_lost():
     assert catalog([file(1, 5, 1)], [], [chosen]).history.chosen == ["c1"]
 
 
-def test_a_restore_by_etcd_3_4_is_still_known_when_its_first_backups_are_deleted():
+def test_etcd_3_4_restore_is_recognized_without_its_first_backups():
     old = [base(5, 99), base(9, 98, purpose="rescue")]
     token = f"prod-{NOW - 98.01 * HOUR:%Y%m%dT%H%M%SZ}-0a1b"
     restored = base(20, 1, cluster_id="c2", token=token)
@@ -134,7 +138,7 @@ def test_the_last_segment_before_a_restore_may_be_dated_a_little_late(seconds, c
     assert catalog([file(6, 7, 0)], backups).history.chosen == chosen
 
 
-def test_the_name_of_a_record():
+def test_record_name_contains_cluster_time_and_id():
     assert record("a", "deploy", NOW).name == "prod-20261122T200000Z-a.json"
 
 
@@ -143,7 +147,7 @@ def test_the_name_of_a_record():
     ("backup", "is_accepted"),
     [(base(2, 5), False), (base(1, 5), True), (base(2, 0), True)],
 )
-def test_a_deploy_does_not_replace_earlier_writes_whose_manifest_is_damaged(
+def test_deploy_does_not_replace_writes_with_a_damaged_manifest(
     records, backup, is_accepted
 ):
     records = [*records, record("c2", "deploy", NOW)]
@@ -152,7 +156,7 @@ def test_a_deploy_does_not_replace_earlier_writes_whose_manifest_is_damaged(
     assert history.has_data == (backup.revision > 1)
 
 
-def test_a_damaged_manifest_does_not_stop_the_backups_of_an_earlier_release():
+def test_damaged_manifest_does_not_block_backups_without_records():
     unreadable = [f"{base(2, 5).document}: bad"]
     for backups in ([], [base(1, 1)]):
         assert catalog([], backups, unreadable=unreadable).history.accepts("c1")
@@ -163,7 +167,7 @@ def test_going_back_to_a_timeline_keeps_its_first_period():
     assert [period.timeline.id for period in periods] == ["a", "b", "a"]
 
 
-def test_records_of_the_same_second_count_alike_in_any_listing():
+def test_records_from_the_same_second_ignore_the_listing_order():
     records = [record(id_, "restore", NOW) for id_ in "ab"]
     for listed in (records, records[::-1]):
         assert catalog(records=listed).history.chosen == ["b"]
@@ -179,7 +183,7 @@ def test_a_single_write_is_data():
     assert not catalog([], [base(2, 1)]).history.accepts("c2")
 
 
-def test_two_clusters_that_were_backed_up_at_once_are_apart():
+def test_simultaneous_backups_at_other_addresses_are_another_cluster():
     backups = [base(5, 1), base(5, 1, cluster_id="c2", members=at(THERE))]
     assert catalog([], backups).history.chosen == ["c1"]
 
@@ -188,10 +192,10 @@ def test_two_clusters_that_were_backed_up_at_once_are_apart():
     ("cause", "takes_over", "margin"),
     [("restore", False, 2), ("restore", True, 120), ("recover", False, 120)],
 )
-def test_a_timeline_does_not_replace_one_whose_archive_goes_on(
+def test_timeline_does_not_replace_one_that_is_still_archiving(
     cause, takes_over, margin
 ):
-    """It does not matter which of the two has stored the last file."""
+    """It does not matter which of the two timelines stored the last file."""
     backups = [base(5, 9), base(MIN_BUMPED_REVISION, -1, cluster_id="c2")]
     for seconds, chosen in ((margin, ["c2"]), (margin + 1, ["c1", "c2"])):
         new = record("c2", cause, NOW - seconds * SECOND, takes_over=takes_over)
@@ -203,7 +207,7 @@ def test_a_timeline_does_not_replace_one_whose_archive_goes_on(
     ("accepted", "address", "chosen"),
     [(True, HERE, ["c1", "c2"]), (False, THERE, ["c2"])],
 )
-def test_a_backup_tells_whether_its_folder_knew_that_it_was_replaced(
+def test_backup_accepted_after_a_replacement_causes_ambiguity(
     accepted, address, chosen
 ):
     new = record("c2", "restore", NOW - 2 * HOUR, parent="c1", addresses=(address,))
@@ -227,7 +231,7 @@ def test_a_deploy_that_has_replaced_nothing_stays_chosen():
     ],
 )
 def test_a_file_that_the_restore_has_seen_may_be_dated_after_it(later, chosen):
-    """The old hosts' clocks were an hour ahead, and the store had revision 6."""
+    """The old hosts' clocks were an hour ahead, and the store was at revision 6."""
     new = record("c2", "restore", NOW - HOUR, replaced_revision=6)
     new = new.model_copy(update={"order": NOW})
     assert catalog([later], [base(5, 9)], [new]).history.chosen == chosen

@@ -9,7 +9,7 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.store.host_trust import HostTrust
 
 OWN = PkiMetadata(cas=("a",), former_cas=("z",))
-# One letter is one CA. The timelines and their observations are newest first.
+# Each letter is a CA. Timelines and their observations are listed newest first.
 CASES = {
     "current": ("", [["a"]], "", ""),
     "rotated here after the last backup": ("", [["z"]], "", ""),

@@ -55,7 +55,7 @@ def test_dangling_link_is_not_stored_as_a_deletion(machines: Machines) -> None:
     assert "could not update" in refusal(machines, "first").message
 
 
-def test_settings_of_one_machine_stay_there(machines: Machines) -> None:
+def test_per_machine_settings_are_not_synced(machines: Machines) -> None:
     machines.set("second", "ssh.key", None)
     machines.set("second", "ssh.user", "bob")
     change(machines, "first", "ssh.key", "keys/other")
@@ -163,7 +163,7 @@ def test_revocation_covers_a_concurrent_renewal(
 
 
 def test_copy_that_lost_a_race_is_not_dropped(machines: Machines) -> None:
-    """Two runs of `config` hold no lock, and can store the same number."""
+    """`config` takes no lock, so two runs can store records with the same number."""
     change(machines, "first", "backup.keep.last", 3)
     hidden = machines.records[-1].rename(machines.root / machines.records[-1].name)
     change(machines, "second", "backup.compress", True)
@@ -229,7 +229,7 @@ def test_move_of_the_store_is_announced_in_the_old_one(machines: Machines) -> No
     assert "new-store --identity" in refusal(machines, "second").hint
 
 
-def test_other_path_to_the_same_store_is_no_move(machines: Machines) -> None:
+def test_different_path_to_the_same_store_is_not_a_move(machines: Machines) -> None:
     (machines.root / "mount").symlink_to("store")
     change(machines, "first", "backup.dir", "../mount")
     assert machines.sync("second").config.backup.dir == "../store"
@@ -319,7 +319,7 @@ def test_nothing_is_stored_for_a_removed_recipient(machines: Machines) -> None:
 
 
 def test_second_machine_does_not_stop_a_keyless_one(machines: Machines) -> None:
-    """The two setups of docs/security.md: the identity elsewhere, and pruning there."""
+    """As in docs/security.md, a second machine has the identity and prunes."""
     change(machines, "first", "backup.age.identity", None)
     for keep in (3, 4):
         with machines.task("second", Sync.LOCAL):
@@ -331,6 +331,6 @@ def test_second_machine_does_not_stop_a_keyless_one(machines: Machines) -> None:
 
 
 @pytest.mark.parametrize("prefix", ["age1yubikey1", "age1pq1"])
-def test_unsupported_recipient_is_not_called_a_typing_mistake(machines, prefix) -> None:
+def test_unsupported_recipient_is_not_reported_as_a_typo(machines, prefix) -> None:
     with pytest.raises(UsageError, match="are not supported"):
         machines.set("first", RECIPIENTS, [prefix + "q" * 59])

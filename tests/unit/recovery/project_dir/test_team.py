@@ -41,7 +41,7 @@ def store_as_0_2_0(machines: Machines, name: str, number: int) -> None:
 
 
 def test_stale_directory_does_not_reinstate_a_retired_key(machines: Machines) -> None:
-    """It still stores public facts, sealed with both keys, under its old settings."""
+    """The stale directory still stores public facts, sealed with both keys."""
     shutil.copy(machines.root / "age.txt", machines.root / "leaked.txt")
     change(machines, "first", RECIPIENTS, [machines.new_key("age.txt")])
     revocation.add(machines.root / "second/pki", [1], keystore.NOW, for_members=False)
@@ -64,7 +64,7 @@ def test_removed_key_is_not_trusted_before_the_removal_is_stored(machines) -> No
         machines.fetch("first", yes=True)
 
 
-def test_key_that_is_no_recipient_authenticates_nothing(machines: Machines) -> None:
+def test_key_that_is_not_a_recipient_authenticates_nothing(machines: Machines) -> None:
     machines.new_key("stranger.txt")
     files = machines.stored("first").directory.files | {"pki/a": b""}
     machines.forge(files, "stranger.txt")
@@ -98,7 +98,7 @@ def test_simultaneous_copies_are_reported(machines, monkeypatch, capsys) -> None
     assert stale.count(None) == 1
 
 
-def test_copy_of_0_2_0_with_the_same_number_is_no_successor(machines) -> None:
+def test_copy_from_0_2_0_with_the_same_number_is_not_a_successor(machines) -> None:
     machines.set("first", "backup.keep.last", 3)
     machines.set("second", "backup.compress", True)
     for name in ("first", "second"):
@@ -152,7 +152,7 @@ def test_store_can_move_back(machines: Machines) -> None:
     assert machines.fetch("second", yes=True).config.backup.compress
 
 
-def test_jump_host_belongs_to_one_machine(machines: Machines) -> None:
+def test_jump_host_is_a_per_machine_setting(machines: Machines) -> None:
     change(machines, "first", "ssh.gateway", "alice@bastion")
     assert machines.sync("second").config.ssh.gateway == ""
 
@@ -165,7 +165,7 @@ def test_jump_host_belongs_to_one_machine(machines: Machines) -> None:
         ("cluster.unit.Service.RootDirectory", "/a", "/b"),
     ],
 )
-def test_unattended_run_accepts_no_other_program(machines, key, old, new) -> None:
+def test_unattended_run_accepts_no_changed_executable(machines, key, old, new) -> None:
     change(machines, "first", key, old)
     machines.copy("server")
     change(machines, "first", key, new)
@@ -215,7 +215,7 @@ def test_config_of_a_later_release_is_not_blamed_on_the_keys(machines) -> None:
 
 
 def test_task_runs_with_standard_input_closed(machines: Machines) -> None:
-    """Some schedulers start their jobs like that."""
+    """Some schedulers start their jobs with stdin closed."""
     config = machines.root / "first/config.yaml"
     main = "from etcdops.cli import main; main()"
     program = [sys.executable, "-c", main, "-f", config]

@@ -1,4 +1,4 @@
-"""The state table of DESIGN.md, and what a merge keeps."""
+"""The state table in DESIGN.md, and what a merge keeps."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ VERSIONS = st.dictionaries(st.sampled_from(NAMES), st.sampled_from("12")).map(
         ("1", UNKNOWN, "", Relation.DIVERGED),
     ],
 )
-def test_state_of_one_entry(ours: str, base: str, theirs: str, state: Relation) -> None:
+def test_relation_of_one_entry_follows_the_state_table(
+    ours: str, base: str, theirs: str, state: Relation
+) -> None:
     versions = (
         {("pki", "a"): value} if value else {} for value in (ours, base, theirs)
     )

@@ -1,4 +1,4 @@
-"""Deleting from a real folder store what retention does not keep."""
+"""Deleting expired files from a real local store."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def archive(tmp_path: Path) -> Archive:
 
 @pytest.fixture
 def successor(archive: Archive) -> Manifest:
-    """The backup that makes the entries 2 and 3 expire. No backup expires."""
+    """The backup that lets entries 2 and 3 expire, while no backup expires."""
     archive.back_up(9)
     archive.write(8)
     backup = archive.back_up(6)
@@ -74,7 +74,7 @@ def test_a_dry_run_deletes_and_reads_nothing(
     assert capsys.readouterr().err == f"    1 old WAL archive file {done}\n"
 
 
-def test_a_doubt_stops_every_deletion(archive: Archive, successor, capsys) -> None:
+def test_blocker_prevents_all_deletions(archive: Archive, successor, capsys) -> None:
     repository = Repository(archive.run)
     retention = Retention(expired_backups=[successor], blocker="who knows")
     assert [*expire.expire(repository, retention)] == []
@@ -82,7 +82,7 @@ def test_a_doubt_stops_every_deletion(archive: Archive, successor, capsys) -> No
     assert capsys.readouterr().err.endswith("from the store: who knows\n")
 
 
-def test_nothing_is_read_or_noted_if_nothing_expires(archive, successor) -> None:
+def test_nothing_is_read_or_recorded_if_nothing_expires(archive, successor) -> None:
     repository = Repository(archive.run)
     assert [*expire.expire(repository, Retention(successors=[successor]))] == []
     assert not (archive.directory / ".etcdops").exists()
@@ -104,7 +104,7 @@ def with_listing(**known):
     return replace(store, catalog=replace(store.catalog, listing=listing))
 
 
-def test_a_store_that_falls_short_keeps_everything(tmp_path: Path) -> None:
+def test_store_with_missing_files_keeps_everything(tmp_path: Path) -> None:
     store = replace(with_listing(), shortfall=Reason("gone", "put it back"))
     assert retention(tmp_path, store) == Retention(blocker="gone; put it back")
 
@@ -125,7 +125,7 @@ def test_hosts_whose_clocks_are_ahead_expire_nothing_early(
 
 
 @pytest.mark.parametrize(("locked", "is_stopped"), [(OLD, False), (NEW, True)])
-def test_a_backup_for_another_key_stops_it_until_it_expires(
+def test_undecryptable_backup_blocks_deletion_until_it_expires(
     tmp_path: Path, locked: Manifest, is_stopped: bool
 ) -> None:
     store = with_listing(keys=KeyCheck(undecryptable_backups={locked.name}))
@@ -137,7 +137,7 @@ def test_a_backup_for_another_key_stops_it_until_it_expires(
 
 
 @pytest.mark.parametrize(("cold", "is_stopped"), [(0, False), (2, True)])
-def test_a_segment_in_cold_storage_stops_it_until_it_expires(
+def test_segment_in_cold_storage_blocks_deletion_until_it_expires(
     tmp_path: Path, cold: int, is_stopped: bool
 ) -> None:
     store = with_listing(archived={SEGMENTS[cold].path: "order it"})
@@ -157,7 +157,7 @@ def test_the_backup_with_most_of_the_lost_writes_stays(tmp_path: Path) -> None:
     assert result.kept[MIDDLE.name] == "it contains writes that the cluster has lost"
 
 
-def test_the_backup_of_a_folder_that_keeps_more_stays(tmp_path: Path) -> None:
+def test_backup_that_records_a_longer_retention_is_kept(tmp_path: Path) -> None:
     more = RetentionSettings.of(config(tmp_path / "other", keep={"last": 2}))
     theirs = base(1, 9, retention=more)
     result = retention(tmp_path, health([], [theirs, base(3, 8), MIDDLE, NEW]))

@@ -22,7 +22,7 @@ def kept(manifests, keep):
 
 
 def at(text: str, id_: str = "", revision: int = 36) -> Manifest:
-    """A backup that was taken in 2026, at ``MONTH-DAY HOUR``."""
+    """Return a backup taken in 2026 at ``MONTH-DAY HOUR``."""
     taken = datetime.strptime(f"2026-{text}", "%Y-%m-%d %H").replace(tzinfo=UTC)
     return manifest(taken=taken, cluster_id=id_, revision=revision)
 
@@ -31,7 +31,7 @@ def at(text: str, id_: str = "", revision: int = 36) -> Manifest:
 DAYS = [at(f"11-{day:02} {hour:02}") for day in range(1, 23) for hour in (2, 14)]
 
 EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
-    "nothing said": (
+    "no rule": (
         NONE,
         DAYS,
         [f"{backup.taken:%m-%d %H}" for backup in reversed(DAYS)],
@@ -42,7 +42,7 @@ EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
         DAYS,
         ["11-22 14", "11-21 14", "11-20 14"],
     ),
-    "weekly: up to and with Sunday": (
+    "weekly: weeks end on Sunday": (
         KeepSection(weekly=3),
         DAYS,
         ["11-22 14", "11-15 14", "11-08 14"],
@@ -52,7 +52,7 @@ EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
         DAYS,
         ["11-22 14", "11-22 02", "11-21 14", "11-15 14"],
     ),
-    "days without one do not count": (
+    "days without a backup do not count": (
         KeepSection(daily=2),
         [at("03-01 02"), at("07-01 02"), at("07-01 14"), at("11-22 02")],
         ["11-22 02", "07-01 14"],
@@ -62,7 +62,7 @@ EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
         [at("01-01 02"), at("01-02 02")],
         ["01-02 02"],
     ),
-    "one from the future counts for nothing, and stays": (
+    "a future backup is kept but not counted": (
         KeepSection(last=1),
         [at("11-22 02"), at("11-21 02"), at("12-24 02")],
         ["12-24 02", "11-22 02"],
@@ -88,7 +88,9 @@ EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
 @pytest.mark.parametrize(
     ("keep", "manifests", "stay"), EXAMPLES.values(), ids=EXAMPLES.keys()
 )
-def test_kept(keep: KeepSection, manifests: list[Manifest], stay: list[str]) -> None:
+def test_keep_rule_selects_the_expected_backups(
+    keep: KeepSection, manifests: list[Manifest], stay: list[str]
+) -> None:
     staying = sorted(kept(manifests, keep), key=by_age, reverse=True)
     assert [f"{backup.taken:%m-%d %H}" for backup in staying] == stay
 
@@ -172,7 +174,7 @@ def test_a_larger_keep_deletes_no_more(
 
 @given(many, keeps, st.randoms())
 @settings(deadline=None)
-def test_the_order_does_not_matter(
+def test_manifest_order_does_not_matter(
     manifests: list[Manifest], keep: KeepSection, chance: object
 ) -> None:
     before = gone(manifests, keep)
@@ -186,7 +188,7 @@ def test_an_empty_keep_deletes_nothing(manifests: list[Manifest]) -> None:
     assert not gone(manifests, NONE)
 
 
-def test_the_reasons_that_keep_does_not_ask_for() -> None:
+def test_backups_kept_outside_the_rule_have_reasons() -> None:
     manifests = [at("11-22 02", "b"), at("11-21 02"), at("11-20 02", "b", 40)]
     assert [*kept(manifests, KeepSection(last=1)).values()][1:] == [
         "the newest of timeline unknown",

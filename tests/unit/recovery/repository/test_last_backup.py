@@ -1,4 +1,4 @@
-"""Whether the last backup is still where it was made."""
+"""Whether the last backup is still in the store that it was written to."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ NAS = "/mnt/nas"
     [
         (NAS, [OLDER, LAST], False),
         (NAS, [], True),
-        # what an earlier run has written below the mount point
+        # An earlier run wrote this backup below the empty mount point.
         (NAS, [OLDER], True),
-        # another machine has made it, and may have deleted ours
+        # Another machine took this backup, and may have deleted ours.
         (NAS, [NEWER], False),
         (NAS, [NEWER.model_copy(update={"cluster": "prod-2"})], True),
         (NAS, [NEWER.model_copy(update={"purpose": "rescue"})], True),
-        # config.yaml names another store by now
+        # config.yaml has since been changed to a different store.
         ("/srv/backup", [], False),
     ],
 )
-def test_last_backup_is_gone(
+def test_missing_last_backup_is_detected(
     where: str, backups: list[Manifest], is_gone: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files = [f"{backup.name}.json" for backup in backups]

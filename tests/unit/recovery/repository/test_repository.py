@@ -24,7 +24,7 @@ ONCE = {"": 1, "log": 1, "timelines": 1}
 
 @pytest.fixture
 def listings(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
-    """How often each folder of the store was listed."""
+    """A count of how often each directory of the store was listed."""
     counted: Counter[str] = Counter()
     files = LocalStore.files
 
@@ -59,7 +59,7 @@ def test_a_task_that_does_not_write_lists_once(run, listings, task) -> None:
     assert listings in (ONCE, ONCE | {"folder": 1})
 
 
-def test_what_was_written_is_listed(run) -> None:
+def test_listing_is_refreshed_after_a_write(run) -> None:
     repository = Repository(run)
     (backup,) = repository.catalog().own_backups
     with repository.writing() as store:
@@ -69,7 +69,7 @@ def test_what_was_written_is_listed(run) -> None:
 
 @pytest.fixture
 def unlistable_archive(run) -> None:
-    (run.config.resolve(run.config.backup.dir) / "log").write_text("no folder")
+    (run.config.resolve(run.config.backup.dir) / "log").write_text("not a directory")
 
 
 @pytest.mark.usefixtures("unlistable_archive")
@@ -85,7 +85,7 @@ def test_a_backup_is_found_although_the_archive_cannot_be_listed(run) -> None:
     ("id_", "way"),
     [("", "snapshot.list"), ("c1", "restore latest --timeline=c1 --dry-run")],
 )
-def test_the_way_to_later_writes_outlasts_the_restore(run, id_, way) -> None:
+def test_hint_for_later_writes_still_applies_after_the_restore(run, id_, way) -> None:
     run.ui = Mock()
     Repository(run, id_, is_optional=True).catalog()
     assert run.ui.warn.call_args.args[0].endswith(

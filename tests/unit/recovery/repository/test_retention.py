@@ -1,4 +1,4 @@
-"""What is deleted of the WAL archive, and which backups it keeps and asks for."""
+"""Which WAL files and backups are deleted or kept, and when a backup is due."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ KEEP = 48 * HOUR
 
 
 def hourly(hours: int, size: int = 100) -> list:
-    """Ten entries in each of the last hours."""
+    """Return a segment of ten entries for each of the last ``hours`` hours."""
     return [
         file(10 * hour + 1, 10 * hour + 10, hours - hour - 1, size=size)
         for hour in range(hours)
@@ -57,7 +57,7 @@ def kept_entries(retention, backups) -> list[int]:
     return [one.entry for one in backups if one not in retention.expired_backups]
 
 
-def test_the_log_stays_from_the_last_backup_before_the_time_that_is_kept() -> None:
+def test_wal_is_kept_from_the_last_backup_before_the_window() -> None:
     backups = [backup_at(hour, 100) for hour in range(0, 100, 6)]
     retention = retain(hourly(100), backups)
     assert kept_entries(retention, backups) == [480, 720, 960]
@@ -72,25 +72,25 @@ def test_a_machine_without_the_setting_keeps_the_archive_and_its_backups() -> No
     assert retention.expired_segments == []
 
 
-def test_backups_stay_where_the_log_between_them_is_long() -> None:
+def test_backups_are_kept_where_the_wal_between_them_is_large() -> None:
     backups = [backup_at(hour, 10) for hour in range(10)]
     retention = retain(hourly(10, MAX_WAL_BETWEEN_BASES // 4), backups)
     assert kept_entries(retention, backups) == [0, 40, 80, 90]
 
 
-def test_after_a_disaster_the_log_does_not_run_out() -> None:
+def test_wal_does_not_expire_after_archiving_stops() -> None:
     backups = [backup_at(0, 10), backup_at(9, 10)]
     assert retain(hourly(10), backups, now=NOW + 1000 * HOUR).expired_segments == []
 
 
-def test_the_log_from_before_a_restore_goes_when_its_time_is_over() -> None:
+def test_wal_from_before_a_restore_expires_with_the_window() -> None:
     old = file(11, 20, 49, cluster_id="c0")
     backups = [base(10, 50, cluster_id="c0"), backup_at(0, 10)]
     restored = record(ID, "restore", NOW - 11 * HOUR, parent="c0")
     assert retain([old, *hourly(10)], backups, [restored]).expired_segments == [old]
 
 
-def test_backups_of_an_empty_cluster_push_nothing_out() -> None:
+def test_backups_of_an_empty_cluster_displace_no_others() -> None:
     backups = [
         base(10, 5),
         base(20, 4),
@@ -110,7 +110,9 @@ def test_backups_of_an_empty_cluster_push_nothing_out() -> None:
         (hourly(100)[:97] + hourly(100)[98:], [], NO_DAMAGE),
     ],
 )
-def test_nothing_is_deleted_on_a_doubt(files, unreadable, damage) -> None:
+def test_nothing_is_deleted_if_files_are_damaged_or_missing(
+    files, unreadable, damage
+) -> None:
     backups = [backup_at(hour, 100) for hour in range(0, 100, 6)]
     store = catalog(files, backups, unreadable=unreadable)
     retention = plan_retention(store, damage, KeepSection(last=1), KEEP, NOW)
@@ -119,7 +121,7 @@ def test_nothing_is_deleted_on_a_doubt(files, unreadable, damage) -> None:
 
 
 @given(st.sets(st.integers(0, 99)), st.sets(st.integers(0, 99), max_size=3))
-def test_pruning_takes_no_moment_of_the_time_that_is_kept(taken, lost) -> None:
+def test_pruning_preserves_every_point_in_the_window(taken, lost) -> None:
     def reached(files, backups) -> set[int]:
         return {
             entry
@@ -148,14 +150,16 @@ def test_pruning_takes_no_moment_of_the_time_that_is_kept(taken, lost) -> None:
         (10, MAX_WAL_BETWEEN_BASES // 10, "3.6.16", ""),
     ],
 )
-def test_when_the_log_needs_a_backup(entry, size, version, words) -> None:
+def test_backup_is_due_if_the_wal_has_no_suitable_base(
+    entry, size, version, words
+) -> None:
     backups = [base(entry, 10)]
     why = backup_due_reason(catalog(hourly(10, size), backups), NO_DAMAGE, ID, version)
     assert words in why
     assert bool(why) == bool(words)
 
 
-def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
+def test_idle_cluster_gets_backups_so_that_its_wal_can_expire() -> None:
     backups = [backup_at(0, 31)]
     assert backup_due_reason(catalog(hourly(31), backups), NO_DAMAGE, ID, "3.6.16")
 
@@ -170,11 +174,11 @@ def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
             "the WAL since the newest backup is too large or spans too much time",
         ),
         ([], [base(None, 1)], "the WAL archive has no base backup"),
-        ([], [NEW, base(20, 1)], ""),  # another one would not correct the dates
+        ([], [NEW, base(20, 1)], ""),  # a new backup would not correct the dates
         ([], [NEW, base(20, 1, cluster_id="c2")], ""),
     ],
 )
-def test_why_a_backup_is_due(files, backups, why) -> None:
+def test_backup_due_reason_names_the_cause(files, backups, why) -> None:
     assert backup_due_reason(catalog(files, backups), NO_DAMAGE, ID, "3.6.16") == why
 
 
@@ -195,7 +199,7 @@ def test_a_backup_is_due_if_the_newest_manifest_cannot_be_read():
     ("backups", "words"),
     [([], "has no backup"), ([base(None, 1)], "has no base backup")],
 )
-def test_only_the_archiver_asks_for_a_backup_under_the_wal(backups, words):
+def test_only_the_archiver_requires_a_base_backup(backups, words):
     store = catalog([], backups)
     assert backup_due_reason(store, NO_DAMAGE, ID) == ""
     assert words in backup_due_reason(store, NO_DAMAGE, ID, "3.6.16")
@@ -206,7 +210,7 @@ def test_a_backup_is_due_for_a_restored_cluster_without_one():
     assert "has no backup" in backup_due_reason(store, NO_DAMAGE, "c2")
 
 
-def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> None:
+def test_retention_ignores_an_empty_store_and_other_clusters() -> None:
     for store in (
         catalog(records=[record(ID, "deploy", NOW)]),
         catalog(ARCHIVE, BACKUPS, address=THERE),
@@ -234,7 +238,7 @@ def test_each_backup_that_stays_has_a_reason() -> None:
 @pytest.mark.parametrize(
     ("hours", "segments", "backups"), [(1, [TO_20], [OLD]), (1.01, [], [])]
 )
-def test_a_backup_right_at_the_beginning_of_the_window_is_enough(
+def test_backup_exactly_at_the_start_of_the_window_is_enough(
     hours, segments, backups
 ) -> None:
     retention = retain(ARCHIVE, BACKUPS, keep=hours * HOUR)
@@ -247,7 +251,7 @@ def test_a_segment_from_the_future_does_not_move_the_window() -> None:
     assert retain(files, BACKUPS).expired_segments == []
 
 
-def test_the_segments_up_to_a_fork_stay_until_the_new_timeline_has_a_backup() -> None:
+def test_segments_up_to_a_fork_stay_until_the_fork_has_a_backup() -> None:
     fork = record("c2", "restore", NOW, parent=ID, fork_revision=15)
     assert retain(ARCHIVE, BACKUPS, [fork], keep=HOUR).expired_segments == []
 
@@ -256,14 +260,14 @@ def test_the_segments_up_to_a_fork_stay_until_the_new_timeline_has_a_backup() ->
     ("hours", "backups", "expired"),
     [(7, [OLD], []), (6.9, [OLD], [TO_20, TO_30]), (7, [], [TO_20])],
 )
-def test_the_wal_before_a_gap(hours, backups, expired) -> None:
+def test_wal_before_a_gap_expires_with_the_window(hours, backups, expired) -> None:
     files = [TO_20, TO_30, file(51, 60, 0)]
     retention = retain(files, [*backups, base(50, 1)], keep=hours * HOUR)
     assert retention.expired_segments == expired
 
 
 @pytest.mark.parametrize(("hours", "goes"), [(7, False), (5, True)])
-def test_the_mark_of_lost_writes_goes_only_with_the_last_segment(hours, goes) -> None:
+def test_stop_marker_expires_only_with_the_last_segment(hours, goes) -> None:
     old = [TO_40, file(41, 40, 6, kind="stop", size=0)]
     files = [*old, file(6, 9, 0, cluster_id="c2")]
     backups = [NEW, base(5, 1, cluster_id="c2")]
@@ -291,6 +295,6 @@ def test_a_backup_is_due_for_a_new_key_unless_it_would_not_help(keys, why) -> No
     assert backup_due_reason(store, damaged(NEW), ID, "3.6.16").split(": ")[-1] == why
 
 
-def test_a_window_without_an_archive_and_an_archive_without_a_window() -> None:
+def test_retention_works_without_an_archive_or_without_a_window() -> None:
     assert retain([], BACKUPS).expired_backups == [OLD]
     assert retain(ARCHIVE, [NEW], keep=None).expired_segments == []

@@ -1,4 +1,4 @@
-"""A machine with shorter settings deletes nothing that another one keeps."""
+"""A machine with a shorter retention deletes nothing that another machine keeps."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ SHORT = {"keep": {"last": 1}, "continuous": {"keep": "1h"}}
     ("directory", "days_later", "deletes"),
     [("other", 0, False), ("same", 0, True), ("other", 8, True)],
 )
-def test_shorter_settings(tmp_path, directory, days_later, deletes):
+def test_shorter_retention_defers_to_another_active_directory(
+    tmp_path, directory, days_later, deletes
+):
     long = RetentionSettings.of(config(tmp_path / "same", **LONG))
     store = catalog(
         [file(10 * n + 1, 10 * n + 10, 8 - n) for n in range(9)],
@@ -37,6 +39,6 @@ def test_shorter_settings(tmp_path, directory, days_later, deletes):
     assert effective_retention(short, health, KeepSection(last=2), True).expired_backups
 
 
-def test_a_machine_without_settings_does_not_begin_to_delete(tmp_path):
+def test_machine_without_retention_does_not_start_deleting(tmp_path):
     nothing = RetentionSettings.of(config(tmp_path))
     assert nothing.at_least(RetentionSettings.of(config(tmp_path, **LONG))) == nothing

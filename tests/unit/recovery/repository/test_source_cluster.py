@@ -1,4 +1,4 @@
-"""A copy reads the store of another cluster, and its advice works in its own folder."""
+"""A copy reads another cluster's store, and its hints work in its own directory."""
 
 from __future__ import annotations
 
@@ -33,11 +33,13 @@ from tests.unit import build
         ("back to revision 7", "back to revision 7"),
     ],
 )
-def test_advice_fits_the_folder_of_the_copy(written: str, shown: str) -> None:
+def test_hints_are_rewritten_for_the_directory_of_the_copy(
+    written: str, shown: str
+) -> None:
     assert rewrite_hint_for_copy(written, "prod") == shown
 
 
-def test_only_the_cluster_of_copy_of_has_another_store() -> None:
+def test_only_the_copy_of_cluster_uses_a_different_store() -> None:
     origin = CopyOfSection(cluster="prod", dir="/mnt/prod")
     config = build.config().model_copy(update={"copy_of": origin})
     assert source_config(config, "prod").cluster.name == "prod"

@@ -1,4 +1,4 @@
-"""What the names of the stored files tell."""
+"""The health of a store, as derived from its file names."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SETTINGS = ContinuousSection(keep="7d")
 NAME = "c1-000000000011-000000000020-20261122T190000Z-r20-00000000.gz.age"
 
 
-def test_a_name() -> None:
+def test_archive_file_name_is_parsed() -> None:
     assert ArchiveFile.parse(NAME, 100) == file(11, 20, 1, kind="gz.age")
 
 
@@ -31,33 +31,35 @@ def test_a_name() -> None:
         NAME.replace("-0000000000", "-"),
     ],
 )
-def test_other_files_are_left_out(name: str) -> None:
+def test_foreign_files_are_ignored(name: str) -> None:
     assert parse_listing({name: 1}) == []
 
 
-def test_what_a_killed_run_has_left() -> None:
+def test_leftovers_of_a_killed_run_are_found() -> None:
     names = [NAME, f"{NAME}.1a2b3c4d.part", f"{NAME}.copy.txt", "notes.1a2b3c4d.part"]
     assert list(unfinished_paths(names, NOW)) == [f"log/{names[1]}"]
     assert list(unfinished_paths(names, NOW - 2 * HOUR)) == []
 
 
 CASES = {
-    "pieces follow each other": ([(11, 20, 4), (21, 30, 3)], [(10, 5)], [(5, 3)]),
+    "consecutive segments": ([(11, 20, 4), (21, 30, 3)], [(10, 5)], [(5, 3)]),
     "two archivers": ([(11, 20, 4), (11, 25, 3), (21, 22, 3.5)], [(10, 5)], [(5, 3)]),
     "a quiet cluster": ([(11, 10, 4), (11, 10, 3)], [(10, 5)], [(5, 3)]),
-    "a piece is lost": ([(11, 20, 4), (31, 40, 2)], [(10, 5)], [(5, 4)]),
+    "a segment is missing": ([(11, 20, 4), (31, 40, 2)], [(10, 5)], [(5, 4)]),
     "a backup after the gap": (
         [(11, 20, 4), (31, 40, 2), (41, 50, 1)],
         [(10, 5), (45, 1.5)],
         [(5, 4), (1.5, 1)],
     ),
     "the backup is too early": ([(12, 20, 4)], [(10, 5)], []),
-    "the backup does not tell its entry": ([(11, 20, 4)], [(None, 5)], []),
+    "the backup records no entry": ([(11, 20, 4)], [(None, 5)], []),
 }
 
 
 @pytest.mark.parametrize(("files", "backups", "spans"), CASES.values(), ids=CASES)
-def test_from_when_to_when(files, backups, spans) -> None:
+def test_recovery_window_follows_from_backups_and_segments(
+    files, backups, spans
+) -> None:
     store = health([file(*one) for one in files], [base(*one) for one in backups])
     assert window_document(store.window) == [
         {"from": (NOW - begin * HOUR).isoformat(), "to": (NOW - end * HOUR).isoformat()}
@@ -72,7 +74,7 @@ def test_an_empty_file_is_a_gap() -> None:
     assert "WAL archive is missing" in reason.message
 
 
-def test_the_log_of_another_cluster_does_not_count() -> None:
+def test_wal_of_another_cluster_does_not_count() -> None:
     other = file(11, 20, 0, cluster_id="c2")
     assert health([other], [base(10, 1)]).window == []
 
@@ -85,18 +87,18 @@ def test_the_log_of_another_cluster_does_not_count() -> None:
         ([(11, 20, 0.05)], [(10, 1)], ["WAL is 3 min old"]),
         ([(11, 20, -2)], [(10, 1)], ["dated 2 h in the future"]),
         ([(11, 20, 0.5), (31, 40, 0)], [(10, 1)], ["WAL archive is missing"]),
-        # the next segment will reach that backup
+        # The next segment will reach the newer backup.
         ([(11, 20, 0.5), (31, 40, 0)], [(10, 1), (41, 0)], []),
     ],
 )
-def test_what_somebody_has_to_look_at(files, backups, words) -> None:
+def test_archive_problems_are_reported(files, backups, words) -> None:
     store = health([file(*one) for one in files], [base(*one) for one in backups])
     reasons = [reason.message for reason in store.reasons(SETTINGS)]
     assert len(reasons) == len(words)
     assert all(word in reason for word, reason in zip(words, reasons, strict=True))
 
 
-def test_the_log_from_before_a_restore_is_not_that_of_the_cluster_now() -> None:
+def test_wal_from_before_a_restore_does_not_cover_the_new_cluster() -> None:
     stored = [file(11, 20, 0.01)], [base(10, 1)]
     assert not list(health(*stored, running="").reasons(SETTINGS))
     restored = record("c2", "restore", NOW, parent=ID, fork_revision=20)
@@ -105,7 +107,7 @@ def test_the_log_from_before_a_restore_is_not_that_of_the_cluster_now() -> None:
 
 
 @pytest.mark.parametrize("settings", [SETTINGS, None])
-def test_a_cluster_that_nobody_chose_is_the_one_finding(settings) -> None:
+def test_unchosen_cluster_is_the_only_finding(settings) -> None:
     (reason,) = health([file(11, 20, 1)], [base(10, 2)], running="c2").reasons(settings)
     assert reason.message.startswith("this cluster is new (timeline c2)")
     assert "inv restore latest" in reason.hint
@@ -129,7 +131,7 @@ def test_a_cluster_that_nobody_chose_is_the_one_finding(settings) -> None:
         ([(12, 20, 0.05)], [(10, 2)], "restore latest would be refused"),
     ],
 )
-def test_what_a_disaster_would_cost(files, backups, words) -> None:
+def test_cost_states_what_a_disaster_would_lose(files, backups, words) -> None:
     store = health([file(*one) for one in files], [base(*one) for one in backups])
     assert words in store.cost
 
@@ -141,7 +143,7 @@ def test_a_rollback_is_reported_on_a_machine_without_the_setting() -> None:
     assert "has lost writes that are in the store, up to revision 100" in reason.message
 
 
-def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
+def test_recovery_beyond_the_stored_data_needs_a_backup() -> None:
     recovered = record("c2", "recover", NOW, parent=ID, fork_revision=120)
     (reason,) = health([], [base(100, 1)], [recovered], "c2").reasons(None)
     assert reason.hint == "`inv backup`"

@@ -1,4 +1,4 @@
-"""A restore on other hosts, while the stored cluster may still write."""
+"""Restoring onto other hosts while the original cluster may still be writing."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def segments(*seconds_ago: int):
         ((-990, -1000), 30),
     ],
 )
-def test_how_long_the_archive_is_watched(seconds_ago, wait):
+def test_watch_duration_follows_from_recent_segment_times(seconds_ago, wait):
     timeline = Timeline(ID, archive=segments(*seconds_ago))
     assert take_over.watch_duration(timeline, NOW, None).total_seconds() == wait
 
@@ -44,7 +44,11 @@ def test_a_slow_archiver_is_watched_for_longer(every, wait):
 
 
 def check(later, address=THERE, id_="", takes_over=False) -> list[str]:
-    """The archive had ended a minute ago. ``later`` returns what the store has now."""
+    """Run the takeover check and return its warnings.
+
+    The archive ended a minute ago. ``later`` returns the segments that the store has
+    when it is polled.
+    """
     said: list[str] = []
     run = SimpleNamespace(
         config=config_at(address),
@@ -68,7 +72,7 @@ def away():
     raise HostError("away")
 
 
-def test_a_new_segment_refuses_it_whatever_its_date():
+def test_new_segment_refuses_the_restore_regardless_of_its_date():
     with pytest.raises(Refused, match=f"prod is still running at {HERE}") as why:
         check(grown)
     assert "backups --of-cluster=prod --name=staging" in why.value.hint
@@ -79,10 +83,10 @@ def test_a_new_segment_refuses_it_whatever_its_date():
     ("later", "takes_over"),
     [(lambda: segments(70, 60), False), (away, False), (grown, True)],
 )
-def test_otherwise_it_says_that_it_is_the_real_thing(later, takes_over):
+def test_allowed_takeover_warns_that_it_is_not_a_rehearsal(later, takes_over):
     (warning,) = check(later, takes_over=takes_over)
     assert warning.startswith("this is not a rehearsal")
 
 
-def test_the_own_hosts_take_nothing_over():
+def test_restore_of_the_same_cluster_is_not_a_takeover():
     assert check(grown, address=HERE) == check(grown, id_=ID) == []

@@ -1,4 +1,4 @@
-"""Timeline records are written to a folder store, and read from it again."""
+"""Writing timeline records to a local store and reading them back."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ TEXT = RESTORE.model_dump_json()
 
 
 class Desk:
-    """A run with its store. ``said`` has its lines and warnings."""
+    """A fake run with its store; ``said`` collects its output lines and warnings."""
 
     takes_over = False
 
@@ -77,12 +77,12 @@ def test_a_restore_records_its_fork(desk):
     assert (desk.said, UnsentRecords.of(desk.config)) == ([], ())
 
 
-def test_a_backup_of_another_cluster_is_no_parent(desk):
+def test_backup_of_another_cluster_is_not_a_parent(desk):
     desk.begin("c2", "restore", base(5, 1, cluster="test"))
     assert [one.parent for one in desk.catalog.listing.records] == [""]
 
 
-def test_a_backup_that_is_dated_after_the_restore_raises_no_doubt(desk):
+def test_existing_backup_dated_after_the_restore_is_not_ambiguous(desk):
     desk.add(base(40, -1, accepted=True))
     desk.begin("c2", "restore", NEW)
     assert desk.catalog.history.chosen == ["c2"]
@@ -90,7 +90,7 @@ def test_a_backup_that_is_dated_after_the_restore_raises_no_doubt(desk):
     assert desk.catalog.history.chosen == [ID, "c2"]
 
 
-def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
+def test_empty_cluster_is_backed_up_only_after_it_is_chosen(desk):
     confirm_empty_cluster(desk)
     desk.begin("c2", "deploy")
     assert ["inv restore latest" in line for line in desk.said] == [True, True]
@@ -101,14 +101,14 @@ def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
     assert desk.said[-1].endswith("`inv restore latest --timeline=c1`")
 
 
-def test_the_last_record_counts_whatever_the_clock_says(desk):
+def test_last_record_wins_regardless_of_the_clock(desk):
     for id_ in ("c4", "c3", "c2"):
         desk.begin(id_, "restore", NEW)
     assert desk.catalog.history.chosen == ["c2"]
 
 
 @pytest.mark.parametrize("failing", ["files", "put"])
-def test_a_record_waits_while_the_store_is_away(desk, failing):
+def test_record_is_queued_while_the_store_is_unreachable(desk, failing):
     def away(*_):
         raise HostError("away")
 
@@ -124,7 +124,7 @@ def test_a_record_waits_while_the_store_is_away(desk, failing):
 
 
 @pytest.mark.parametrize(("id_", "is_chosen"), [("c2", True), (ID, False)])
-def test_a_deploy_waits_for_a_backup_because_the_store_may_not_be_mounted(
+def test_deploy_record_waits_for_a_backup_if_the_store_is_empty(
     tmp_path, monkeypatch, id_, is_chosen
 ):
     desk = Desk(tmp_path, monkeypatch)
@@ -144,16 +144,16 @@ def test_a_record_with_a_new_key_is_read(desk, encoding):
 
 BAD_RECORDS = {
     "empty": b"",
-    "no text": b"\xff\xfe\x00\xd8\x80",
-    "cut off": TEXT[:-5].encode(),
+    "not text": b"\xff\xfe\x00\xd8\x80",
+    "truncated": TEXT[:-5].encode(),
     "too large": TEXT.encode() + b" " * MAX_SIZE,
-    "of another name": TEXT.replace("c2", "c3").encode(),
-    "of a later format": TEXT.replace('"format":1', '"format":2').encode(),
+    "mismatched name": TEXT.replace("c2", "c3").encode(),
+    "newer format": TEXT.replace('"format":1', '"format":2').encode(),
 }
 
 
 @pytest.mark.parametrize("content", BAD_RECORDS.values(), ids=BAD_RECORDS)
-def test_a_record_that_cannot_be_read_leaves_a_doubt(desk, content):
+def test_unreadable_record_makes_the_timeline_ambiguous(desk, content):
     desk.add(base(5, 1, cluster_id="c2"))
     desk.store.put(f"timelines/{RESTORE.name}", content)
     catalog = desk.catalog

@@ -50,7 +50,8 @@ def timeline(hosts: FakeHosts) -> Timeline:
     return only
 
 
-# The WAL of each member; the term of each entry that is read; whether some are missing
+# Each case has the WAL of each member, the term of each entry that is read, and whether
+# entries are missing.
 CASES = {
     "one log": ([committed(1, 3)], [1, 1, 1], False),
     "another goes further": ([committed(1, 1), committed(1, 3)], [1, 1, 1], False),
@@ -59,12 +60,12 @@ CASES = {
         [1, 1, 1],
         False,
     ),
-    "the tail of a leader that was cut off": (
+    "the tail of a partitioned leader": (
         [[*committed(1, 1), put(2), put(3), put(4)], [*committed(1, 1), put(2, 2)]],
         [1, 2],
         False,
     ),
-    "which a committed entry has replaced": (
+    "a tail replaced by a committed entry": (
         [
             [*committed(1, 1), put(2), put(3), put(4)],
             [*committed(1, 1), put(2, 2), commit(2)],
@@ -96,7 +97,9 @@ CASES = {
 
 
 @pytest.mark.parametrize(("logs", "terms", "has_trouble"), CASES.values(), ids=CASES)
-def test_entries(logs, terms, has_trouble, fake_hosts: FakeHosts, tmp_path: Path):
+def test_entries_are_merged_from_the_wals_of_all_members(
+    logs, terms, has_trouble, fake_hosts: FakeHosts, tmp_path: Path
+):
     for number, records in enumerate(logs, 1):
         write(fake_hosts[f"etcd0{number}"], records)
     chain = WalReader(fake_hosts.run(), timeline(fake_hosts), tmp_path, 1)
@@ -106,7 +109,7 @@ def test_entries(logs, terms, has_trouble, fake_hosts: FakeHosts, tmp_path: Path
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_transfer_shows_how_far_it_is(fake_hosts: FakeHosts, tmp_path: Path) -> None:
+def test_transfer_reports_progress(fake_hosts: FakeHosts, tmp_path: Path) -> None:
     write(fake_hosts["etcd01"], committed(1, 1))
     run = fake_hosts.run()
     shown = []
@@ -128,16 +131,16 @@ def test_zeros_in_the_middle_are_not_taken_for_the_end(fake_hosts, tmp_path):
     assert re.match(r"etcd01: WAL entry \d+ is missing or damaged", chain.trouble)
 
 
-def test_a_log_whose_oldest_file_is_damaged(fake_hosts):
+def test_wal_is_identified_although_its_oldest_file_is_damaged(fake_hosts):
     host = fake_hosts["etcd01"]
     host.put(f"{WAL}/{0:016x}-{0:016x}.wal", "damaged")
     write(host, committed(5, 6), 1, 5)
     assert timeline(fake_hosts).id == "c1"
 
 
-def test_files_that_only_links_have_and_one_that_is_new(fake_hosts, tmp_path):
+def test_reader_uses_retained_links_and_newly_created_files(fake_hosts, tmp_path):
     host = fake_hosts["etcd01"]
-    write(host, committed(1, 2), 1, 1, OLD_WAL)  # the one after it is gone
+    write(host, committed(1, 2), 1, 1, OLD_WAL)  # the next file is missing
     write(host, committed(5, 6), 3, 5, OLD_WAL)
     write(host, committed(7, 8), 4, 7)
     listed = timeline(fake_hosts)
@@ -153,7 +156,7 @@ def test_files_that_only_links_have_and_one_that_is_new(fake_hosts, tmp_path):
 @pytest.mark.parametrize(
     ("term", "last"), [(1, 5), (2, 3)], ids=["same", "other writes"]
 )
-def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last):
+def test_archive_continues_where_the_host_wals_end(fake_hosts, tmp_path, term, last):
     write(fake_hosts["etcd01"], [put(1), put(2), put(3, term), commit(3)])
     settings = config(tmp_path, continuous={"keep": "7d"})
     store = LocalStore(tmp_path)
@@ -166,7 +169,7 @@ def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last)
     assert ("its WAL has diverged" in chain.trouble) is (term == 2)
 
 
-def test_a_host_that_fails_is_left_out(fake_hosts, tmp_path):
+def test_failing_host_is_skipped(fake_hosts, tmp_path):
     for name in ("etcd01", "etcd02"):
         write(fake_hosts[name], committed(1, 2))
     chain = WalReader(fake_hosts.run(), timeline(fake_hosts), tmp_path, 1)
@@ -180,10 +183,10 @@ def test_a_host_that_fails_is_left_out(fake_hosts, tmp_path):
     [
         ([snapshot(0), new_member(1), new_member(2), put(3)], True),
         ([snapshot(0), new_member(1), snapshot(1), put(2)], False),  # a restore
-        ([snapshot(0), snapshot(70), put(71)], False),  # it has joined later
+        ([snapshot(0), snapshot(70), put(71)], False),  # a member that joined later
     ],
 )
-def test_only_the_log_of_a_new_cluster_needs_no_backup(
+def test_only_the_wal_of_a_new_cluster_needs_no_backup(
     records, begins_empty, fake_hosts
 ):
     write(fake_hosts["etcd01"], records)
@@ -191,8 +194,8 @@ def test_only_the_log_of_a_new_cluster_needs_no_backup(
 
 
 @pytest.mark.parametrize("part", ["default.etcd/member", "member"])
-def test_data_that_was_set_aside(part, fake_hosts):
-    """But not that of a cluster of which nothing else is known."""
+def test_wal_of_set_aside_data_is_listed(part, fake_hosts):
+    """Data from a cluster that is otherwise unknown is ignored."""
     host = fake_hosts["etcd01"]
     write(host, committed(1, 2))
     write(host, committed(1, 1), directory=f"{ASIDE}/{part}/wal")

@@ -1,4 +1,4 @@
-"""Which hosts are told of a backup."""
+"""Which hosts are notified of a backup."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from etcdops.recovery.snapshots.record_metrics import exporting_members
 from tests.unit.build import view
 
 
-def test_only_hosts_that_export_metrics_are_told() -> None:
+def test_only_hosts_that_export_metrics_are_notified() -> None:
     views = {
         "etcd01": view("etcd01", exports_metrics=True),
         "etcd02": view("etcd02"),

@@ -1,4 +1,4 @@
-"""What the hosts report of their scheduled backups, and what status makes of it."""
+"""What hosts report about their scheduled backups, and how status summarizes it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def view_of_host(
     future: str = "",
     manifest_text: str = "",
 ) -> View:
-    """What schedule-status.sh reports of a host; times in hours."""
+    """Return a view with the output of schedule-status.sh; times are in hours."""
     text = f"now={NOW}\nsince={NOW - int(since * 3600)}\nevery={int(every * 3600)}\n"
     text += f"future={future}\n{units}"
     if age is None:
@@ -162,7 +162,9 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
 @pytest.mark.parametrize(
     ("views", "line", "reasons"), SUMMARIES.values(), ids=SUMMARIES.keys()
 )
-def test_summary(views: list[View], line: str, reasons: list[str]) -> None:
+def test_summary_has_the_newest_backup_and_all_problems(
+    views: list[View], line: str, reasons: list[str]
+) -> None:
     report = schedule_status.summarize(
         HostResults({f"etcd0{number}": view for number, view in enumerate(views, 1)})
     )
@@ -172,7 +174,7 @@ def test_summary(views: list[View], line: str, reasons: list[str]) -> None:
     assert report.overdue == any("due every" in reason for reason in reasons)
 
 
-def test_other_hosts_do_not_answer() -> None:
+def test_summary_is_qualified_if_hosts_do_not_respond() -> None:
     report = schedule_status.summarize(
         HostResults(
             {"etcd01": view_of_host(age=None), "etcd02": Unreachable("no answer")}
@@ -193,7 +195,7 @@ printf 'active\n\ninactive\n'
 
 
 def run_status_script(member: Member) -> str:
-    """What schedule-status.sh says of the host of ``member``."""
+    """Return the output of schedule-status.sh on the host of ``member``."""
     units = member.place / "units"
     units.mkdir(exist_ok=True)
     (units / "etcdops-backup.timer").write_text("")

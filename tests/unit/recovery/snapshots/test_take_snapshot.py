@@ -1,5 +1,4 @@
-"""Taking a snapshot: snapshot.sh with shell functions instead of programs, and
-receiving its output."""
+"""Running snapshot.sh with stubbed commands, and receiving its output."""
 
 from __future__ import annotations
 
@@ -27,8 +26,8 @@ SIZE = 4096  # of the database
 CONTENT = bytes(SIZE)
 SNAPSHOT = CONTENT + hashlib.sha256(CONTENT).digest()
 
-# etcdctl writes $bytes of the snapshot, and the rest when `sleep` has been called
-# $pauses times. `stat` of the growing file starts no process, which would be slow.
+# The fake etcdctl writes $bytes of the snapshot, and the rest once `sleep` has been
+# called $pauses times. For speed, `stat` on the growing file starts no process.
 SCRIPT = host_scripts.SNAPSHOT.text
 HARNESS = r"""
 main_pid=$$
@@ -74,8 +73,11 @@ def saved(
     snapshot: bytes = SNAPSHOT,
     fakes: str = "",
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run the script with an etcdctl that writes ``bytes_`` and then hangs for
-    ``pauses`` calls of `sleep`. The output comes back unpacked."""
+    """Run the script, and return the result with its output decompressed.
+
+    The fake etcdctl writes ``bytes_`` bytes and then hangs for ``pauses`` calls to
+    `sleep`.
+    """
     (directory / "snapshot").write_bytes(snapshot)
     subprocess.run(["mkfifo", directory / "fifo"], check=True)
     script = (
@@ -92,8 +94,7 @@ def saved(
 
 @pytest.mark.parametrize(("bytes_", "pauses"), [(1024, 1000), (len(SNAPSHOT), 3000)])
 def test_script_waits_for_a_slow_etcd(tmp_path: Path, bytes_: int, pauses: int) -> None:
-    """At the end it waits longer, because etcdctl syncs the complete file to the
-    disk."""
+    """The script waits longer at the end, while etcdctl syncs the file to disk."""
     done = saved(tmp_path, bytes_, pauses)
     assert (done.returncode, done.stdout) == (0, SNAPSHOT), done.stderr
     assert re.search(rb"^taken\t\d{10}\nasked\t7\n", done.stderr)
@@ -126,20 +127,20 @@ stat() {
 }
 """
 NEED = 65  # MiB, for a database of one page
-PLACES = {  # MiB of memory, and of room in /dev/shm, /var/tmp and /var/lib/etcd
+PLACES = {  # MiB of memory, and MiB free in /dev/shm, /var/tmp and /var/lib/etcd
     "memory": ((4 * NEED, NEED, NEED, NEED), "/dev/shm"),
     "more than a quarter of the memory": ((4 * NEED - 5, NEED, NEED, NEED), "/var/tmp"),
-    "memory, of which /dev/shm may not have as much": (
+    "/dev/shm is too small": (
         (4 * NEED, NEED - 2, NEED, NEED),
         "/var/tmp",
     ),
-    "etcd's own disk alone has the room": ((0, NEED, NEED - 2, NEED), "/var/lib/etcd"),
+    "only etcd's disk has space": ((0, NEED, NEED - 2, NEED), "/var/lib/etcd"),
     "none": ((4 * NEED - 5, NEED, NEED - 2, NEED - 2), ""),
 }
 
 
 @pytest.mark.parametrize(("free", "place"), PLACES.values(), ids=PLACES.keys())
-def test_script_chooses_a_place_with_room(
+def test_script_chooses_a_directory_with_enough_space(
     tmp_path: Path, free: tuple[int, int, int, int], place: str
 ) -> None:
     memory, shm, tmp, data = map(str, free)
@@ -162,9 +163,8 @@ def test_script_chooses_a_place_with_room(
         )
 
 
-def test_script_frees_the_room_of_what_was_sent(tmp_path: Path) -> None:
-    """The file keeps its length, but the part that was sent no longer takes blocks on
-    the disk."""
+def test_script_frees_the_disk_space_of_sent_data(tmp_path: Path) -> None:
+    """The file keeps its length, but the part that was sent takes no disk blocks."""
     content = bytes(range(1, 256)) * 4096
     whole = content[: 1 << 20] + hashlib.sha256(content[: 1 << 20]).digest()
     look = (
@@ -178,7 +178,7 @@ def test_script_frees_the_room_of_what_was_sent(tmp_path: Path) -> None:
         for line in (tmp_path / "room").read_text().splitlines()
     ]
     assert [size for size, _ in looks] == [600_000, len(whole)]
-    # only the blocks of its last bytes
+    # Only the blocks that hold the last bytes remain.
     assert all(blocks * 512 <= 2 * 4096 for _, blocks in looks)
 
 
@@ -207,8 +207,7 @@ def test_script_finds_damage(tmp_path: Path, snapshot: bytes, words: str) -> Non
 def fetched(
     path: Path, script: Callable[[Any, Any], int]
 ) -> tuple[dict[str, str], Any]:
-    """Call ``fetch`` with a fake ``script``, which is given the receivers of its
-    output and of its messages."""
+    """Call ``fetch`` with a fake ``script`` that takes stdout and stderr writers."""
 
     def work(*, relay: tuple[Any, Any], **_: object) -> CommandResult:
         receive, receive_messages = relay
@@ -247,7 +246,7 @@ def test_the_complete_file_is_verified(
     ],
 )
 def test_errors_of_the_host_are_reported(tmp_path: Path, said: str, words: str) -> None:
-    """The snapshot is not verified then."""
+    """The snapshot is not verified if the script fails."""
 
     def script(out: Callable[[bytes], None], err: Callable[[bytes], None]) -> int:
         out(SNAPSHOT)
@@ -272,12 +271,12 @@ def sent(path: Path, data: bytes) -> object:
 def test_damaged_member_is_a_host_error_and_unreadable_file_is_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a ``HostError`` the next member is asked.
+    """A ``HostError`` makes the backup try the next member.
 
-    That would not help if this machine cannot read the file.
+    That would not help if the control machine cannot read the file.
     """
     whole = snapshots.content(snapshots.NAMES[0])
-    page = 4096 * 2  # the first page after the two metas
+    page = 4096 * 2  # the first page after the two meta pages
     bad = snapshots.signed(whole[:page] + b"\xff" * 4096 + whole[page + 4096 : -32])
     words = (
         r"^etcd01: its snapshot is damaged: page 2 .*; its own database may have the"

@@ -1,4 +1,4 @@
-"""temporary-etcd.sh: what it makes of the log of an etcd that does not start."""
+"""How temporary-etcd.sh interprets the log of an etcd that fails to start."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.shell import functions_of
 
 pytestmark = pytest.mark.linux
 
-# What etcd logs with --force-new-cluster if its database has entries that its log lacks
+# What etcd logs with --force-new-cluster if its database is ahead of its WAL.
 PANIC = '{"level":"panic","ts":"2026-12-20T17:35:50.785459Z","logger":"raft","caller":"v3@v3.6.0/raft.go:2035","msg":"'
 SHORT_LOG = {
     "3.6.16": (
@@ -33,7 +33,7 @@ SHORT_LOG = {
 
 
 def start(directory: Path, logged: str) -> subprocess.CompletedProcess[str]:
-    """Start a temporary etcd that ends with the line ``logged``."""
+    """Start a temporary etcd that logs ``logged`` and exits."""
     for name, body in {
         "etcd": f"cat >&2 <<'END'\n{logged}\nEND\nexit 2",
         "etcdctl": "exit 1",
@@ -58,7 +58,7 @@ def start(directory: Path, logged: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("logged", SHORT_LOG.values(), ids=SHORT_LOG)
-def test_a_short_log_is_known_by_what_etcd_says(tmp_path: Path, logged: str) -> None:
+def test_short_wal_is_recognized_from_the_etcd_log(tmp_path: Path, logged: str) -> None:
     done = start(tmp_path, logged)
     assert (done.returncode, done.stdout, done.stderr) == (0, "its log is short\n", "")
 
@@ -81,7 +81,9 @@ def test_a_short_log_is_known_by_what_etcd_says(tmp_path: Path, logged: str) -> 
         ("killed", ""),
     ],
 )
-def test_another_error_ends_it(tmp_path: Path, logged: str, says: str) -> None:
+def test_other_etcd_errors_stop_the_script(
+    tmp_path: Path, logged: str, says: str
+) -> None:
     done = start(tmp_path, logged)
     assert (done.returncode, done.stderr) == (
         1,
@@ -89,8 +91,8 @@ def test_another_error_ends_it(tmp_path: Path, logged: str, says: str) -> None:
     )
 
 
-def test_its_certificates_are_valid_whatever_the_clock_says() -> None:
-    """That of this machine may be wrong by years."""
+def test_temporary_certificates_are_valid_regardless_of_the_clock() -> None:
+    """The control machine's clock may be wrong by years."""
     for line in temporary_certificates.certificates().split():
         info = inspect(base64.b64decode(line))
         assert info.not_before < datetime(2001, 1, 1, tzinfo=UTC)

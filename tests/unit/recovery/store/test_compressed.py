@@ -1,4 +1,4 @@
-"""backup.compress, with a real snapshot in a folder."""
+"""backup.compress, tested with a real snapshot in a local store."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_all_kinds_in_one_store_are_read_and_pruned(
 
 
 @pytest.mark.parametrize("kind", [".db.gz", ".db.gz.age"])
-def test_ordinary_tools_give_the_snapshot(kind: str) -> None:
+def test_standard_tools_can_extract_the_snapshot(kind: str) -> None:
     backup = add(kind)
     data = (STORE / backup.file).read_bytes()
     assert len(data) < len(WHOLE) / 4
@@ -98,22 +98,22 @@ def test_ordinary_tools_give_the_snapshot(kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_only_a_compressed_backup_has_the_key_in_its_manifest(kind: str) -> None:
+def test_only_compressed_backups_have_the_manifest_field(kind: str) -> None:
     document = json.loads((STORE / add(kind).document).read_text())
     assert document.get("compressed") is (True if ".gz" in kind else None)
 
 
-def test_a_release_that_ignores_the_key_neither_lists_nor_prunes_it() -> None:
+def test_older_release_neither_lists_nor_prunes_compressed_backups() -> None:
     oldest, old, new = add(".db", 2), add(".db.gz", 1), add(".db")
     as_it_reads = old.model_copy(update={"compressed": False})
     put(STORE / old.document, as_it_reads.dump())
     before = files()
-    prune(run_with(), keep=1)  # it deletes nothing while a backup cannot be read
+    prune(run_with(), keep=1)  # deletes nothing while a backup is unreadable
     assert LocalStore(STORE).manifests() == [new, oldest]
     assert files() == before
 
 
-def test_a_copy_that_somebody_has_packed_is_not_pruned() -> None:
+def test_manually_compressed_copy_is_not_pruned() -> None:
     old, new = add(".db", 1), add(".db")
     copy = put(STORE / f"{old.file}.gz", PACKED)
     prune(run_with(), keep=1)
@@ -128,10 +128,10 @@ def test_a_copy_that_somebody_has_packed_is_not_pruned() -> None:
         WHOLE,
         gzip.compress(WHOLE * 2),
     ],
-    ids=["cut", "a flipped bit", "not packed", "too long"],
+    ids=["cut", "a flipped bit", "not compressed", "too long"],
 )
-def test_damage_from_before_it_was_stored(data: bytes) -> None:
-    """The SHA-256 of the stored file is right, so only the unpacking can see it."""
+def test_damage_from_before_storing_is_found_on_decompression(data: bytes) -> None:
+    """The stored file's SHA-256 is correct, so only decompression finds the damage."""
     backup = manifest(data, compressed=True, size=len(WHOLE))
     LocalStore(STORE).add(put(Path("source"), data), backup, no_progress)
     with open_store(run_with().config) as store, pytest.raises(DamagedData) as caught:
@@ -141,7 +141,7 @@ def test_damage_from_before_it_was_stored(data: bytes) -> None:
     assert [*Path().glob("*target*")] == []
 
 
-def test_there_must_be_room_for_the_unpacked_snapshot(
+def test_fetch_requires_space_for_the_decompressed_snapshot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     backup = add(".db.gz")
@@ -163,7 +163,7 @@ def test_there_must_be_room_for_the_unpacked_snapshot(
         (".db.gz.age", "a.db.gz.age", "a.db.gz.age"),
     ],
 )
-def test_the_name_of_a_copy_says_what_it_is(
+def test_output_file_suffix_reflects_its_format(
     kind: str, typed: str, written: str
 ) -> None:
     assert _resolve_output_path(run_with(**KINDS[kind]), typed) == Path(written)

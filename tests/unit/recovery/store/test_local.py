@@ -1,5 +1,4 @@
-"""The store in a local folder: complete backups or none, also after a crash, and one
-run at a time."""
+"""The local store: backups are atomic, even across a crash, and writers take a lock."""
 
 from __future__ import annotations
 
@@ -98,7 +97,7 @@ def test_add_links_a_file_from_a_workspace(store: LocalStore, directory: Path) -
 def test_add_copies_without_hard_links(
     store: LocalStore, directory: Path, number: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """vfat, CIFS and sshfs have none. The copy is read back and compared."""
+    """vfat, CIFS and sshfs have no hard links. The copy is read back and compared."""
 
     def link(*paths: object) -> None:
         raise OSError(number, os.strerror(number))
@@ -134,7 +133,7 @@ def test_add_fails_if_the_disk_fails(
 def test_manifests_ignores_files_that_disappear(
     store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another run renames its unfinished files at the end."""
+    """A concurrent run renames its temporary files when it finishes."""
     good = store.add(source, manifest(DATA), no_progress)
     parts = [put(directory / name, b"") for name in (".a.part", "z.part")]
     scan = os.scandir
@@ -151,12 +150,14 @@ def test_manifests_ignores_files_that_disappear(
     assert store.manifests() == [good]
 
 
-def test_a_missing_folder_is_an_empty_store(store: LocalStore, directory: Path) -> None:
+def test_missing_directory_is_an_empty_store(
+    store: LocalStore, directory: Path
+) -> None:
     assert store.manifests() == []
     assert not directory.exists()
 
 
-def test_not_a_folder(tmp_path: Path) -> None:
+def test_store_path_that_is_a_file_is_reported(tmp_path: Path) -> None:
     store = LocalStore(put(tmp_path / "file", b""))
     with pytest.raises(OpsError, match="file: cannot be read: Not a directory"):
         store.manifests()
@@ -219,11 +220,11 @@ def test_add_reads_the_copy_back(
 
 
 class Killed(BaseException):
-    """Stands for a power failure."""
+    """A simulated power failure."""
 
 
 def die_at(patch: pytest.MonkeyPatch, step: int) -> None:
-    """End the run at its ``step``-th rename or sync, without any cleaning up."""
+    """Kill the run after ``step`` renames or syncs, without any cleanup."""
     left = [step]
 
     def counted(call: Callable[..., object]) -> Callable[..., object]:
@@ -248,7 +249,7 @@ def test_a_killed_run_leaves_a_complete_backup_or_none(
     step: int,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The next run deletes what is incomplete."""
+    """The next run deletes the incomplete files."""
     store.add(source, manifest(DATA, age=timedelta(days=2)), no_progress)
     killed = manifest(DATA, age=timedelta(days=1))
     with monkeypatch.context() as patch:
@@ -347,7 +348,7 @@ def test_only_one_run_writes_at_a_time(
         assert store.manifests() == [stored]
 
 
-def test_backup_that_another_run_deletes_or_completes_meanwhile_is_not_damaged(
+def test_concurrently_deleted_or_completed_backup_is_not_damaged(
     store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, kept = (
@@ -359,8 +360,7 @@ def test_backup_that_another_run_deletes_or_completes_meanwhile_is_not_damaged(
     read = LocalStore.read
 
     def read_late(self: LocalStore, name: str) -> Iterator[bytes]:
-        """After the files were listed, one backup goes and the manifest of another
-        comes."""
+        """After the listing, delete one backup and add the manifest of another."""
         put(directory / f"{new.name}.json", new.dump())
         LocalStore(directory).remove(old)
         return read(self, name)
@@ -370,7 +370,7 @@ def test_backup_that_another_run_deletes_or_completes_meanwhile_is_not_damaged(
     assert store.damaged == []
 
 
-def test_backup_is_deleted_once_another_run_has_stored_its_own(
+def test_remove_waits_for_another_run(
     store: LocalStore, directory: Path, source: Path
 ) -> None:
     stored = store.add(source, manifest(DATA), no_progress)
@@ -395,8 +395,10 @@ def test_a_workspace_is_private_and_deleted(directory: Path) -> None:
     assert names(directory) == []
 
 
-def test_a_plain_snapshot_is_never_where_encrypted_ones_belong(tmp_path: Path) -> None:
-    """Others may read that place: it is a network share, or a folder that is synced."""
+def test_unencrypted_snapshot_is_never_put_in_an_encrypted_store(
+    tmp_path: Path,
+) -> None:
+    """Others may be able to read the store, for example on a network share."""
     age = {
         "recipients": ["age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"]
     }
@@ -408,10 +410,10 @@ def test_a_plain_snapshot_is_never_where_encrypted_ones_belong(tmp_path: Path) -
             assert not killed.exists()
 
 
-def test_a_workspace_that_another_run_deletes_before_it_is_locked_is_made_again(
+def test_workspace_deleted_before_it_is_locked_is_recreated(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The other run takes it for one of a killed run."""
+    """The other run mistakes the unlocked workspace for a killed run's leftover."""
     make, made = tempfile.mkdtemp, list[str]()
 
     def make_slowly(**where: Any) -> str:

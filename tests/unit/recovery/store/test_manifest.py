@@ -35,7 +35,7 @@ def test_load_reads_what_dump_wrote() -> None:
     ]
 
 
-def test_file_names() -> None:
+def test_file_names_are_derived_from_the_manifest() -> None:
     assert (manifest().name, manifest().file) == (NAME, f"{NAME}.db")
     for rescue in ({}, {"purpose": "rescue"}):
         name = manifest(digits="0042", **rescue).name
@@ -67,15 +67,15 @@ WRONG: dict[str, tuple[dict[str, Any], str]] = {
         {"taken": "2026-11-22T20:00:00"},
         "taken: Input should have timezone info",
     ),
-    "a sum that is none": (
+    "invalid checksum": (
         {"sha256": "ab"},
         "sha256: String should match pattern '^[0-9a-f]{64}$'",
     ),
-    "a name that climbs": (
+    "path traversal in the name": (
         {"cluster": "../x"},
         "cluster: Value error, use at most 63 letters",
     ),
-    "a size below nothing": (
+    "negative size": (
         {"size": -1},
         "size: Input should be greater than or equal to 0",
     ),
@@ -121,7 +121,7 @@ def test_check_file_accepts_only_the_described_file(tmp_path: Path) -> None:
     assert "does not match its manifest" in complaint(described, other)
 
 
-def test_values_that_no_tool_writes_give_no_traceback() -> None:
+def test_malformed_values_cause_no_traceback() -> None:
     document = json.loads(manifest().dump())
     too_early = document | {"taken": "0001-01-01T00:00:00+10:00"}
     with pytest.raises(OpsError, match="not a valid manifest: taken"):

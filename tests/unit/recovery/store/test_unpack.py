@@ -1,4 +1,4 @@
-"""Snapshots as other tools leave them: packed, without a SHA-256, or in a folder."""
+"""Snapshots from other tools: compressed, without a SHA-256, or in a directory."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def files() -> set[str]:
 
 
 @pytest.mark.parametrize("name", PACKED)
-def test_a_packed_snapshot_is_read_and_no_copy_stays(
+def test_compressed_snapshot_is_read_and_leaves_no_copy(
     run: Run, name: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     put(Path(name), PACKED[name])
@@ -94,7 +94,7 @@ def test_a_packed_snapshot_is_read_and_no_copy_stays(
     ],
     ids=range(6),
 )
-def test_an_error_names_the_packed_file(run: Run, data: bytes, said: str) -> None:
+def test_error_names_the_compressed_file(run: Run, data: bytes, said: str) -> None:
     put(Path("packed"), data)
     with pytest.raises(OpsError) as caught:
         verify(run, "packed")
@@ -102,7 +102,7 @@ def test_an_error_names_the_packed_file(run: Run, data: bytes, said: str) -> Non
 
 
 @pytest.mark.parametrize("name", PACKED)
-def test_a_changed_byte_gives_no_traceback(run: Run, name: str) -> None:
+def test_corrupted_byte_causes_no_traceback(run: Run, name: str) -> None:
     chance = random.Random(name)
     for _ in range(30):
         data = bytearray(PACKED[name])
@@ -124,7 +124,7 @@ def test_unpacking_does_not_fill_the_disk(
     assert files() == {"a.gz", "config.yaml"}
 
 
-def test_a_backup_that_was_packed_later_must_match_its_manifest(run: Run) -> None:
+def test_backup_compressed_later_must_match_its_manifest(run: Run) -> None:
     put(Path("a.db.gz"), gzip.compress(snapshots.content("other")))
     put(Path("a.json"), manifest(WHOLE).dump())
     with pytest.raises(OpsError, match=r"a\.db\.gz: does not match its manifest"):
@@ -155,7 +155,7 @@ def test_the_database_of_a_member_is_read_with_raw(
         {f"{RKE}.zip": PACKED[f"{RKE}.zip"], "README": b"x"},
     ],
 )
-def test_a_folder_is_answered_with_the_snapshot_in_it(
+def test_directory_is_refused_with_a_hint_to_the_snapshot_in_it(
     run: Run, word: str, content: dict[str, bytes]
 ) -> None:
     Path("saved").mkdir()
@@ -166,5 +166,5 @@ def test_a_folder_is_answered_with_the_snapshot_in_it(
     assert caught.value.hint.endswith(f"such as saved/{next(iter(content))}")
 
 
-def test_a_name_of_rke_is_no_time(run: Run) -> None:
+def test_rke_snapshot_name_is_not_parsed_as_a_time(run: Run) -> None:
     assert parse_source(run, RKE, None, None) == Backup(RKE)

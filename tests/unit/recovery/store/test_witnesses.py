@@ -1,4 +1,4 @@
-"""What a replay makes of exact and inexact witnesses, and where it stops."""
+"""How a replay checks exact and inexact witnesses, and where it stops."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Start = Callable[..., WalReplay[PythonReplayer]]
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Start]:
-    """By default, entry N leads to revision N + 1."""
+    """A function that starts a replay; by default, entry N yields revision N + 1."""
 
     def start(*witnesses, requests=PUTS, trusts=False, releases=None):
         def entries(first):
@@ -68,7 +68,7 @@ def hashed(start: Start, revision: int) -> Witness:
         pytest.param([look(5, 0, hash=1, compacted=3)], id="other compaction"),
     ],
 )
-def test_an_inexact_witness_refuses_nothing(start, witnesses):
+def test_inexact_witness_causes_no_mismatch(start, witnesses):
     wal = start(*witnesses)
     wal.advance_to(END)
     assert wal.revision == 11
@@ -79,20 +79,20 @@ def test_an_inexact_witness_refuses_nothing(start, witnesses):
     [
         pytest.param([look(4, 4, is_exact=True)], id="too many"),
         pytest.param([look(6, 4, is_exact=True)], id="too few"),
-        pytest.param([look(4, 4), look(4, 4, 10)], id="two looks agree"),
+        pytest.param([look(4, 4), look(4, 4, 10)], id="two samples agree"),
         pytest.param([look(entry, entry) for entry in range(4, 8)], id="always ahead"),
     ],
 )
-def test_another_revision_names_the_last_that_held(start, witnesses):
+def test_revision_mismatch_names_the_last_matching_point(start, witnesses):
     with pytest.raises(ReplayMismatch, match=r"matching point is revision 3 \(20"):
         start(look(3, 2), *witnesses).advance_to(END)
     wal = start(look(3, 2), *witnesses, hashed(start, 11))
     wal.advance_to(3)
-    wal.confirm(None)  # or the command in the hint would fail
+    wal.confirm(None)  # must succeed, or the command in the hint would fail
     assert wal.witnesses.agreed.revision == 3
 
 
-def test_after_another_hash_only_a_hash_has_held(start):
+def test_hash_mismatch_falls_back_to_the_last_matching_hash(start):
     witnesses = hashed(start, 3), look(6, 5), replace(hashed(start, 8), hash=1)
     wal = start(*witnesses)
     wal.advance_to(6)
@@ -107,20 +107,20 @@ def sent_at(auth_revision: int) -> bytes:
     return PUTS[0] + message((HEADER, message((3, auth_revision))))
 
 
-def test_a_request_that_has_seen_more_changes_of_users(start):
+def test_request_with_a_higher_auth_revision_is_a_mismatch(start):
     start(requests=[ADD_ROLE, ADD_ROLE, sent_at(2), sent_at(1)]).advance_to(END)
     with pytest.raises(ReplayMismatch, match="auth revision is 2, expected 3"):
         start(requests=[ADD_ROLE, ADD_ROLE, sent_at(3)]).advance_to(END)
 
 
-def test_a_token_from_before_a_restore_refuses_nothing(start):
+def test_token_from_before_a_restore_causes_no_mismatch(start):
     wal = start(requests=[ADD_ROLE, sent_at(9)])
     wal.advance_to(END)
     assert wal.revision == 2
 
 
 @pytest.mark.parametrize("wrong", [1, 3])
-def test_a_recorded_auth_revision(start, wrong):
+def test_recorded_auth_revision_is_checked(start, wrong):
     requests = [PUTS[0], ADD_ROLE, *PUTS]
     start(AuthWitness(1, 1), AuthWitness(3, 2), requests=requests).advance_to(END)
     wal = start(look(2, 1), look(3, 3), AuthWitness(3, wrong), requests=requests)
@@ -130,7 +130,7 @@ def test_a_recorded_auth_revision(start, wrong):
         wal.advance_to(END)
 
 
-def test_the_verdict(start):
+def test_verdict_states_how_far_the_replay_is_confirmed(start):
     def verdict(*witnesses: Witness) -> str:
         wal = start(*witnesses)
         wal.advance_to(6)
@@ -147,7 +147,7 @@ def test_the_verdict(start):
     )
 
 
-def test_what_comes_after_the_target_does_no_harm(start):
+def test_errors_after_the_target_are_ignored(start):
     wal = start(requests=[*PUTS, OpsError("the store is away")])
     wal.advance_to(5)
     wal.confirm(None)
@@ -156,7 +156,7 @@ def test_what_comes_after_the_target_does_no_harm(start):
     start(requests=[*PUTS, None, AssertionError("read ahead")]).advance_to(11)
 
 
-def test_each_entry_goes_to_its_release(start):
+def test_each_entry_is_replayed_with_its_own_release(start):
     upgrade = message((1300, message((1, b"3.6.0"))))
     wal = start(requests=[*PUTS[:4], upgrade, *PUTS[:2]], releases={3: "3.5.9"})
     used = {}
@@ -165,7 +165,7 @@ def test_each_entry_goes_to_its_release(start):
     assert used == {"3.5.1": 1, "3.5.9": 3, "3.6.14": 6}
 
 
-def test_the_nearest_release():
+def test_releases_are_ordered_by_distance():
     best_first = ["3.5.14", "3.5.30", "3.6.16", "3.7.1", "3.4.16"]
     assert (
         sorted(set(best_first), key=lambda one: release_distance("3.5.16", one))

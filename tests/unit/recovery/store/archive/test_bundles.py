@@ -25,7 +25,7 @@ BOTH = file(1, 4, 1.5, kind="tar")
 
 
 class Memory(dict):
-    """A store: the content of each path."""
+    """An in-memory store that maps each path to its content."""
 
     def files(self, directory):
         return {path.removeprefix(f"{directory}/"): len(self[path]) for path in self}
@@ -58,7 +58,7 @@ def test_a_bundle_replaces_its_segments(store):
     assert inside == {FIRST.name: b"first", SECOND.name: b"second"}
 
 
-def test_each_hour_gets_its_own(store):
+def test_each_hour_gets_its_own_bundle(store):
     store.update({file(7, 8, -0.5).path: b"a", file(9, 9, -1).path: b"b"})
     bundle_segments(store, *store.ranges())
     assert [one.kind for one in store.ranges()[0].files] == ["tar", "tar", "gz"]
@@ -73,7 +73,7 @@ def test_no_segment_is_deleted_if_its_bundle_cannot_be_stored(store):
     assert {*store} == {FIRST.path, SECOND.path}
 
 
-def test_another_run_may_have_been_quicker(store):
+def test_bundling_tolerates_a_concurrent_run(store):
     for _ in ("before the bundle is made", "beside the bundle"):
         store[FIRST.path] = b"first"
         listed = store.ranges()
@@ -91,23 +91,23 @@ def test_a_later_run_deletes_only_what_is_in_the_bundle(store):
     assert {*store} == {BOTH.path, SECOND.path, other.path, PRESENT.path}
 
 
-def test_which_segments_lie_beside_a_bundle():
+def test_already_bundled_segments_are_found():
     (wal,) = ranges_of([FIRST, SECOND, BOTH, file(5, 4, 1.2), file(1, 1, 3)], [])
     assert already_bundled_segments(wal) == [(BOTH, [FIRST, SECOND])]
 
 
 HALVES = [file(n, n, 2, size=BUNDLE_SIZE // 2) for n in (1, 2, 3, 4)]
 GROUPS = {
-    "not a single one": ([FIRST, file(3, 4, 1)], []),
-    "not the present hour": ([file(3, 4, 0)], []),
-    "up to a size": (HALVES, [[1, 2], [3, 4]]),
+    "a single segment": ([FIRST, file(3, 4, 1)], []),
+    "the current hour": ([file(3, 4, 0)], []),
+    "size limit": (HALVES, [[1, 2], [3, 4]]),
     "not across a bundle": ([FIRST, file(3, 3, 2, kind="tar"), file(4, 4, 2)], []),
     "one within another": ([file(1, 3, 2), file(2, 2, 2), file(4, 4, 2)], [[1, 2, 4]]),
 }
 
 
 @pytest.mark.parametrize(("files", "firsts"), GROUPS.values(), ids=GROUPS)
-def test_what_is_bundled(files, firsts):
+def test_segments_are_grouped_by_hour_and_size(files, firsts):
     (wal,) = ranges_of([*files, PRESENT], [])
     assert [[one.first for one in group] for group in plan_bundles(wal)] == firsts
 
@@ -119,7 +119,7 @@ def test_a_file_that_is_too_large_is_not_read(store):
 
 
 def test_only_a_plain_tar_file_is_a_bundle(store):
-    """A compressed one could be of any size."""
+    """A compressed tar file could expand to any size."""
     bundle_segments(store, *store.ranges())
     for content in (b"", store[BOTH.path][:514], gzip.compress(store[BOTH.path])):
         with pytest.raises(OpsError, match=f"{BOTH.name}: is damaged: "):

@@ -1,4 +1,4 @@
-"""The names in the WAL archive, and the ranges that they form."""
+"""File names in the WAL archive, and the ranges that they form."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.unit.stored_log import base, file, piece
 NAME = "c1-000000000011-000000000020-20261122T200000Z-r17-5c1f09ab.gz.age"
 
 
-def test_what_a_name_says():
+def test_name_encodes_cluster_entries_time_revision_and_mark():
     parsed = ArchiveFile.parse(NAME, 99)
     assert parsed == ArchiveFile(
         "c1", 11, WalPosition(20, NOW, 17, "5c1f09ab"), "gz.age", 99
@@ -43,12 +43,12 @@ def test_a_listing_is_sorted_and_has_no_foreign_files():
     assert parse_listing(dict.fromkeys(names, 100)) == [*ARCHIVE]
 
 
-def test_the_mark_is_of_the_term_and_the_data():
+def test_mark_is_a_hash_of_the_term_and_the_data():
     digest = hashlib.sha256(b"\0\0\0\0\0\0\0\3put").hexdigest()
     assert mark_of(WalEntry(7, 3, b"put")) == digest[:8]
 
 
-def test_only_its_own_entries_fit_a_name():
+def test_file_name_matches_only_its_own_entries():
     entries = piece(11, 20).entries
     marked = replace(TO_20, end=replace(TO_20.end, mark=mark_of(entries[-1])))
     assert TO_20.matches(entries) and marked.matches(entries)
@@ -70,7 +70,7 @@ def test_a_stop_file_marks_lost_writes():
     assert not is_stopped(ARCHIVE)
 
 
-def test_the_hour_of_a_time():
+def test_hour_of_rounds_down():
     assert hour_of(ago(0.01)) == hour_of(ago(1)) == ago(1)
 
 
@@ -85,11 +85,11 @@ RANGES = {
 
 
 @pytest.mark.parametrize(("files", "expected"), RANGES.values(), ids=RANGES)
-def test_ranges(files, expected):
+def test_contiguous_files_form_one_range(files, expected):
     assert [(one.first, one.end.entry) for one in ranges_of(files, [])] == expected
 
 
-def test_the_backups_from_which_a_range_leads_on():
+def test_bases_of_a_range_are_the_backups_it_continues_from():
     inside = [base(10, 9), base(10, 8.5), base(40, 6)]
     outside = [base(9, 9), base(41, 6), base(40, 5)]
     unknown = [base(None, 7), base(20, 8, purpose="rescue")]
@@ -99,7 +99,7 @@ def test_the_backups_from_which_a_range_leads_on():
     assert [wal.size_until(base(entry, 0)) for entry in (10, 11, 40)] == [0, 100, 300]
 
 
-def test_the_entry_says_what_is_further_and_the_date_only_without_one():
+def test_furthest_compares_entries_and_falls_back_to_times():
     early, late = WalPosition(5, ago(2), 1), WalPosition(0, ago(1), 1)
     assert furthest([late, early]) == early
     assert furthest([early, replace(late, entry=-1)]).time == late.time
@@ -111,6 +111,6 @@ def test_a_range_starts_with_its_backup_unless_that_is_dated_too_late(hours, sta
     assert wal.start.time == ago(start)
 
 
-def test_so_does_that_of_a_quiet_cluster():
+def test_idle_cluster_range_starts_at_its_backup():
     (wal,) = ranges_of([file(11, 10, 8)], [base(10, 9)])
     assert wal.start.time == ago(9)

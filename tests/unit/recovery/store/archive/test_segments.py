@@ -1,4 +1,4 @@
-"""The bytes of a segment, and what counts as damage."""
+"""The binary format of a segment, and what counts as damage."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def error_of(packed: bytes) -> OpsError:
     return caught.value
 
 
-def test_the_bytes_of_a_segment():
+def test_segment_round_trips_through_its_binary_format():
     assert SEGMENT.first == 7
     assert gzip.decompress(SEGMENT.compressed()) == CONTENT
     assert unpack("a.gz", PACKED) == ((SEGMENT.times, "", None, None), ENTRIES)
 
 
-def test_the_release_and_the_hash_in_the_first_line():
+def test_header_records_the_release_and_the_hash():
     hashed = Witness(NOW, 5, 8, is_exact=True, hash=77, compacted=3)
     packed = replace(SEGMENT, entries=[], release="3.6.14", hashed=hashed).compressed()
     assert json.loads(gzip.decompress(packed)) == json.loads(HEAD) | {
@@ -59,24 +59,24 @@ def test_the_release_and_the_hash_in_the_first_line():
     assert head.hashed.time.tzinfo is UTC
 
 
-def test_the_auth_revision_in_the_first_line():
+def test_header_records_the_auth_revision():
     packed = replace(SEGMENT, entries=[], auth=AuthWitness(8, 3)).compressed()
     assert json.loads(gzip.decompress(packed))["auth"] == {"entry": 8, "revision": 3}
     assert unpack("a.gz", packed)[0].auth == (8, 3)
 
 
-def test_a_release_that_is_no_version_is_ignored():
+def test_invalid_release_is_ignored():
     head, _ = unpack("a.gz", replace(SEGMENT, release="3.6.14/..").compressed())
     assert head.release == ""
 
 
 DAMAGE = {
     "empty": (b"", "is empty"),
-    "no gzip": (CONTENT, "is damaged"),
-    "cut off": (PACKED[:-1], "is damaged"),
-    "another checksum": (PACKED[:-8] + bytes(4) + PACKED[-4:], "is damaged"),
-    "no JSON": (gzip.compress(b"?\n"), "is damaged"),
-    "no object": (gzip.compress(b"[]\n"), "is damaged"),
+    "not gzip": (CONTENT, "is damaged"),
+    "truncated": (PACKED[:-1], "is damaged"),
+    "wrong checksum": (PACKED[:-8] + bytes(4) + PACKED[-4:], "is damaged"),
+    "not JSON": (gzip.compress(b"?\n"), "is damaged"),
+    "not an object": (gzip.compress(b"[]\n"), "is damaged"),
     "no times": (gzip.compress(b'{"format": 1}\n'), "is damaged"),
     "half an index": (gzip.compress(HEAD + bytes(4)), "is damaged"),
     "half the data": (gzip.compress(CONTENT[:-1]), "is damaged: entry 8 is truncated"),
@@ -88,7 +88,7 @@ def test_damage_is_found(packed, words):
     assert error_of(packed).message.startswith(f"a.gz: {words}")
 
 
-def test_a_later_format_is_not_guessed_at():
+def test_newer_format_is_refused():
     error = error_of(gzip.compress(b'{"format": 2}\n'))
     assert (error.message, error.hint) == (
         "a.gz: has unsupported format 2",
@@ -96,11 +96,11 @@ def test_a_later_format_is_not_guessed_at():
     )
 
 
-def test_no_more_is_unpacked_than_a_segment_may_have(monkeypatch):
+def test_decompression_stops_at_the_size_limit(monkeypatch):
     monkeypatch.setattr(segments, "MIB", 10)
     monkeypatch.setattr(segments, "MAX_SIZE", len(CONTENT))
     assert unpack("a.gz", PACKED)[1] == ENTRIES
-    # Whoever read it to its end would find that it is cut off.
+    # Reading to the end would report truncation instead.
     large = gzip.compress(CONTENT + bytes(1 << 20))[:-1]
     assert error_of(large).message == "a.gz: is damaged: it is too large for a segment"
 
@@ -108,14 +108,14 @@ def test_no_more_is_unpacked_than_a_segment_may_have(monkeypatch):
 @pytest.mark.parametrize(
     "other", [{"size": 0}, {"cluster_id": "ff"}, {"first": 3}, {"end": piece(2, 5).end}]
 )
-def test_a_segment_knows_its_file(other):
+def test_segment_matches_only_its_own_file(other):
     segment = piece(2, 4)
     file = ArchiveFile(segment.cluster_id, 2, segment.end, "gz", size=80)
     assert segment.is_stored_as(file)
     assert not segment.is_stored_as(replace(file, **other))
 
 
-def test_times_that_no_tool_writes_give_no_traceback():
+def test_malformed_times_cause_no_traceback():
     assert "is damaged" in str(error_of(gzip.compress(b'{"format": 1, "times": [5]}')))
     too_early = b'{"format": 1, "times": ["0001-01-01T00:00:00+10:00 5"]}'
     assert unpack("a.gz", gzip.compress(too_early))[0].times == []

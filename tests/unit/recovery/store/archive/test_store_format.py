@@ -1,5 +1,7 @@
-"""A reader that knows only docs/store-format.md and etcd's own formats reads the sample
-stores. Of etcdops it uses nothing but the parsers of bbolt and protobuf."""
+"""The sample stores can be read using only docs/store-format.md and etcd's formats.
+
+The only etcdops code that the reader uses is the bbolt and protobuf parsers.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +35,7 @@ class Reader:
         return gzip.decompress(content) if ".gz" in name else content
 
     def first_backup(self, id_: str, entries: dict) -> tuple[dict, bytes]:
-        """The manifest and the snapshot from which these entries lead on."""
+        """Return the manifest and snapshot from which ``entries`` continue."""
         for path in sorted(self.store.glob("*.json")):
             manifest = json.loads(path.read_text())
             is_base = (manifest["cluster_id"], manifest["purpose"]) == (id_, "backup")
@@ -55,7 +57,7 @@ class Reader:
                 yield path.name, path.read_bytes()
 
     def wal(self, id_: str) -> tuple[dict[int, bytes], dict[int, int]]:
-        """The data at each index, and an index at which each revision was reached."""
+        """Return the data at each index, and an index for each recorded revision."""
         entries = {}
         index_at = {}
         for name, content in self.segments(id_):
@@ -84,13 +86,15 @@ def keys_in(snapshot: Path) -> dict[str, str]:
             keys[fields[1].decode()] = fields[5].decode()
             if revision[17:] == b"t":  # a tombstone
                 del keys[fields[1].decode()]
-    keys.pop("", None)  # the record by which a restore has raised the revision
+    keys.pop("", None)  # the record with which a restore bumped the revision
     return keys
 
 
 def apply(keys: dict[str, str], request: bytes, numbers=(4, 5, 6)) -> None:
-    """As much of etcd as the samples need. ``numbers``: of the fields with a put, a
-    deletion and a transaction."""
+    """Apply a request to ``keys``, emulating as much of etcd as the samples need.
+
+    ``numbers`` are the field numbers of a put, a deletion and a transaction.
+    """
     _, fields = read_fields(request)
     put, deletion, transaction = (fields[number] for number in numbers)
     _, fields = read_fields(put or deletion)
@@ -108,7 +112,9 @@ def apply(keys: dict[str, str], request: bytes, numbers=(4, 5, 6)) -> None:
 
 
 @each_sample("store")
-def test_the_page_is_enough_to_read_every_moment(sample: Path, tmp_path: Path):
+def test_documented_format_is_enough_to_read_every_recorded_state(
+    sample: Path, tmp_path: Path
+):
     put_project(sample, tmp_path)
     reader = Reader(tmp_path)
     for name, moment in moments_of(sample).items():
