@@ -13,6 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from etcdops.errors import HostError, OpsError
+from etcdops.recovery.store.encrypted import EncryptedStore
 from tests.unit.snapshots import NOW, make, no_progress
 
 if TYPE_CHECKING:
@@ -40,10 +41,19 @@ def names(place: Place) -> set[str]:
     )
 
 
+def large_size(place: Place) -> int:
+    """Return a snapshot size that takes several chunks to process, in bytes.
+
+    A plain store needs enough for a multipart upload and several SFTP read-ahead
+    windows. A wrapper leaves the transfer to a plain store, and gzip is slow.
+    """
+    return 2_500_003 if isinstance(place.store, EncryptedStore) else 20_000_003
+
+
 def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
     assert place.store.manifests() == []
     source, target = tmp_path / "source", tmp_path / "target"
-    manifest, seen = make(source, 20_000_003), []
+    manifest, seen = make(source, large_size(place)), []
     added = place.store.add(
         source, manifest, lambda name, done, total: seen.append((name, done, total))
     )
@@ -113,27 +123,27 @@ def test_other_files_are_neither_listed_nor_deleted(
     assert all((place.directory / name).read_bytes() == b"theirs" for name in STRANGERS)
 
 
-@pytest.mark.parametrize("harm", ["a flipped bit", "cut short", "gone"])
-def test_fetch_of_a_damaged_file_leaves_nothing(
-    place: Place, tmp_path: Path, harm: str
-) -> None:
+def test_fetch_of_a_damaged_file_leaves_nothing(place: Place, tmp_path: Path) -> None:
     place.store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     (listed,) = place.store.manifests()
     file = place.directory / listed.file
     data = bytearray(file.read_bytes())
     data[150_000] ^= 1
-    if harm == "gone":
-        file.unlink()
-    else:
-        file.write_bytes(data if harm == "a flipped bit" else data[:-1])
-    with pytest.raises(OpsError) as caught:
-        place.store.fetch(listed, tmp_path / "target", no_progress)
-    assert "\n" not in str(caught.value)
-    assert caught.value.hint
-    assert [path.name for path in tmp_path.iterdir() if "target" in path.name] == []
-    manifests = place.store.manifests()
-    assert manifests == ([listed] if harm == "a flipped bit" else [])
-    assert len(place.store.damaged) == (harm != "a flipped bit")
+    # A loop instead of parameters, so that each server is started only once.
+    for harm, damage_file in {
+        "a flipped bit": lambda: file.write_bytes(data),
+        "truncated": lambda: file.write_bytes(data[:-1]),
+        "missing": file.unlink,
+    }.items():
+        damage_file()
+        with pytest.raises(OpsError) as caught:
+            place.store.fetch(listed, tmp_path / "target", no_progress)
+        assert "\n" not in str(caught.value), harm
+        assert caught.value.hint, harm
+        assert [*tmp_path.glob("*target*")] == [], harm
+        is_listed = harm == "a flipped bit"
+        assert place.store.manifests() == ([listed] if is_listed else []), harm
+        assert len(place.store.damaged) == (0 if is_listed else 1), harm
 
 
 @pytest.mark.parametrize("place", ["folder", "s3", "sftp"], indirect=True)
@@ -176,7 +186,9 @@ def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
         # boto3 reports progress from another thread.
         signal.raise_signal(signal.SIGINT)
 
-    manifest = make(tmp_path / "source", 20_000_000)
+    # The upload must still be running when the signal arrives, so use several parts.
+    is_s3 = place.store.where.startswith("s3:")
+    manifest = make(tmp_path / "source", 20_000_000 if is_s3 else large_size(place))
     with pytest.raises(KeyboardInterrupt):
         place.store.add(tmp_path / "source", manifest, interrupt)
     assert place.store.manifests() == place.store.damaged == []
