@@ -31,9 +31,17 @@ class EncryptedStore(Store):
         self.archived = store.archived
         self._store = store
         self._keys = AgeKeys(section, resolve)
+        self._listed_sizes: dict[str, int] = {}  # bytes, by directory
 
     def files(self, directory: str = "") -> dict[str, int]:
-        return self._store.files(directory)
+        files = self._store.files(directory)
+        self._listed_sizes[directory] = sum(files.values())
+        return files
+
+    def size_of(self, directory: str) -> int:
+        if directory not in self._listed_sizes:  # listing a remote store is slow
+            self.files(directory)
+        return self._listed_sizes[directory]
 
     def exists(self) -> bool:
         return self._store.exists()

@@ -128,6 +128,13 @@ class Store(ABC):
     def remove(self, manifest: Manifest) -> None:
         """Delete a backup, if it exists."""
 
+    def size_of(self, directory: str) -> int:
+        """Return the total size of the files directly in ``directory``, in bytes.
+
+        The result may come from the most recent call to ``files``.
+        """
+        return sum(self.files(directory).values())
+
     def manifests(self) -> list[Manifest]:
         """Return the backups of all clusters in the store, newest first.
 

@@ -99,15 +99,11 @@ def _measure_store(store: Store) -> tuple[int, int]:
     object versions in a bucket do not, nor do the copies of the project directory if
     they cannot be listed.
     """
-
-    def size_of(directory: str) -> int:
-        return sum(store.files(directory).values())
-
-    wal_size = size_of(ARCHIVE_DIR)
-    total = size_of("") + size_of(TIMELINES_DIR) + wal_size
+    wal_size = store.size_of(ARCHIVE_DIR)
+    total = store.size_of("") + store.size_of(TIMELINES_DIR) + wal_size
     # Listing backups must not require access to the copies of the project directory.
     with suppress(OpsError):
-        total += size_of(RECORDS_DIR)
+        total += store.size_of(RECORDS_DIR)
     return total, wal_size
 
 
