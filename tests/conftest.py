@@ -6,8 +6,10 @@ import gc
 import os
 import random
 import signal
+import socket
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -104,6 +106,19 @@ def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if tier(item) in WITH_HOSTS and os.geteuid() != 0:
         pytest.fail("needs root: it starts real hosts on this machine", pytrace=False)
+
+
+@pytest.fixture
+def loopback_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Block non-loopback connections, because test addresses may belong to others."""
+    connect = socket.socket.connect
+
+    def only_here(self: socket.socket, address: Any) -> None:
+        is_here = isinstance(address, str) or address[0].startswith(("127.", "::1"))
+        assert is_here, f"the test connects to {address}"
+        connect(self, address)
+
+    monkeypatch.setattr(socket.socket, "connect", only_here)
 
 
 @pytest.fixture

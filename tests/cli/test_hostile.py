@@ -27,6 +27,8 @@ from etcdops.cli.program import Inv
 from etcdops.config.settings import Config
 from etcdops.remote.cluster import cluster_etcdctl
 
+pytestmark = pytest.mark.usefixtures("loopback_only")
+
 WORST = (
     "'\"; touch pwned; $(touch pwned) `touch pwned` %n{0}{{7*7}}",
     "a\ntouch pwned\n",
@@ -163,6 +165,9 @@ def test_hostile_config_value_fails_cleanly(
     monkeypatch.setenv("ETCDOPS_CONFIG", str(config))
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
+    # With an empty members.ssh, the task connects to the member's address.
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/config").write_text("Host 192.0.2.*\n  ProxyCommand false\n")
     document = YAML(typ="safe").load(config.read_text())
     # A UTF-8 file cannot contain surrogates.
     hostile = [value.encode(errors="replace").decode() for value in WORST]

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import socket
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -33,16 +31,8 @@ def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Block non-loopback connections, because test addresses may belong to others."""
-    connect = socket.socket.connect
-
-    def only_here(self: socket.socket, address: Any) -> None:
-        is_here = isinstance(address, str) or address[0].startswith(("127.", "::1"))
-        assert is_here, f"a unit test connects to {address}"
-        connect(self, address)
-
-    monkeypatch.setattr(socket.socket, "connect", only_here)
+def _no_other_host(loopback_only: None) -> None:
+    """Keep every unit test off the network."""
 
 
 @pytest.fixture(autouse=True)

@@ -24,6 +24,7 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -479,7 +480,12 @@ def test_missing_file_on_the_server_is_reported_with_a_hint(
 @pytest.mark.parametrize(
     "url", ["http://127.0.0.1:{port}/x.tar.gz", "https://no-such-host.invalid/x.tar.gz"]
 )
-def test_unreachable_server_is_reported_with_a_hint(cache: Path, url: str) -> None:
+def test_unreachable_server_is_reported_with_a_hint(
+    cache: Path, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Accept only numeric addresses, so that no DNS query leaves this machine.
+    numeric = partial(socket.getaddrinfo, flags=socket.AI_NUMERICHOST)
+    monkeypatch.setattr(socket, "getaddrinfo", numeric)
     with socket.socket() as nobody:  # bound, but not listening
         nobody.bind(("127.0.0.1", 0))
         settings = ReleaseSection(
