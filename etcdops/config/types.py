@@ -191,7 +191,7 @@ def _version(value: object) -> object:
     match = re.fullmatch(rf"({number}\.{number})\.{number}", version)
     if match is None:
         newest = LATEST_PATCHES.get(version.removesuffix(".x"), LATEST_PATCHES["3.6"])
-        raise ValueError(f"write all three parts of an etcd release, such as {newest}")
+        raise ValueError(f"expected a full etcd version, such as {newest}")
     if match[1] not in SUPPORTED_MINORS:
         raise ValueError(f"only {', '.join(SUPPORTED_MINORS)} are supported")
     return version

@@ -58,7 +58,7 @@ BROKEN = (
             "both --with=m3 and m2 were given; pass only one new name",
         ),
         (["downgrade", "--plan"], "--to is missing; use --to=MAJOR."),
-        (["upgrade", "--to=9.9"], "--to=9.9: write all three parts"),
+        (["upgrade", "--to=9.9"], "--to=9.9: expected a full etcd version"),
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )

@@ -206,9 +206,7 @@ def _check_same_data(run: Run, changed: str) -> None:
     rest = compare_data.compare(by_member.without([changed]), revision)
     if rest.bad or len(rest.good) < quorum(len(run.names)):
         why = rest.reason or "too few returned a hash of their data"
-        message = (
-            f"a CORRUPT alarm is active; among the members other than {changed}, {why}"
-        )
+        message = f"a CORRUPT alarm is active, and even without {changed}, {why}"
         raise Refused(message, hint=compare_data.DIFFERS_HINT, kind="data-differs")
     if changed in compare_data.compare(by_member, revision).bad:
         raise Refused(

@@ -684,7 +684,7 @@ relaese: {}
 def test_invalid_version_is_refused(version: str) -> None:
     text = f"cluster: {{name: c, version: {version}}}\n{MEMBERS}"
     assert mistakes(text) == [
-        "1: cluster.version: write all three parts of an etcd release, such as"
+        "1: cluster.version: expected a full etcd version, such as"
         f" {LATEST_PATCHES['3.6']}"
     ]
 

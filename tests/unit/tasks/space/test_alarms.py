@@ -240,7 +240,7 @@ def test_lost_member_can_be_removed_while_the_quota_is_full() -> None:
         survey_cluster(lambda name: DOWN)
 
 
-OTHERS = "a CORRUPT alarm is active; among the members other than etcd03,"
+OTHERS = "a CORRUPT alarm is active, and even without etcd03,"
 DIFFER = {
     "the leaving member, stopped": ({"e1": 7, "e2": 7, "e3": None}, ""),
     "none differs": ({"e1": 7, "e2": 7, "e3": 7}, ""),
