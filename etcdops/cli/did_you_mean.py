@@ -158,7 +158,7 @@ TASK_SYNONYMS = {
     " machine to port 22": "port",
     (
         "to find closed ports: `inv check`; deploy can open them:"
-        " docs/hosts.md#firewalls"
+        " docs/hosts.md#manage-firewall-rules"
     ): ("firewall, firewall-rules, open-ports"),
     "to write its files to pki/clients/NAME: `inv client.add NAME`": (
         "client-export, client-show, client-get, client-config, client-endpoints"
@@ -431,7 +431,7 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     "rotate-ca": {OWN_CA: "ca ca-file cacert cert key from import"},
     "gen-ca": {
         "before the first deploy, put ca.pem and ca-key.pem into pki/: "
-        "docs/certificates.md#a-ca-of-your-own": "ca ca-cert ca-key cert key import",
+        "docs/certificates.md#use-your-own-ca": "ca ca-cert ca-key cert key import",
         (
             "it keeps the existing CAs; to replace them, after which every"
             " client needs new files: `inv rotate-ca`"

@@ -1,8 +1,8 @@
 """Read the pages of the manual for the ``help`` command.
 
-``inv help docs/night.md#check-data`` prints a page or one of its sections. Messages
-suggest this command when the path to the page would be long, as it is in an installed
-package.
+``inv help docs/night.md#check-data-consistency`` prints a page or one of its sections.
+Messages suggest this command when the path to the page would be long, as it is in an
+installed package.
 """
 
 from __future__ import annotations

@@ -433,7 +433,7 @@ class Keystore(PkiDir):
             hint=(
                 "put the CA's key there; or have your CA sign requests:"
                 " `inv gen-server-cert --requests`; for an application:"
-                " docs/certificates.md#a-ca-whose-key-is-elsewhere"
+                " docs/certificates.md#use-a-ca-without-its-key"
             ),
         )
 

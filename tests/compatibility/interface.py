@@ -125,7 +125,7 @@ def exit_codes() -> dict[str, str]:
     table = (
         (ROOT / "docs/commands.md")
         .read_text()
-        .partition("| exit code | meaning |")[2]
+        .partition("| Exit code | Meaning |")[2]
         .partition("\n\n")[0]
     )
     return dict(re.findall(r"^\| (\d+) \| (.*) \|$", table, re.MULTILINE))

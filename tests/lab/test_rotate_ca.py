@@ -278,7 +278,7 @@ def test_lost_pki_directory_is_recreated_from_the_hosts(
     pki.rename(new.directory / "lost")
     found = findings(new.inv("doctor", "--json"), "pki", "error")
     assert any("pki/ca.pem" in text and "pki/peer-ca.pem" in text for _, text in found)
-    new.refuses(3, "docs/certificates.md#if-pki-is-lost", task=["rotate-ca"])
+    new.refuses(3, "docs/certificates.md#recover-a-lost-pki", task=["rotate-ca"])
     for name in NAMES:
         shutil.copytree(f"/proc/{hosts.pid(name)}/root{SSL}", pki / "members" / name)
     for name in (

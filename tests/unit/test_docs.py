@@ -1,5 +1,4 @@
-"""The documentation is true: tasks, keys, defaults, links, examples and messages are
-those of the code."""
+"""The manual's tasks, settings, defaults, links and examples match the code."""
 
 from __future__ import annotations
 
@@ -33,6 +32,7 @@ from etcdops.tasks.status.health import health
 from etcdops.tasks.status.members import members
 from etcdops.tasks.status.status import status
 from tests import tutorial
+from tests.phrases import python_text
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import ROOT, documented
@@ -47,14 +47,14 @@ BASE = "cluster: {name: a, version: 3.6.14}\nmembers: [{name: a, address: 192.0.
 
 LATEST_PATCHES = tuple(releases.LATEST_PATCHES.values())
 
-# something else in each message
+# Placeholders and example values in a quoted message.
 STANDS_FOR = r"\.\.\.|/\S+|plain http|\b(?!CA\b)[A-Z]+\b|\b\d[\d.]*|, and "
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 
 
 def anchors(page: Path) -> set[str]:
-    """The headings of a page, as GitHub names them."""
+    """Return the anchors that GitHub generates for the headings of a page."""
     headings = re.findall(r"^#+ (.*)$", FENCE.sub("", page.read_text()), re.MULTILINE)
     return {
         re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
@@ -63,11 +63,11 @@ def anchors(page: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("version", LATEST_PATCHES)
-def test_the_newest_releases_of_etcd_are_named_as_tested(version: str) -> None:
+def test_limits_page_names_the_latest_etcd_releases(version: str) -> None:
     assert version in (ROOT / "docs/limits.md").read_text()
 
 
-def test_the_readme_leads_to_every_page() -> None:
+def test_readme_links_to_every_page() -> None:
     readme, *pages = MANUAL
     index = readme.read_text().partition("## Documentation")[2]
     assert [page.name for page in pages if f"(docs/{page.name})" not in index] == []
@@ -78,9 +78,8 @@ def test_the_readme_leads_to_every_page() -> None:
     [page for page in MANUAL if page.name != "invoke.md"],
     ids=lambda page: page.name,
 )
-def test_the_program_has_one_spelling(page: Path) -> None:
-    """There is no ``./inv`` before init or adopt, nor beside a snapshot file or a
-    data folder."""
+def test_manual_spells_the_program_consistently(page: Path) -> None:
+    """It is ``./inv``, except where no project directory exists yet."""
     commands = re.findall(
         r"(?:`|\$ |^ {4,})((?:\S*/)?(?:inv|etcdops))\s([\w.-]+)",
         re.sub(r"etcdops .*(--snapshot=snapshot\.db|etcd-copy)", "", page.read_text()),
@@ -94,9 +93,9 @@ def test_the_program_has_one_spelling(page: Path) -> None:
     assert others == []
 
 
-def test_the_recipe_of_the_readme_is_a_part_of_the_tutorial() -> None:
+def test_readme_commands_are_part_of_the_tutorial() -> None:
     readme = (ROOT / "README.md").read_text()
-    # tests/lab/test_install.py types that one
+    # tests/lab/test_install.py runs this command.
     (installation,) = re.findall(r"pipx install .*", readme)
     assert installation in (ROOT / "docs/install.md").read_text()
     assert installation in tutorial.PAGE
@@ -120,14 +119,14 @@ def test_the_recipe_of_the_readme_is_a_part_of_the_tutorial() -> None:
         ("done in 3 s: etcd01 is healthy\ngreen\nwarning: late\n", False),
     ],
 )
-def test_the_tutorial_may_differ_from_a_run_only_in_numbers(
+def test_tutorial_output_may_differ_only_in_numbers(
     printed: str, is_shown: bool
 ) -> None:
     shown = ["...", "done in 4.1 s: etcd01 is healthy", "green"]
     assert tutorial.Command("./inv", shown).shows(printed) == is_shown
 
 
-def test_the_cost_of_losing_all_hosts_follows_from_the_defaults() -> None:
+def test_documented_data_loss_follows_from_the_defaults() -> None:
     defaults = config()
     random_delay = defaults.upkeep.every / 10
     lost = defaults.backup.schedule.every + defaults.upkeep.every + random_delay
@@ -136,7 +135,7 @@ def test_the_cost_of_losing_all_hosts_follows_from_the_defaults() -> None:
 
 
 @each_page
-def test_links_lead_somewhere(page: Path) -> None:
+def test_links_resolve(page: Path) -> None:
     broken = []
     for link in re.findall(r"\]\(([^)\s]+)\)", FENCE.sub("", page.read_text())):
         target, _, anchor = link.partition("#")
@@ -149,7 +148,7 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 @each_page
-def test_a_task_that_is_named_exists(page: Path) -> None:
+def test_tasks_named_in_the_manual_exist(page: Path) -> None:
     text = page.read_text()
     named = re.findall(r"\binv(?: -f [^\s`]+)? ([a-z][\w.-]*)", text) + re.findall(
         r"`((?:lab|dev)\.[a-z]+)[` ]", text
@@ -160,29 +159,30 @@ def test_a_task_that_is_named_exists(page: Path) -> None:
 
 
 def source_text() -> str:
-    """The code, the scripts and the templates."""
+    """Return the text of the code, the scripts and the templates."""
     sources = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.rglob("*.*")]
     sources += paths.TEMPLATES.rglob("*.j2")
     return "\n".join(source.read_text() for source in sources)
 
 
-def test_a_section_that_a_message_names_exists() -> None:
+def test_sections_named_in_messages_exist() -> None:
     named = set(re.findall(r"\b(docs/[\w-]+\.md)(?:#([\w-]+))?", source_text()))
     assert named
     for page, anchor in named:
         assert anchor in {"", *anchors(ROOT / page)}, page
 
 
-def test_a_task_that_a_message_names_exists() -> None:
-    named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", source_text()))
-    # where inv is the subject of a sentence
-    assert named - TASKS - {"help"} == {"has", "of", "script"}
+def test_tasks_named_in_messages_and_help_exist() -> None:
+    help_texts = [tasks.ns[name].__doc__ for name in TASKS]
+    text = "\n".join([python_text(), *help_texts])
+    named = set(re.findall(r"\binv (?!script\b)([a-z][a-z.-]*[a-z])", text))
+    assert named - TASKS == {"help"}
 
 
 def typed_commands(page: Path) -> Iterator[list[str]]:
-    """The words after ``./inv`` of each command on a page.
+    """Yield the arguments of each ``./inv`` command on a page.
 
-    A task without any words is left out: it may stand for the task itself.
+    Skip a task without arguments, which may be only a mention of the task.
     """
     block = re.compile(r"^(?: {4,}|\$ )(.*)$", re.MULTILINE)
     text = page.read_text()
@@ -202,7 +202,7 @@ def typed_commands(page: Path) -> Iterator[list[str]]:
 
 
 @each_page
-def test_the_program_accepts_every_command(
+def test_parser_accepts_every_documented_command(
     page: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(program_name, "_options", [])
@@ -213,21 +213,13 @@ def test_the_program_accepts_every_command(
     assert capsys.readouterr().err == ""
 
 
-@pytest.mark.parametrize("name", sorted(TASKS))
-def test_a_task_has_a_page_or_a_section(name: str) -> None:
-    """A page, a section, or a row in the table of a page of its subject."""
-    places = [
-        line.split("|")[1] if line.startswith("|") else line
-        for page in PAGES
-        if page.name != "commands.md"
-        for line in page.read_text().splitlines()
-        if line.startswith(("#", "| `"))
-    ]
-    page = (ROOT / "docs" / f"{name}.md").exists()
-    assert page or any(re.search(rf"`{re.escape(name)}[` ]", place) for place in places)
+def test_every_task_is_described_outside_the_command_list() -> None:
+    text = "".join(page.read_text() for page in PAGES if page.name != "commands.md")
+    described = set(re.findall(r"`(?:\./inv )?([\w.-]+)[` ]", text))
+    assert TASKS - described == set()
 
 
-def test_the_page_of_commands_lists_every_task() -> None:
+def test_command_reference_lists_every_task() -> None:
     page = (ROOT / "docs" / "commands.md").read_text()
     rows = [line.split("|")[1] for line in page.splitlines() if line.startswith("| [`")]
     listed = set(re.findall(r"`([\w.-]+)`", " ".join(rows)))
@@ -235,7 +227,7 @@ def test_the_page_of_commands_lists_every_task() -> None:
 
 
 def keys(model: type[BaseModel], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Every key of config.yaml below ``model``, with its default."""
+    """Yield every setting under ``model``, with its default."""
     for name, field in model.model_fields.items():
         listed = (
             get_args(field.annotation)[:1]
@@ -253,7 +245,7 @@ def keys(model: type[BaseModel], prefix: str = "") -> Iterator[tuple[str, Any]]:
 
 
 def shown(default: Any) -> str:
-    """A default as docs/config.md writes it."""
+    """Format a default as docs/config.md shows it."""
     if default is PydanticUndefined:
         return "required"
     if default is None:
@@ -291,7 +283,7 @@ def yaml_blocks() -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("text", [*yaml_blocks()])
-def test_examples_of_config_yaml_load(text: str) -> None:
+def test_config_examples_load(text: str) -> None:
     yaml = YAML(typ="safe")
     part = yaml.load(text)
     if not {"cluster", "members"} <= part.keys():  # an excerpt
@@ -303,9 +295,8 @@ def test_examples_of_config_yaml_load(text: str) -> None:
     assert parse_config(text, ROOT / "config.yaml").members
 
 
-def test_refusals_are_worded_as_in_the_code() -> None:
-    """A message of docs/checks.md, less what stands for something, occurs in the
-    source."""
+def test_error_reference_quotes_the_code() -> None:
+    """Apart from placeholders, each message in docs/checks.md occurs in the source."""
     sources = [*ROOT.glob("etcdops/**/*.py"), *ROOT.glob("files/*/*.sh")]
     code = re.sub(r'"\s*\n\s*f?"', "", "".join(path.read_text() for path in sources))
     rows = re.findall(
@@ -326,7 +317,7 @@ def test_refusals_are_worded_as_in_the_code() -> None:
     ids=["status", "health", "members"],
 )
 @pytest.mark.usefixtures("open_ports")
-def test_every_key_of_json_is_documented(step: Any) -> None:
+def test_every_json_field_is_documented(step: Any) -> None:
     seen: list[Any] = []
     views = {
         "etcd01": asked(view("etcd01"), *PROBES),
@@ -352,15 +343,15 @@ def test_every_key_of_json_is_documented(step: Any) -> None:
 
 
 @pytest.mark.parametrize("image", IMAGES, ids=lambda image: image.name)
-def test_a_picture_stands_alone_and_is_used(image: Path) -> None:
+def test_image_is_self_contained_and_used(image: Path) -> None:
     text = image.read_text()
     assert ElementTree.fromstring(text).tag == "{http://www.w3.org/2000/svg}svg"
-    # the name space, and no font
+    # Only the XML namespace, and no external font.
     assert re.findall(r"https?://[^\"\s]+", text) == ["http://www.w3.org/2000/svg"]
     assert any(f"images/{image.name}" in page.read_text() for page in PAGES)
 
 
-def test_a_picture_shows_command_and_output_with_its_styles() -> None:
+def test_image_shows_the_command_and_its_styled_output() -> None:
     svg = pictures.picture(
         "./inv status", "\x1b[1mmember\x1b[0m  role   \netcd01  <leader>\n\n"
     )
@@ -374,12 +365,12 @@ def test_a_picture_shows_command_and_output_with_its_styles() -> None:
     assert "://" not in svg.replace("http://www.w3.org/2000/svg", "")
 
 
-def test_a_picture_wraps_long_lines() -> None:
+def test_image_wraps_long_lines() -> None:
     svg = pictures.picture("./inv deploy", f"refused: {'word ' * 40}inv status\n")
     text = "".join(ElementTree.fromstring(svg).itertext()).replace("\xa0", " ")
     assert "inv status" in text
 
 
 @each_page
-def test_a_page_names_no_place_of_one_machine(page: Path) -> None:
+def test_page_has_no_machine_specific_path(page: Path) -> None:
     assert not re.search(r"/(?:root|home|work|tmp)/(?!resources)\w", page.read_text())

@@ -79,7 +79,10 @@ IN_SCRIPTS = {
 }
 
 START = "`inv start`"
-DELETE_V2_KEYS = "copy and delete them under etcd 3.5: docs/upgrade.md#the-v2-api"
+DELETE_V2_KEYS = (
+    "copy and delete them under etcd 3.5:"
+    " docs/upgrade.md#remove-v2-keys-before-upgrading-to-36"
+)
 REPLACE_HOST_HINT = "use another host: `inv replace-member {name} ADDRESS`"
 REPAIR_DISK_HINT = (
     "on the host, check the disk's errors: `journalctl -k`; repair or replace the"
@@ -101,7 +104,7 @@ HINTS = {
     ),
     DATA_INCONSISTENT: (
         "to find the member whose data differs: `inv check-data`; see"
-        " docs/night.md#check-data"
+        " docs/night.md#check-data-consistency"
     ),
     MEMBER_LOST_ITS_DATA: (
         "this member belongs to the cluster, but has lost its data:"

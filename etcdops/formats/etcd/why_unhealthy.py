@@ -149,7 +149,7 @@ def hanging_members(views: Mapping[str, View]) -> list[str]:
 def _replace_data_hint(name: str, views: Views, start: str) -> str:
     """Return a hint for a member whose data is missing or unreadable."""
     if views[name].manager == "kubeadm":
-        return "see docs/kubernetes.md#a-member-is-down"
+        return "see docs/kubernetes.md#repair-a-member-that-is-down"
     if has_quorum(views):
         return f"`inv replace-member {name}`"
     return lost_majority_hint(views) or f"to start the other members: {start}"

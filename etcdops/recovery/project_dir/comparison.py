@@ -35,7 +35,9 @@ from etcdops.recovery.project_dir.update import Update
 from etcdops.recovery.store.address import init_command, store_address
 from etcdops.recovery.store.store import Store
 
-USE_NEWEST_HINT = "use the newest copy: docs/certificates.md#several-copies-of-pki"
+USE_NEWEST_HINT = (
+    "use the newest copy: docs/certificates.md#keep-several-copies-of-pki-current"
+)
 
 
 @dataclass(frozen=True)

@@ -100,5 +100,6 @@ def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
     if cold := list(in_cold_storage(catalog).values()):
         yield Reason(
             f"a restore would have to wait for {count(len(cold), 'file')}: {cold[0]}",
-            "to list them all: `inv snapshot.list`; see docs/stores.md#lifecycle-rules",
+            "to list them all: `inv snapshot.list`; see"
+            " docs/stores.md#add-lifecycle-rules",
         )

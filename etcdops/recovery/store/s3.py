@@ -126,7 +126,7 @@ class S3Store(Store):
         except OpsError as error:
             raise DeletionRefused(
                 f"the store refused to delete a file: {error}",
-                hint="allow s3:DeleteObject, or see docs/stores.md#locked-buckets",
+                hint="allow s3:DeleteObject, or see docs/stores.md#use-a-locked-bucket",
             ) from None
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:

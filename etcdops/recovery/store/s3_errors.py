@@ -54,7 +54,8 @@ KNOWN_ERRORS = (
         AccessDenied,
         "the credentials do not allow this: {code}: {text}",
         "they need ListBucket on the bucket, GetObject, PutObject, DeleteObject and"
-        " AbortMultipartUpload in it, and access to its KMS key: docs/stores.md#s3",
+        " AbortMultipartUpload in it, and access to its KMS key:"
+        " docs/stores.md#store-backups-in-s3",
     ),
     (
         "PermanentRedirect|AuthorizationHeaderMalformed|IllegalLocationConstraintException|301",

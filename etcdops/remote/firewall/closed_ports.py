@@ -194,7 +194,9 @@ def _firewall_hint(
         return hint
     if len(config.members) == 1:
         hint += "; or, if all clients run there: `inv config firewall.clients '[]'`"
-    return f"{hint}; or let etcdops manage the rules: docs/hosts.md#firewalls"
+    return (
+        f"{hint}; or let etcdops manage the rules: docs/hosts.md#manage-firewall-rules"
+    )
 
 
 def after_boot(config: Config, name: str, host: HostPorts) -> Iterator[Reason]:

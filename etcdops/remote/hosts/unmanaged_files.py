@@ -37,7 +37,7 @@ FILE_GROUPS = (
     {paths.PEER, paths.PEER_KEY},
     {paths.CLIENT, paths.CLIENT_KEY},
 )
-DOCS_LINK = "docs/hosts.md#changes-by-hand"
+DOCS_LINK = "docs/hosts.md#keep-manual-changes"
 
 
 @dataclass(frozen=True)

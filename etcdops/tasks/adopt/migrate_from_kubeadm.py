@@ -52,7 +52,9 @@ def migrate_from_kubeadm(run: Run) -> None:
             _restore_pods(run, interrupted)
 
         change = "put etcd back into its pod, because its move was interrupted"
-        step = Step.on(interrupted, f"{change}; then look again", restore_pods)
+        step = Step.on(
+            interrupted, f"{change}; then inspect the hosts again", restore_pods
+        )
         if execute_plan(run, [step], effects=()) is None:
             return
     facts = run.fleet.all(read_facts)

@@ -231,7 +231,7 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
     if backup.age and EXAMPLE_RECIPIENT in backup.age.recipients:
         yield (
             f"{EXAMPLE_RECIPIENT} is only an example, so you cannot decrypt backups"
-            " encrypted for it; generate your own key: docs/stores.md#encryption"
+            " encrypted for it; generate your own key: docs/stores.md#encrypt-backups"
         )
     if mismatch := key_mismatch(new):
         yield mismatch.text

@@ -109,7 +109,8 @@ def _clear_alarm(run: Run) -> None:
             f"{STILL_FULL}{stays}: {sizes}",
             hint=(
                 "to see which keys use the space: `inv snapshot.sizes latest`; delete"
-                " some, then repeat: `inv space`; see docs/upkeep.md#space"
+                " some, then repeat: `inv space`; see"
+                " docs/upkeep.md#free-space-in-a-full-database"
             ),
         )
     if raised:

@@ -72,7 +72,7 @@ MANUAL_RENEWAL_HINT = (
 )
 DELETE_KEYS_HINT = (
     "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
-    " run: `inv space`; see docs/upkeep.md#space"
+    " run: `inv space`; see docs/upkeep.md#free-space-in-a-full-database"
 )
 
 

@@ -33,7 +33,7 @@ from etcdops.remote.runs.steps import execute_plan
 NOTHING_TO_DO = "nothing to do"
 SYSTEMD = Path("/run/systemd/system")  # exists only if systemd is running
 FIRST_ATTEMPT_TIMEOUT = 120  # seconds; the archiver may take a backup first
-UNATTENDED_DOCS = "docs/upkeep.md#without-a-terminal"
+UNATTENDED_DOCS = "docs/upkeep.md#provide-credentials-to-the-timer"
 
 
 def schedule(run: Run) -> None:

@@ -36,14 +36,14 @@ def test_installed_program_links_through_the_help_command(
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr(program_name, "_options", ["-f", "other.yaml"])
     monkeypatch.chdir(tmp_path)
-    shown = with_typed_name("docs/night.md#check-data")
-    assert shown == "etcdops help docs/night.md#check-data"
+    shown = with_typed_name("docs/night.md#check-data-consistency")
+    assert shown == "etcdops help docs/night.md#check-data-consistency"
     assert with_typed_name(shown) == shown  # upkeep's errors are rendered twice
     with pytest.raises(SystemExit) as end:
         Inv().run(shlex.split(shown))
     printed = capsys.readouterr().out
     assert end.value.code == 0
-    assert re.match("#+ `?check-data", printed)
+    assert printed.startswith("## Check data consistency\n")
     assert printed in (installed / "night.md").read_text()
 
 

@@ -120,7 +120,7 @@ def still_in_old_cluster(facts: Facts) -> Iterator[Refused]:
             IN_OLD_CLUSTER,
             "to stop it, set its data aside and join it to the new cluster:"
             f" `inv add-member {name}`; to keep the older one instead:"
-            " docs/restore.md#when-old-hosts-come-back",
+            " docs/restore.md#handle-old-hosts-that-come-back",
             kind="older-cluster",
         )
 
@@ -136,7 +136,7 @@ def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
         hint = (
             "decide which one to keep; on the other hosts:"
             " `systemctl disable --now etcd`; then see"
-            " docs/restore.md#when-old-hosts-come-back"
+            " docs/restore.md#handle-old-hosts-that-come-back"
         )
         yield Refused(
             f"the members run in different clusters ({shown})",

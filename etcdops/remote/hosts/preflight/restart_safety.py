@@ -195,7 +195,7 @@ def _changed_dirs(name: str, state: RestartState) -> Iterator[Risk]:
 def moved_dir_hint(setting: str) -> str:
     return (
         f"if its files were moved there, set {setting.replace('-', '_')} in"
-        " config.yaml (see docs/config.md#a-disk-for-the-data); then put the setting"
+        " config.yaml (see docs/config.md#data-disks); then put the setting"
         f" back: {DEPLOY}"
     )
 

@@ -14,7 +14,7 @@ from etcdops.host_results import HostResults
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.facts import Facts, views_of
 
-DOCS_LINK = "docs/restore.md#separate-clusters"
+DOCS_LINK = "docs/restore.md#resolve-a-split-brain"
 
 
 def detect_split(facts: Facts) -> SplitBrain | None:

@@ -20,7 +20,7 @@ from etcdops.remote.hosts.preflight.host import start_over_hint
 
 NEWEST_PKI_HINT = (
     "use the newest copy of this cluster's pki directory; if it is lost:"
-    " docs/certificates.md#if-pki-is-lost"
+    " docs/certificates.md#recover-a-lost-pki"
 )
 SINGLE_CA_HINT = (
     "the members of this cluster trust only ca.pem: move peer-ca.pem and"
@@ -29,7 +29,7 @@ SINGLE_CA_HINT = (
 ROTATION_UNDONE_HINT = (
     "if the old CAs have expired, replace them, after which every client needs new"
     " files: `inv rotate-ca`; if someone used an older copy of the pki directory:"
-    " docs/certificates.md#undo"
+    " docs/certificates.md#undo-a-ca-rotation"
 )
 
 

@@ -54,7 +54,7 @@ LISTING_INTERVAL = 60.0
 # A new archive starts from an existing backup only up to this age. The WAL since an
 # older one may be larger than a new backup.
 MAX_FRESH_BACKUP_AGE = timedelta(hours=1)
-ENCRYPTION_HINT = "set backup.age.recipients: docs/stores.md#encryption"
+ENCRYPTION_HINT = "set backup.age.recipients: docs/stores.md#encrypt-backups"
 
 
 class Archiver:

@@ -251,7 +251,7 @@ def test_json_is_documented() -> None:
     text = (
         (paths.ROOT / "docs/json.md")
         .read_text()
-        .partition("\n`backup` has these keys")[2]
+        .partition("\n`backup` has these fields")[2]
         .partition("\n## ")[0]
     )
     assert {key for key in report.document(None) if f"`{key}`" not in text} == set()

@@ -56,7 +56,7 @@ def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
     )
     own = revocation.serials_in(directory)
     assert (len(older), len(own)) == (3, 6)
-    # docs/certificates.md#rotate-ca can leave a copy of the CA here.
+    # docs/certificates.md#replace-the-cas can leave a copy of the CA here.
     (directory / "ca.pem").write_bytes((run.keystore.directory / "ca.pem").read_bytes())
     revoke_member.revoke(run, "etcd03")
     assert revocation.read(run.keystore.directory) == own

@@ -39,7 +39,7 @@ def test_hint_has_the_firewalld_command_that_opens_the_port() -> None:
         "etcd02: firewalld blocks port 2380; on etcd02: `firewall-cmd --zone=public"
         " --add-port=2380/tcp && firewall-cmd --permanent --zone=public"
         " --add-port=2380/tcp`; or let etcdops manage the rules:"
-        " docs/hosts.md#firewalls"
+        " docs/hosts.md#manage-firewall-rules"
     ]
 
 

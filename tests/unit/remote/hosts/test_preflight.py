@@ -891,7 +891,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             " etcd03 at revision 41, etcd02 at revision 41), probably after a restore"
             " by hand; a restore saves each cluster's data, and creates one cluster"
             " from the data of etcd01: inv restore etcd01; to keep another member's"
-            " data: docs/restore.md#separate-clusters"
+            " data: docs/restore.md#resolve-a-split-brain"
         ],
     ),
     # Membership

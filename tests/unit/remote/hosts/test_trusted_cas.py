@@ -118,7 +118,7 @@ def test_copy_that_would_undo_a_rotation_is_refused(
     assert bool(reasons) == bool(why)
     is_undone = of_members == BEFORE and of_copy in {LEAVES, RETIRE}
     hint = (
-        "docs/certificates.md#undo"
+        "docs/certificates.md#undo-a-ca-rotation"
         if is_undone
         else "use the newest copy of this cluster's pki directory"
     )
@@ -151,7 +151,7 @@ def test_files_of_an_older_copy_do_no_harm_until_a_restart(
 
 @pytest.mark.parametrize(("of_copy", "of_members"), [(TRUST, TRUST), (LEAVES, BEFORE)])
 def test_rotation_can_be_undone(tmp_path: Path, of_copy: str, of_members: str) -> None:
-    """The new CAs move to another directory, as in docs/certificates.md#rotate-ca.
+    """The new CAs move to another directory, as docs/certificates.md describes.
 
     This is possible in stage 1, or if an older copy has reverted all members.
     """

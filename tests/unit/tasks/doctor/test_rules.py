@@ -380,7 +380,7 @@ REPLACE = (
 )
 PUT_BACK = (
     "use the newest copy of this cluster's pki directory; if it is lost:"
-    " docs/certificates.md#if-pki-is-lost"
+    " docs/certificates.md#recover-a-lost-pki"
 )
 READ = "to make etcd read the file: inv restart; if etcd uses other files: inv deploy"
 MAKE_ONE = "to take one now: inv backup; to take them regularly: inv snapshot.schedule"
