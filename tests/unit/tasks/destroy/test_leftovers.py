@@ -1,59 +1,64 @@
-"""Which files `destroy --delete-data` deletes on a host."""
+"""The arguments that host-remains.sh receives, and how its report is parsed."""
 
 from __future__ import annotations
 
-import json
+from types import SimpleNamespace
 
 import pytest
 
+from etcdops import host_scripts
 from etcdops.tasks.destroy import leftovers
-from tests.unit.build import address, config
-from tests.unit.fake_host import FakeHost, FakeHosts
+from etcdops.tasks.destroy.leftovers import Leftovers
+from tests.unit.build import NAMES, config
 
-pytestmark = pytest.mark.linux
-
-BACKUPS = "/var/backups/etcd"
+CONFIG = config(members=NAMES[:2])
 
 
-def put_backup(
-    host: FakeHost, cluster: str, revision: int = 5, at: str = address("etcd01")
-) -> set[str]:
-    """Write a scheduled backup of a member at this address, and return its paths."""
-    path = f"{BACKUPS}/{cluster}-20260101T000000Z-r{revision}"
-    members = [{"peer_urls": [f"https://{at}:2380"]}]
-    host.put(f"{path}.json", json.dumps({"cluster": cluster, "members": members}))
-    host.put(f"{path}.db")
-    return {f"{path}.json", f"{path}.db"}
+def host(report: str = "") -> SimpleNamespace:
+    """Return a host that prints ``report``; ``calls`` collects the arguments."""
+    calls = []
+
+    def run(*arguments):
+        calls.append(arguments)
+        return SimpleNamespace(stdout=report)
+
+    return SimpleNamespace(member=CONFIG.members[0], run=run, calls=calls)
 
 
-def put_old_data(host: FakeHost, directory: str, cluster: str) -> set[str]:
-    path = f"{directory}/etc/etcd/identity.json"
-    host.put(path, json.dumps({"cluster": cluster}))
-    return {path}
+@pytest.mark.parametrize(
+    ("function", "step"),
+    [
+        (leftovers.read, "list"),
+        (leftovers.uninstall, "uninstall"),
+        (leftovers.delete_data, "delete-data"),
+    ],
+)
+def test_script_receives_the_directories_and_identity_of_the_cluster(
+    function, step: str
+) -> None:
+    function(CONFIG, fake := host())
+    assert fake.calls == [
+        (
+            host_scripts.HOST_REMAINS,
+            step,
+            "/var/lib/etcd",
+            "/var/backups/etcd",
+            "etcd-cluster",
+            "://192.0.2.11:2380\n://192.0.2.11:2379\n"
+            "://192.0.2.12:2380\n://192.0.2.12:2379",
+        )
+    ]
 
 
-def deleted_by_prod(fake_hosts: FakeHosts) -> set[str]:
-    host = fake_hosts["etcd01"]
-    before = {*host.files()}
-    run = fake_hosts.run(config(name="prod"))
-    run.fleet.all(lambda host: leftovers.delete_data(run.config, host), ["etcd01"])
-    return before - {*host.files()}
-
-
-def test_files_of_other_clusters_stay(fake_hosts: FakeHosts) -> None:
-    host = fake_hosts["etcd01"]
-    ours = put_backup(host, "prod")
-    ours |= put_old_data(host, "/var/lib/etcd/aside-1", "prod")
-    ours |= put_old_data(host, "/var/lib/etcd.old-20260101T000000Z", "prod")
-    put_backup(host, "prod", 6, at="192.0.2.200")
-    for other in ("prod-eu", "eu-prod", "prod-20260101"):
-        put_backup(host, other)
-        put_old_data(host, f"/var/lib/etcd/aside-{other}", other)
-    assert deleted_by_prod(fake_hosts) == ours
-
-
-@pytest.mark.parametrize("marker", [".gitignore", "timelines/a", "log/a", "folder/a"])
-def test_store_in_the_backup_directory_stays(fake_hosts: FakeHosts, marker) -> None:
-    put_backup(fake_hosts["etcd01"], "prod")
-    fake_hosts["etcd01"].put(f"{BACKUPS}/{marker}")
-    assert deleted_by_prod(fake_hosts) == set()
+@pytest.mark.parametrize(
+    ("report", "expected"),
+    [
+        ("", Leftovers()),
+        ("installed\t/a\ninstalled\t/b\n", Leftovers(installed=("/a", "/b"))),
+        ("data\t/a\nforeign\t/b\n", Leftovers(data=("/a",), of_others=("/b",))),
+        ("backups\t/a\nother\t/b\n", Leftovers(backups="/a", other="/b")),
+        ("account\tetcd\n", Leftovers(account="etcd")),
+    ],
+)
+def test_report_is_parsed_by_kind(report: str, expected: Leftovers) -> None:
+    assert leftovers.read(CONFIG, host(report)) == expected
