@@ -1,17 +1,24 @@
-"""What destroy backs up from stopped members, and when it must abort."""
+"""What destroy backs up, and when it must abort."""
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from contextlib import contextmanager
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import ConnectionLost, HostError, HostsFailed, OpsError
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
+from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.formats.etcd_files.wal import Position, Wal
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository import new_backup
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.store.local import LocalStore
+from etcdops.remote.hosts.facts import HostFacts, views_of
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.destroy import final_backup
@@ -19,8 +26,21 @@ from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.restore import recover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit import snapshots
-from tests.unit.build import CLUSTER_ID, NAMES, config, cut_short, identity, three
+from tests.unit.build import (
+    CLUSTER_ID,
+    NAMES,
+    config,
+    cut_short,
+    identity,
+    path,
+    serving,
+    silent,
+    status,
+    three,
+    view,
+)
 from tests.unit.fleet import FakeFleet
+from tests.unit.stored_log import at
 
 
 class StoppedCluster:
@@ -28,12 +48,13 @@ class StoppedCluster:
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.revisions = {}
+        self.cluster_ids = dict.fromkeys(NAMES, f"{CLUSTER_ID:x}")
+        self.facts: dict[str, HostFacts] = {}  # replaces the default facts
         self.failures: dict[str, HostError] = {}
         self.run = Run(root / "config.yaml")
         self.run.config = config()
         self.run._fleet = FakeFleet()
         self._root = root
-        self._monkeypatch = monkeypatch
         monkeypatch.chdir(root)
         monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
         monkeypatch.setattr(recover, "_read_wal", self._read_wal)
@@ -43,7 +64,16 @@ class StoppedCluster:
             "verify_snapshot",
             lambda path: SimpleNamespace(revision=self.revisions[path.stem]),
         )
-        monkeypatch.setattr(new_backup, "read_trust", lambda *_: None)
+        monkeypatch.setattr(new_backup, "read_trust", self._read_trust)
+        monkeypatch.setattr(final_backup, "open_backups", self._open_backups)
+
+    @contextmanager
+    def _open_backups(self, run: Run):
+        with open_repository(run) as repository:
+            yield SimpleNamespace(work=self._root, repository=repository)
+
+    def _read_trust(self, run, hosts) -> None:
+        assert hosts
 
     def _read_wal(self, host, *_):
         index = self.revisions[host.name]
@@ -57,7 +87,7 @@ class StoppedCluster:
             path,
             10,
             cluster=cluster,
-            cluster_id=f"{CLUSTER_ID:x}",
+            cluster_id=self.cluster_ids[host.name],
             member=host.name,
             revision=self.revisions[host.name],
         )
@@ -72,24 +102,23 @@ class StoppedCluster:
         facts = three(
             lambda name: cut_short(
                 name,
-                identity=identity(name),
+                identity=identity(name) | {"cluster_id": self.cluster_ids[name]},
                 data="wal" if name in self.revisions else "",
-            )
+            ),
+            *self.facts.values(),
         )
         backup = FinalBackup(self.run, OldCluster(facts), deletes_data)
-        with open_repository(self.run) as repository:
-            backups = SimpleNamespace(work=self._root, repository=repository)
-            self._monkeypatch.setattr(
-                final_backup, "open_backups", lambda run: nullcontext(backups)
-            )
-            backup.store_stopped()
+        backup.store_stopped()
         return backup
 
     @property
-    def stored(self) -> list[tuple[str, int]]:
+    def manifests(self):
         with open_repository(self.run) as repository:
-            manifests = repository.manifests()
-        return sorted((manifest.purpose, manifest.revision) for manifest in manifests)
+            return sorted(repository.manifests(), key=lambda backup: backup.revision)
+
+    @property
+    def stored(self) -> list[tuple[str, int]]:
+        return sorted((backup.purpose, backup.revision) for backup in self.manifests)
 
 
 @pytest.fixture
@@ -147,3 +176,205 @@ def test_lost_connection_aborts_even_if_the_data_is_kept(cluster) -> None:
     with pytest.raises(HostsFailed) as caught:
         cluster.store(7, 9, 8, deletes_data=False)
     assert caught.value.failures == (lost,)
+
+
+def test_data_at_the_stored_revision_becomes_an_ordinary_backup(cluster) -> None:
+    cluster.store(9)
+    assert cluster.store(9).restore_target == "latest"
+    assert {*cluster.stored} == {("backup", 9)}
+
+
+def test_data_from_a_different_timeline_does_not_become_latest(cluster) -> None:
+    cluster.store(7)
+    cluster.cluster_ids["etcd01"] = "d2"
+    assert cluster.store(9).restore_target == cluster.manifests[-1].name
+    assert cluster.stored == [("backup", 7), ("rescue", 9)]
+
+
+def test_each_cluster_on_the_hosts_is_saved(cluster) -> None:
+    cluster.cluster_ids["etcd03"] = "d2"
+    cluster.store(7, 8, 5)
+    assert cluster.stored == [("backup", 8), ("rescue", 5)]
+
+
+def test_each_member_of_a_split_brain_is_saved_as_a_rescue(cluster) -> None:
+    for id_, name in enumerate(NAMES):
+        alone = view(name, status=status(name, leader=name, cluster_id=id_))
+        cluster.facts[name] = serving(name, view=alone)
+    cluster.store(7, 9, 8)
+    assert cluster.stored == [("rescue", 7), ("rescue", 8), ("rescue", 9)]
+
+
+@pytest.mark.parametrize(
+    ("damaged", "deletes_data", "stored"),
+    [
+        (NAMES[2:], True, [("backup", 8)]),
+        (NAMES[1:], True, []),
+        (NAMES[1:], False, [("backup", 7)]),
+    ],
+)
+def test_data_is_not_deleted_if_most_members_are_damaged(
+    cluster, damaged, deletes_data: bool, stored
+) -> None:
+    for name in damaged:
+        cluster.facts[name] = cut_short(name, view=silent(failure="invalid database"))
+    if stored:
+        cluster.store(7, 8, 9, deletes_data=deletes_data)
+    else:
+        with pytest.raises(OpsError, match="etcd02, etcd03") as caught:
+            cluster.store(7, 8, 9, deletes_data=deletes_data)
+        assert "`inv recover`" in caught.value.hint
+    assert cluster.stored == stored
+
+
+@pytest.mark.parametrize(("tls", "scheduled"), [(True, False), (False, True)])
+def test_manifest_describes_the_whole_cluster(cluster, tls, scheduled) -> None:
+    cluster.run.config = config(tls=tls)
+    timer = {paths.BACKUP_TIMER: path()} if scheduled else {}
+    cluster.facts["etcd03"] = cut_short("etcd03", data="", paths=timer)
+    cluster.store(7)
+    (manifest,) = cluster.manifests
+    scheme = "https" if tls else "http"
+    assert manifest.scheduled is scheduled
+    assert [*manifest.members] == [
+        RecordedMember(
+            id_,
+            f"etcd0{number}",
+            (f"{scheme}://192.0.2.1{number}:2380",),
+            (f"{scheme}://192.0.2.1{number}:2379",),
+        )
+        for number, id_ in enumerate(["1", "2", ""], 1)
+    ]
+
+
+def fail(*_) -> None:
+    raise OpsError("the disk is full", hint="free some space")
+
+
+def test_data_is_not_deleted_if_the_store_is_unwritable(cluster, monkeypatch) -> None:
+    monkeypatch.setattr(Repository, "add", fail)
+    with pytest.raises(OpsError, match="nothing was removed"):
+        cluster.store(7)
+
+
+def test_backup_stays_on_this_machine_if_the_store_is_unwritable(
+    cluster, monkeypatch
+) -> None:
+    monkeypatch.setattr(Repository, "add", fail)
+    assert Path(cluster.store(7, deletes_data=False).restore_target).is_file()
+    monkeypatch.setattr(LocalStore, "add", fail)
+    assert cluster.store(8, deletes_data=False).restore_target == "latest"
+
+
+@pytest.fixture
+def live(cluster, monkeypatch) -> FinalBackup:
+    """The final backup of the same members while they run, at revision 8."""
+    facts = three(serving)
+
+    def query_members(run):
+        assert run is cluster.run
+        return views_of(facts)
+
+    def snapshot_cluster(run, views, path):
+        assert (run, views) == (cluster.run, views_of(facts))
+        return snapshots.make(
+            path, 10, cluster="etcd-cluster", cluster_id=f"{CLUSTER_ID:x}", revision=8
+        )
+
+    monkeypatch.setattr(final_backup, "query_members", query_members)
+    monkeypatch.setattr(final_backup, "snapshot_cluster", snapshot_cluster)
+    monkeypatch.setattr(new_backup, "warn_about_v2_keys", lambda run: None)
+    monkeypatch.setattr(new_backup, "snapshot_cluster", snapshot_cluster)
+    return FinalBackup(cluster.run, OldCluster(facts), deletes_data=True)
+
+
+@pytest.mark.parametrize(
+    ("reached", "stored"),
+    [
+        ((8, 8, 8), [8]),
+        ((7, 7, 7), [8]),
+        ((8, 9, 8), [8, 9]),
+        ((8, None, 8), [8, 9]),
+    ],
+    ids=["no later write", "compacted", "one later write", "unknown revision"],
+)
+def test_stopped_members_are_saved_unless_the_live_backup_has_every_write(
+    cluster, live: FinalBackup, monkeypatch, reached, stored
+) -> None:
+    marks = {
+        name: revision and SimpleNamespace(revision=revision)
+        for name, revision in zip(NAMES, reached, strict=True)
+    }
+    monkeypatch.setattr(rollback, "read_data_mark", lambda host: marks[host.name])
+    cluster.revisions = dict.fromkeys(NAMES, 9)
+    live.store_running()
+    live.store_stopped()
+    assert live.restore_target == "latest"
+    assert cluster.stored == [("backup", revision) for revision in stored]
+
+
+def test_running_cluster_on_a_different_timeline_does_not_become_latest(
+    cluster, live: FinalBackup
+) -> None:
+    cluster.cluster_ids["etcd01"] = "d2"
+    cluster.store(7)
+    live.store_running()
+    assert cluster.stored == [("backup", 7), ("rescue", 8)]
+    assert live.restore_target == cluster.manifests[-1].name
+
+
+@pytest.mark.parametrize("stored_id", [f"{CLUSTER_ID:x}", "d2"])
+def test_unwritable_store_aborts_while_the_cluster_runs(
+    cluster, live: FinalBackup, monkeypatch, stored_id: str
+) -> None:
+    cluster.cluster_ids["etcd01"] = stored_id
+    cluster.store(7)
+    monkeypatch.setattr(Repository, "add", fail)
+    with pytest.raises(OpsError) as caught:
+        live.store_running()
+    assert "`inv stop`" in caught.value.hint
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_cluster_that_has_moved_is_recognized_by_its_id(
+    cluster, live: FinalBackup, tmp_path: Path, is_running: bool
+) -> None:
+    """It was restored from timeline d2 at other addresses, and then moved back."""
+    for id_, address, revision, hours_ago in (
+        ("d2", "192.0.2.11", 5, 2),
+        (f"{CLUSTER_ID:x}", "198.51.100.1", MIN_BUMPED_REVISION, 1),
+    ):
+        manifest = snapshots.make(
+            tmp_path / "old.db",
+            10,
+            cluster="etcd-cluster",
+            cluster_id=id_,
+            members=at(address),
+            revision=revision,
+            age=timedelta(hours=hours_ago),
+        )
+        store = LocalStore(tmp_path / "backups")
+        store.add(tmp_path / "old.db", manifest, snapshots.no_progress)
+    if is_running:
+        live.store_running()
+    else:
+        cluster.store(MIN_BUMPED_REVISION + 1)
+    assert [purpose for purpose, _ in cluster.stored] == ["backup"] * 3
+
+
+def test_member_without_data_needs_no_second_backup(cluster, live, monkeypatch) -> None:
+    live.old = OldCluster(three(serving, serving(data="")))
+    marks = dict.fromkeys(NAMES[1:], SimpleNamespace(revision=8))
+    monkeypatch.setattr(rollback, "read_data_mark", lambda host: marks[host.name])
+    live.store_running()
+    live.store_stopped()
+    assert cluster.stored == [("backup", 8)]
+
+
+def test_running_cluster_whose_data_was_deleted_needs_no_second_backup(
+    cluster, live: FinalBackup
+) -> None:
+    live.old = OldCluster(three(lambda name: serving(name, data="")))
+    live.store_running()
+    live.store_stopped()
+    assert cluster.stored == [("backup", 8)]

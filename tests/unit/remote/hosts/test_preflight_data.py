@@ -1,0 +1,267 @@
+"""Preflight checks for member data that is lost, damaged or from another cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.preflight import data
+from tests.unit.build import (
+    NAMES,
+    TOKEN,
+    config,
+    cut_short,
+    fresh,
+    identity,
+    member,
+    serving,
+    silent,
+    status,
+    three,
+    unstarted,
+    view,
+)
+
+CONFIG = config()
+NEWER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2027")}
+OLDER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2025")}
+MOVED = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"}
+FIVE = {"ETCD_INITIAL_CLUSTER": ",".join(f"m{n}=https://m{n}:2380" for n in range(5))}
+REPLACE, RECOVER = "`inv replace-member etcd01`", "`inv recover`"
+STOP, START = "`systemctl stop etcd`", "`systemctl start etcd`"
+
+# The host, the kind and a part of the hint of each refusal.
+Expected = list[tuple[str, str, str]]
+
+
+def down(name: str = "etcd01", **known) -> HostFacts:
+    return cut_short(name, **{"identity": identity(name), "view": silent(), **known})
+
+
+def damaged(name: str, **known) -> HostFacts:
+    return down(name, view=silent(failure="invalid database"), **known)
+
+
+def responding(name: str, conf=None, **known) -> HostFacts:
+    """Return the facts of a running member; ``known`` overrides its status."""
+    fact = serving(name, view=view(name, status=status(name, **known)))
+    return replace(fact, conf=conf or fact.conf)
+
+
+def restored(name: str) -> HostFacts:
+    return responding(name, NEWER, revision=MIN_BUMPED_REVISION, cluster_id=0xD2)
+
+
+def listing(first) -> dict[str, HostFacts]:
+    """Return an empty etcd01, and two members that list ``first`` in its place."""
+    members = (first, *map(member, NAMES[1:]))
+    return three(lambda name: serving(name, view=view(name, members=members)), fresh())
+
+
+def check(refusals: Iterable[Refused], expected: Expected) -> None:
+    found = [*refusals]
+    assert [(refusal.host or "", refusal.kind) for refusal in found] == [
+        (host, kind) for host, kind, _ in expected
+    ]
+    for refusal, (_, _, advice) in zip(found, expected, strict=True):
+        assert refusal.message
+        assert advice in refusal.hint
+
+
+def cases(table: dict[str, tuple]) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize(("facts", "expected"), table.values(), ids=table)
+
+
+MISSING = {
+    "intact": (down(), None),
+    "intact with a separate WAL": (down(wal_path="/srv"), None),
+    "new host": (fresh(), None),
+    "incomplete first start": (fresh(data="unfinished", wal_path="/srv"), None),
+    "unrelated files": (down(data="files"), None),
+    "WAL disk missing": (fresh(data="files", wal_path="/srv"), "wal-missing"),
+    "WAL disk empty": (down(data="unfinished", wal_path="/srv"), "wal-missing"),
+    "WAL files missing": (down(view=silent(lost_log=True)), "wal-missing"),
+    "WAL truncated": (
+        down(view=silent(failure="tocommit(9) is out of range")),
+        "data-gone",
+    ),
+    "empty": (down(data=""), "data-gone"),
+    "empty with a separate WAL": (down(data="", wal_path="/srv"), "data-gone"),
+    "started empty": (down(data="unfinished"), "data-gone"),
+}
+
+
+@pytest.mark.parametrize(("fact", "kind"), MISSING.values(), ids=MISSING)
+def test_member_with_missing_data_is_refused(fact: HostFacts, kind: str | None) -> None:
+    refusals = data.data_missing(fact, three(serving, fact))
+    check(refusals, [("etcd01", kind, REPLACE)] if kind else [])
+
+
+@pytest.mark.parametrize(
+    ("conf", "advice"),
+    [({}, "mount the disk"), ({"ETCD_DATA_DIR": "/a"}, "set data_dir in")],
+)
+def test_hint_for_an_empty_data_directory_names_the_likely_cause(conf, advice) -> None:
+    fact = down(data="", conf=conf)
+    check(data.data_missing(fact, three(down, fact)), [("etcd01", "data-gone", advice)])
+
+
+DIFFERENT = "data-of-different-clusters"
+
+
+@cases(
+    {
+        "one cluster": (three(serving), []),
+        "host without data": (three(serving, fresh(conf=OLDER)), []),
+        "other member": (
+            three(serving, down(identity=identity("etcd02"), conf=OLDER)),
+            [("etcd01", "other-member", "")],
+        ),
+        "most data is lost": (
+            three(
+                lambda name: down(name, data="", view=silent(lost_data=True)), down()
+            ),
+            [(name, "data-gone", RECOVER) for name in NAMES[1:]],
+        ),
+        "unidentified data": (
+            three(serving, fresh(data="wal")),
+            [("etcd01", "unknown-data", "")],
+        ),
+        "older data": (three(serving, down(conf=OLDER)), [("", DIFFERENT, STOP)]),
+        "newer data on a stopped member": (
+            three(serving, down("etcd02", conf=NEWER)),
+            [("", DIFFERENT, START)],
+        ),
+        "newer data on a running member": (
+            three(serving, serving(conf=NEWER, view=silent())),
+            [("", DIFFERENT, STOP)],
+        ),
+        "equally new data on a stopped member": (
+            three(serving, down(), down("etcd03", conf=OLDER)),
+            [("", DIFFERENT, STOP)],
+        ),
+        "no member serves": (three(down, down(conf=NEWER)), [("", DIFFERENT, STOP)]),
+        "missed a restore": (
+            three(restored, serving(), fresh("etcd03", data="files")),
+            [
+                ("etcd01", "older-cluster", "`inv add-member etcd01`"),
+                ("etcd03", "foreign-files", ""),
+            ],
+        ),
+        "split brain": (
+            three(serving, responding("etcd01", cluster_id=0xD2)),
+            [("", "separate-clusters", "`inv restore")],
+        ),
+    }
+)
+def test_data_of_a_different_cluster_is_refused(facts, expected: Expected) -> None:
+    check(data.data_of_other_cluster(CONFIG, facts), expected)
+
+
+@cases(
+    {
+        "missed a restore": (
+            three(restored, serving()),
+            [("etcd01", "older-cluster", "")],
+        ),
+        "different tokens and IDs": (
+            three(serving, responding("etcd01", NEWER, cluster_id=0xD2)),
+            [("", "different-clusters", "`systemctl disable --now etcd`")],
+        ),
+    }
+)
+def test_members_in_different_clusters_are_refused(facts, expected: Expected) -> None:
+    check(data.members_in_different_clusters(facts), expected)
+
+
+@cases(
+    {
+        "running": (serving(), []),
+        "stopped": (down(), []),
+        "hung disk": (
+            down(view=silent(waits_for_disk=True)),
+            [("etcd01", "disk-failed", "etcd01")],
+        ),
+    }
+)
+def test_failed_disk_is_refused(facts: HostFacts, expected: Expected) -> None:
+    check(data.disk_failure(facts), expected)
+
+
+LOST = [("etcd01", "data-lost", REPLACE)]
+
+
+@cases(
+    {
+        "new cluster": (three(fresh), []),
+        "cluster never formed": (three(cut_short, fresh()), []),
+        "has data": (three(serving, cut_short()), []),
+        "has an identity": (three(serving, down(data="")), []),
+        "is running": (three(serving, serving(data="", identity={})), []),
+        "listed by name": (listing(replace(member("etcd09"), name="etcd01")), LOST),
+        "listed by address": (listing(replace(member("etcd01"), name="old")), LOST),
+        "never started": (listing(unstarted("etcd01")), []),
+        "not listed": (listing(member("etcd09")), []),
+        "quorum has data": (
+            three(down, fresh("etcd03")),
+            [("etcd03", "data-maybe-lost", START)],
+        ),
+        "minority has data": (
+            three(fresh, down()),
+            [(name, "data-maybe-lost", RECOVER) for name in NAMES[1:]],
+        ),
+    }
+)
+def test_empty_host_is_refused_if_it_may_have_voted(facts, expected: Expected) -> None:
+    check(data.member_lost_its_data(CONFIG, facts), expected)
+
+
+@cases(
+    {
+        "minority": (three(down, damaged("etcd01")), []),
+        "minority of five": (three(damaged, down(conf=FIVE)), []),
+        "quorum responds": (three(damaged, serving()), []),
+        "majority": (
+            three(damaged, down()),
+            [(name, "data-damaged", RECOVER) for name in NAMES[1:]],
+        ),
+    }
+)
+def test_damaged_majority_is_refused(facts, expected: Expected) -> None:
+    check(data.most_data_is_damaged(CONFIG, facts), expected)
+
+
+@cases(
+    {
+        "quorum is intact": (three(down, fresh()), ["etcd01"]),
+        "one is damaged": (three(down, fresh(), damaged("etcd02")), []),
+        "two of five": (three(lambda name: down(name, conf=FIVE), fresh()), []),
+    }
+)
+def test_empty_hosts_require_a_quorum_of_intact_members(facts, expected) -> None:
+    assert data.empty_hosts(CONFIG, facts) == expected
+
+
+NO_QUORUM = "stays-without-quorum"
+
+
+@cases(
+    {
+        "one other runs": (three(down, serving("etcd02")), []),
+        "no other runs": (
+            three(down, serving()),
+            [("", NO_QUORUM, "start the others")],
+        ),
+        "all have moved": (
+            three(lambda name: serving(name, conf=MOVED)),
+            [("", NO_QUORUM, "the hosts have new addresses")],
+        ),
+    }
+)
+def test_start_that_cannot_reach_a_quorum_is_refused(facts, expected: Expected) -> None:
+    check(data.quorum_unreachable(CONFIG, facts, "etcd01", 3), expected)
