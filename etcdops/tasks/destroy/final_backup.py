@@ -22,6 +22,7 @@ from etcdops.recovery.snapshots.create import snapshot_cluster
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.query_members import query_members
+from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.restore.old_cluster import OldCluster
@@ -83,9 +84,12 @@ class FinalBackup:
         if self._is_complete():
             return
         with open_backups(self.run) as backups:
-            for names in self._clusters():
+            clusters = self._clusters()
+            for names in clusters:
                 if snapshot := self._read(backups, names):
-                    self._store(backups, snapshot, names)
+                    target = self._store(backups, snapshot, names)
+                    if names is clusters[0]:
+                        self.restore_target = target
 
     def _is_complete(self) -> bool:
         """Return whether the backup of the running cluster includes every write."""
@@ -103,7 +107,8 @@ class FinalBackup:
     def _clusters(self) -> list[list[str]]:
         """Group the members that have readable data by cluster.
 
-        WALs can be compared only within a group.
+        WALs can be compared only within a group. The current cluster comes first: the
+        one with the newest token, or else with the most members.
         """
         old = self.old
         if old.damaged and len(old.survivors) < quorum(len(old.facts)):
@@ -116,7 +121,11 @@ class FinalBackup:
             # After a manual restore, separate clusters can record the same ID.
             id_ = name if old.split else old.facts[name].identity.get("cluster_id")
             groups.setdefault(id_, []).append(name)
-        return list(groups.values())
+        return sorted(
+            groups.values(),
+            key=lambda names: (token_time(old.facts[names[0]].token), len(names)),
+            reverse=True,
+        )
 
     def _read(self, backups: Backups, names: Sequence[str]) -> Snapshot | None:
         try:
@@ -127,9 +136,8 @@ class FinalBackup:
             self._warn_or_abort(error.summary, "fix that error")
             return None
 
-    def _store(
-        self, backups: Backups, snapshot: Snapshot, names: Sequence[str]
-    ) -> None:
+    def _store(self, backups: Backups, snapshot: Snapshot, names: Sequence[str]) -> str:
+        """Store ``snapshot``, and return the restore target for its cluster."""
         repository = backups.repository
         assert snapshot.manifest
         manifest = self._with_members(snapshot.manifest)
@@ -146,16 +154,13 @@ class FinalBackup:
             else:
                 self.run.ui.line(stored.file)
                 send_records(repository)
-                return
+                return self.restore_target
         rescue = repository.add_rescue(snapshot.path, manifest)
         if rescue in repository.manifests():
-            self.restore_target = self.restore_target if is_behind else rescue.name
-            return
+            return self.restore_target if is_behind else rescue.name
         self._warn_or_abort("it could not be written to the store", "repair the store")
         here = repository.local_rescues()
-        self.restore_target = next(
-            (path for path in here if here[path] == rescue), "latest"
-        )
+        return next((path for path in here if here[path] == rescue), "latest")
 
     def _with_members(self, manifest: Manifest) -> Manifest:
         """Return ``manifest`` with the real member list and backup schedule.

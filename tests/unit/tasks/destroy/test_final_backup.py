@@ -29,6 +29,7 @@ from tests.unit import snapshots
 from tests.unit.build import (
     CLUSTER_ID,
     NAMES,
+    TOKEN,
     config,
     cut_short,
     identity,
@@ -191,10 +192,27 @@ def test_data_from_a_different_timeline_does_not_become_latest(cluster) -> None:
     assert cluster.stored == [("backup", 7), ("rescue", 9)]
 
 
-def test_each_cluster_on_the_hosts_is_saved(cluster) -> None:
-    cluster.cluster_ids["etcd03"] = "d2"
-    cluster.store(7, 8, 5)
-    assert cluster.stored == [("backup", 8), ("rescue", 5)]
+@pytest.mark.parametrize(
+    ("stale", "year", "stored"),
+    [
+        (["etcd03"], "2025", [("backup", 8), ("rescue", 9)]),
+        (["etcd01"], "2026", [("backup", 9), ("rescue", 7)]),
+        (["etcd01", "etcd02"], "2025", [("backup", 9), ("rescue", 8)]),
+    ],
+    ids=["older token", "minority", "majority with an older token"],
+)
+def test_hosts_that_missed_a_restore_are_saved_but_not_the_restore_target(
+    cluster, stale: list[str], year: str, stored
+) -> None:
+    for name in stale:
+        cluster.cluster_ids[name] = "d2"
+        cluster.facts[name] = cut_short(
+            name,
+            identity=identity(name) | {"cluster_id": "d2"},
+            conf={"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", year)},
+        )
+    assert cluster.store(7, 8, 9).restore_target == "latest"
+    assert cluster.stored == stored
 
 
 def test_each_member_of_a_split_brain_is_saved_as_a_rescue(cluster) -> None:
