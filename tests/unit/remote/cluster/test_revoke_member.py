@@ -5,7 +5,9 @@ They include the warnings for cases in which revocation does not remove its acce
 
 from __future__ import annotations
 
+import hashlib
 import shutil
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,11 +19,11 @@ from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.cluster import certificates, revoke_member
+from etcdops.remote.cluster import certificates, host_changes, revoke_member
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.runs.steps import plan_lines
+from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.remote.ssh import Clock
-from tests.unit.build import NAMES, config, fresh, serving
+from tests.unit.build import NAMES, config, fresh, path, serving
 from tests.unit.keystore import make_ca, make_leaves
 
 NOW = datetime.now(UTC)
@@ -224,3 +226,97 @@ def test_stale_crl_is_refused(run: Any) -> None:
         revoke_member.refuse_stale_crl(run, hosts)
     revocation.add(run.keystore.directory, {5, 6}, NOW, for_members=True)
     revoke_member.refuse_stale_crl(run, hosts)
+
+
+WITH_KEYS = {paths.SSL_DIR: path("directory")}
+
+
+@pytest.fixture
+def pushed(run: Any, monkeypatch: pytest.MonkeyPatch) -> dict[str, frozenset[int]]:
+    """The serial numbers on the CRL that each host has received."""
+    received = {}
+
+    def push(pushing_run, changes) -> None:
+        assert pushing_run is run
+        for name, (change,) in changes.items():
+            assert change.resource.path == paths.REVOKED
+            received[name] = revocation.parse(change.resource.content, name)
+
+    monkeypatch.setattr(host_changes, "push", push)
+    return received
+
+
+def with_crl(name: str, crl: bytes) -> HostFacts:
+    file = path(sha256=hashlib.sha256(crl).hexdigest())
+    return serving(name, paths={**WITH_KEYS, paths.REVOKED: file})
+
+
+@pytest.mark.parametrize(
+    ("name", "planned", "receivers"),
+    [
+        ("etcd03", ["here", "etcd01", "etcd02"], ["etcd01", "etcd02"]),
+        ("etcd09", ["etcd02"], ["etcd02"]),
+    ],
+    ids=["new revocation", "already revoked"],
+)
+def test_crl_is_pushed_to_each_host_that_needs_it(
+    run: Any, pushed, name: str, planned: list[str], receivers: list[str]
+) -> None:
+    pki = run.keystore.directory
+    revocation.add(pki, {5}, NOW, for_members=True)
+    revoked = {5} | revocation.serials_in(pki / "members" / name)
+    others = {
+        "etcd01": with_crl("etcd01", (pki / "revoked.crl").read_bytes()),
+        "etcd02": with_crl("etcd02", revocation.empty()),
+        "etcd04": fresh("etcd04"),
+    }
+    steps = revoke_member.steps(run, name, others)
+    assert [line.split()[0] for line in plan_lines(steps)] == planned
+    run_steps(steps)
+    assert pushed == dict.fromkeys(receivers, revoked)
+
+
+@pytest.mark.parametrize(("name", "lines"), [("etcd03", 2), ("etcd09", 0)])
+def test_first_crl_is_pushed_only_if_something_is_revoked(
+    run: Any, pushed, name: str, lines: int
+) -> None:
+    steps = revoke_member.steps(run, name, {"etcd01": serving(paths=WITH_KEYS)})
+    assert len(plan_lines(steps)) == lines
+    run_steps(steps)
+    assert bool(pushed) == bool(lines)
+
+
+def test_certificate_that_only_the_host_has_is_revoked(
+    run: Any, renewed: Keystore, pushed
+) -> None:
+    pki = run.keystore.directory
+    own = host("etcd03", renewed)
+    shutil.rmtree(pki / "members/etcd03")
+    assert not revoke_member.has_keys(run, "etcd03", fresh("etcd03"))
+    steps = revoke_member.steps(run, "etcd03", {}, own)
+    assert plan_lines(steps)
+    run_steps(steps)
+    assert revocation.is_revoked(pki, own.certificates[paths.CLIENT].encode())
+    assert not revoke_member.has_keys(run, "etcd03", own)
+
+
+def test_nothing_is_revoked_or_refused_without_tls(run: Any, renewed: Keystore) -> None:
+    run.config = config(tls=False)
+    own = replace(
+        host("etcd03", renewed), revocation_list=revocation.build_crl({5}, NOW)
+    )
+    others = {"etcd03": own}
+    assert not revoke_member.has_keys(run, "etcd03")
+    assert revoke_member.steps(run, "etcd03", others) == []
+    revoke_member.refuse_stale_crl(run, others)
+    revoke_member.warn_of_other_copy(run, "etcd01", None, others)
+    assert run.said == []
+
+
+@pytest.mark.parametrize("setting", ["client-crl-file", "peer-crl-file"])
+def test_warning_names_a_custom_crl(run: Any, setting: str) -> None:
+    run.config = config(settings={setting: "/srv/own.crl"})
+    revoke_member.revoke(run, "etcd03")
+    revoke_member.warn_of_old_members(run, "etcd03", {"etcd01": fresh()})
+    (warning,) = run.said
+    assert setting in warning

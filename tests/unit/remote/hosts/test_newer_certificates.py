@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,8 +16,8 @@ from etcdops import paths
 from etcdops.pki import revocation, serial_numbers
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import newer_certificates
-from tests.unit.build import config, serving
-from tests.unit.keystore import DAY, NOW, make_ca, make_leaves
+from tests.unit.build import config, path, serving
+from tests.unit.keystore import DAY, NOW, YEAR, make_ca, make_leaves
 
 OURS: Any = SimpleNamespace(is_ours=True)
 MEMBER = config().members[0]
@@ -103,3 +104,50 @@ def test_manually_added_certificate_replaces_the_issued_one(
     for file in signer.directory.glob("members/etcd01/server*.pem"):
         shutil.copy(file, here.directory / "members/etcd01")
     assert not stays(on_host, here)
+
+
+def test_newer_certificate_is_kept_only_if_it_is_a_valid_substitute(
+    tmp_path: Path,
+) -> None:
+    new, old = copies(tmp_path)
+    make_leaves(new.for_rotation(NOW - DAY), [MEMBER], NOW - DAY)
+    pki, newer = (copy.member_files(MEMBER, NOW) for copy in (old, new))
+    pems = {
+        paths.SERVER: newer.server.certificate_pem.decode(),
+        paths.CLIENT: newer.client.certificate_pem.decode(),
+        paths.PEER: newer.peer.certificate_pem.decode(),
+    }
+    facts = serving(certificates=pems, paths=dict.fromkeys(pems, OURS))
+
+    def kept(facts=facts, pki=pki, directory=old.directory, now=NOW) -> frozenset[str]:
+        return newer_certificates.on_host(facts, pki, directory, now)
+
+    without_server = {paths.CLIENT, paths.PEER}
+    assert kept() == {*pems}
+    assert kept(replace(facts, data="")) == set()
+    assert kept(replace(facts, paths={})) == set()
+    assert kept(replace(facts, certificates={})) == set()
+    assert kept(now=NOW + 99 * YEAR) == set()
+    assert kept(directory=new.directory) == set()  # this copy issued them
+    assert kept(pki=newer) == set()
+    assert kept(pki=replace(pki, server=None)) == without_server
+    assert kept(pki=replace(pki, peer_issuer=b"")) == {paths.SERVER, paths.CLIENT}
+    edited = {**facts.paths, paths.SERVER: path(is_ours=False)}
+    assert kept(replace(facts, paths=edited)) == without_server
+    fewer_names = {**pems, paths.SERVER: pems[paths.CLIENT]}
+    assert kept(replace(facts, certificates=fewer_names)) == without_server
+    serials = revocation.serials_of(newer.server.certificate_pem)
+    revocation.add(old.directory, serials, NOW, for_members=True)
+    assert kept() == without_server
+
+
+def test_legacy_certificate_of_the_same_age_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        serial_numbers, "next_serial", lambda _: x509.random_serial_number()
+    )
+    first, second = copies(tmp_path)
+    for copy in (first, second):
+        renew(copy, NOW - DAY, [])
+    assert not stays(first, second)

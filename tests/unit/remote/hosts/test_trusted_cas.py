@@ -6,13 +6,17 @@ The members may be at a different stage than the copy.
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
 
 from etcdops import paths
+from etcdops.pki import revocation
 from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.keystore import Keystore, MemberPki
@@ -53,11 +57,17 @@ def rotated(directory: Path, copies: Path) -> dict[str, MemberPki]:
     return {stage: read(copies / stage) for stage in steps}
 
 
-@pytest.fixture(scope="module")
-def pki(tmp_path_factory: pytest.TempPathFactory) -> dict[str, MemberPki]:
-    directory = tmp_path_factory.mktemp("pki")
-    make_ca(Keystore(directory, CONFIG.pki), NOW - timedelta(days=1))
-    return rotated(directory, tmp_path_factory.mktemp("copies"))
+@pytest.fixture
+def pki() -> dict[str, MemberPki]:
+    return all_stages()
+
+
+@cache
+def all_stages() -> dict[str, MemberPki]:
+    with TemporaryDirectory() as copies:
+        directory = Path(copies, "pki")
+        make_ca(Keystore(directory, CONFIG.pki), NOW - timedelta(days=1))
+        return rotated(directory, Path(copies))
 
 
 def member(
@@ -191,3 +201,84 @@ def test_rotation_is_recognized_after_retired_cas_were_removed(
     for path in directory.glob("retired-*"):
         shutil.rmtree(path)
     assert not list(trusted_cas.pki_mismatch(member(stages[LEAVES]), read(directory)))
+
+
+def bundle(letters: str) -> bytes:
+    """Return a placeholder CA for each letter. It has only a fingerprint."""
+    return "".join(
+        f"-----BEGIN CERTIFICATE-----{letter}-----END CERTIFICATE-----"
+        for letter in letters
+    ).encode()
+
+
+def copy_of(sent: str, replaced: str = "", other: str = "") -> MemberPki:
+    """Return a copy of pki.dir in which the first CA of ``sent`` signs everything."""
+    cas, issuer = bundle(sent) or None, bundle(sent[:1]) or None
+    return MemberPki(
+        cas,
+        cas,
+        None,
+        None,
+        client_issuer=issuer,
+        peer_issuer=issuer,
+        known_cas=bundle(sent + replaced + other),
+        replaced_cas=bundle(replaced),
+        other_cas=bundle(other),
+    )
+
+
+FOREIGN, STALE = "pki-of-other-cluster", "member-has-older-cas"
+# The copy of pki.dir, the member's CAs on disk and in memory, its other facts, and the
+# kinds of refusal.
+DECISIONS = {
+    "same CA": (copy_of("a"), "a", "a", {}, set()),
+    "different CA": (copy_of("a"), "b", "b", {}, {FOREIGN}),
+    "different CA, down": (copy_of("a"), "b", "b", {"unit": DOWN}, {FOREIGN}),
+    "different CA, no data": (copy_of("a"), "b", "b", {"data": ""}, set()),
+    "no local CA": (copy_of(""), "a", "a", {}, {FOREIGN}),
+    "no CA files": (copy_of("a"), "", "", {}, set()),
+    "not loaded": (copy_of("a"), "ab", "b", {}, {"new-ca-not-loaded"}),
+    "replaced CA, running": (copy_of("ab", "b"), "b", "b", {}, {FOREIGN}),
+    "replaced CA, down": (copy_of("ab", "b"), "b", "b", {"unit": DOWN}, {STALE}),
+    "extra CA, down": (copy_of("ab", other="b"), "b", "b", {"unit": DOWN}, {STALE}),
+    "also unknown CA": (copy_of("ab", "b"), "bc", "bc", {"unit": DOWN}, {FOREIGN}),
+    "still signs, down": (copy_of("ba", "b"), "b", "b", {"unit": DOWN}, set()),
+    "already retired": (copy_of("ab", "b"), "a", "a", {}, {"older-pki"}),
+    "retired, not loaded": (copy_of("ab", "b"), "c", "a", {}, set()),
+    "revocation is missing": (
+        copy_of("a"),
+        "a",
+        "a",
+        {"revocation_list": revocation.build_crl({5}, NOW)},
+        {"revocation-list-lost"},
+    ),
+    "revocation is known": (
+        replace(copy_of("a"), revoked=revocation.build_crl({5, 6}, NOW)),
+        "a",
+        "a",
+        {"revocation_list": revocation.build_crl({5}, NOW)},
+        set(),
+    ),
+}
+
+
+@pytest.mark.parametrize("case", DECISIONS)
+def test_refusal_kind_follows_from_the_cas(case: str) -> None:
+    local, on_disk, loaded, known, kinds = DECISIONS[case]
+    facts = member(copy_of(on_disk), copy_of(loaded), **known)
+    checks = (
+        trusted_cas.pki_mismatch,
+        trusted_cas.member_has_stale_cas,
+        trusted_cas.new_ca_not_loaded,
+    )
+    assert {reason.kind for check in checks for reason in check(facts, local)} == kinds
+
+
+@pytest.mark.parametrize(
+    ("on_host", "hints"),
+    [("a", [trusted_cas.SINGLE_CA_HINT]), ("c", [trusted_cas.NEWEST_PKI_HINT] * 2)],
+)
+def test_separate_peer_ca_is_refused_by_a_cluster_with_one_ca(on_host, hints) -> None:
+    local = replace(copy_of("a"), peer_ca=bundle("b"), peer_issuer=bundle("b"))
+    reasons = trusted_cas.pki_mismatch(member(copy_of(on_host)), local)
+    assert [reason.hint for reason in reasons] == hints
