@@ -1,22 +1,38 @@
-"""What a restore reports about unreachable hosts and omitted members."""
+"""The state of the cluster whose data a restore is about to replace."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
 import pytest
 
-from etcdops.errors import Unreachable
+from etcdops import paths
+from etcdops.errors import HostError, HostsFailed, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.host_results import HostResults
-from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore import old_cluster
 from etcdops.tasks.restore.old_cluster import OldCluster, lost_hosts_hint
 from tests.unit.build import (
+    CLUSTER_ID,
     NAMES,
     address,
     config,
     fresh,
+    member,
     serving,
+    silent,
+    status,
     view,
+    with_restore,
 )
+from tests.unit.fleet import Answering, run_of
+from tests.unit.snapshots import manifest
 
 ALONE = serving("etcd01", view=view("etcd01", healthy=False))
 
@@ -65,3 +81,141 @@ def test_members_missing_from_config_yaml_are_listed() -> None:
 def test_warns_of_newer_data_only_if_no_member_responds(host, warns):
     warning = without(rest=host).newer_data_warning(None)
     assert ("may be newer than this backup" in warning) is warns
+    assert bool(warning) is warns
+
+
+DOWN = Unreachable("no route")
+DENIED = HostError("permission denied")
+PODS = KubeadmPods(manager="kubeadm", data_dir=paths.STATE_DIR)
+
+
+def cluster(*hosts: HostFacts | OpsError) -> OldCluster:
+    return OldCluster(HostResults(dict(zip(NAMES, hosts, strict=False))))
+
+
+def reporting(**known: Any) -> HostFacts:
+    return serving(view=view(status=status(**known)))
+
+
+def stopped(**known: Any) -> HostFacts:
+    return serving(unit=UnitFact(), **{"view": silent(), **known})
+
+
+def restoring(**state: Any) -> HostFacts:
+    return with_restore(stopped(), RestoreState(**state))
+
+
+DAMAGED = stopped(view=silent(failure="crc mismatch"))
+RECOVERING = restoring(blocked_by=paths.RECOVERY)
+SEPARATE = serving(
+    "etcd02",
+    view=view(
+        status=status("etcd02", leader="etcd02", cluster_id=7),
+        members=(member("etcd02"),),
+    ),
+)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "name", "expected"),
+    [
+        ((serving(), serving("etcd02"), stopped()), "running", ["etcd02", "etcd01"]),
+        ((serving(), fresh(), stopped()), "stopped", ["etcd03"]),
+        ((DAMAGED, fresh(), stopped()), "survivors", ["etcd03"]),
+        ((DAMAGED, stopped()), "damaged", {"etcd01": "crc mismatch"}),
+        ((ALONE, serving(), stopped()), "with_quorum", ["etcd02"]),
+        ((serving(), SEPARATE, stopped()), "cluster_ids", {CLUSTER_ID, 7}),
+        ((serving(), fresh(runtime=PODS)), "is_kubeadm", True),
+        ((serving(),), "is_kubeadm", False),
+        ((serving(), serving("etcd02")), "split", None),
+        ((serving(), stopped(), fresh()), "recorded_id", "c1"),
+        ((serving(), serving(identity={"cluster_id": "7"})), "recorded_id", ""),
+        ((fresh(),), "recorded_id", ""),
+        ((reporting(revision=5), reporting(revision=9), stopped()), "revision", 9),
+        ((stopped(),), "revision", 0),
+        ((reporting(db_size=5), stopped(database_size=9)), "database_size", 9),
+        ((reporting(db_size=9), stopped(database_size=5)), "database_size", 9),
+        ((DOWN,), "database_size", 0),
+        ((serving(), restoring(set_aside=("a",))), "unfinished", ""),
+        ((serving(), RECOVERING), "unfinished", paths.RECOVERY),
+        ((serving(), RECOVERING), "unfinished_swap", ""),
+        ((RECOVERING, restoring(swapped=("a",)), fresh()), "unfinished", "a"),
+        ((restoring(blocked_by="a"), RECOVERING), "stopped_by_recover", ["etcd02"]),
+        ((fresh(), restoring(swapped=("a",))), "may_have_served", True),
+        (
+            (fresh(), restoring(swapped=("a",), blocked_by="a")),
+            "may_have_served",
+            False,
+        ),
+    ],
+)
+def test_cluster_state_follows_from_the_hosts(hosts, name, expected) -> None:
+    assert getattr(cluster(*hosts), name) == expected
+
+
+def test_split_brain_takes_precedence_over_advice_on_lost_hosts() -> None:
+    old = cluster(serving(), SEPARATE, DOWN)
+    assert old.split
+    assert lost_hosts_hint(config(), old).startswith(str(old.split))
+
+
+@pytest.mark.parametrize(
+    ("hosts", "backup_id", "command"),
+    [
+        ((DAMAGED, stopped()), "c1", "inv recover"),
+        ((DAMAGED, stopped(runtime=PODS)), "c1", "inv restore --at=TIME"),
+        ((DAMAGED, stopped()), "7", "inv restore MEMBER"),
+        ((DAMAGED, fresh()), None, "inv restore etcd01"),
+        ((fresh(), stopped()), "c1", "inv restore etcd02"),
+    ],
+)
+def test_newer_data_warning_has_the_command_that_keeps_the_data(
+    hosts, backup_id, command
+) -> None:
+    backup = backup_id and manifest(cluster_id=backup_id)
+    assert cluster(*hosts).newer_data_warning(backup).endswith(f" `{command}`")
+
+
+def outcome(read: Callable[[Run], OldCluster], *hosts: HostFacts | OpsError) -> object:
+    """Return the hosts that ``read`` returns, its refusal kind, or host errors."""
+    results = dict(zip(NAMES, hosts, strict=False))
+    try:
+        return set(read(run_of(Answering(results))).facts)
+    except Refused as refusal:
+        return refusal.kind
+    except HostsFailed as error:
+        return list(error.reasons)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "expected"),
+    [
+        ((serving(), fresh()), {"etcd01", "etcd02"}),
+        ((serving(runtime=PODS),), {"etcd01"}),
+        ((serving(runtime=replace(PODS, data_dir="/srv")),), "runs-in-container"),
+        ((serving(runtime=PODS), serving()), "partly-left-kubeadm"),
+        ((serving(), DOWN), [DOWN]),
+        ((serving(), DOWN, DENIED), [DOWN, DENIED]),
+    ],
+)
+def test_restore_requires_every_host_and_replaceable_data(hosts, expected) -> None:
+    assert outcome(old_cluster.read, *hosts) == expected
+
+
+@pytest.mark.parametrize(("error", "is_lost"), [(DOWN, True), (DENIED, False)])
+def test_only_an_unreachable_host_is_suggested_for_removal(error, is_lost) -> None:
+    with pytest.raises(HostsFailed) as failed:
+        old_cluster.read(run_of(Answering({"etcd01": serving(), "etcd02": error})))
+    assert ("inv remove-member etcd02" in failed.value.hint) is is_lost
+
+
+@pytest.mark.parametrize(
+    ("hosts", "expected"),
+    [
+        ((serving(), DOWN), {"etcd01"}),
+        ((serving(), DOWN, DENIED), [DENIED]),
+        ((DOWN, DOWN), [DOWN, DOWN]),
+    ],
+)
+def test_recovery_treats_only_unreachable_hosts_as_lost(hosts, expected) -> None:
+    assert outcome(old_cluster.read_reachable, *hosts) == expected

@@ -2,18 +2,34 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from etcdops import paths
+from etcdops.config.settings import PkiSection
+from etcdops.errors import Refused
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.output import format_size
+from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.keystore import Keystore
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.restore import restore_preflight
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit import build, snapshots
-from tests.unit.build import NAMES, cut_short, three
+from tests.unit.build import NAMES, cut_short, fresh, member, serving, three, view
+from tests.unit.fleet import FakeFleet, ended
 from tests.unit.snapshots import info
+from tests.unit.stored_log import at
 from tests.unit.tasks.members.runs import run_of
 
 
@@ -116,6 +132,7 @@ def test_snapshot_of_an_unknown_release_needs_a_newer_etcdops() -> None:
     newer = replace(info(), storage_version="3.99.0")
     (reason,) = restore_preflight.incompatible_snapshot(build.config(), newer, None, "")
     assert (reason.kind, reason.hint) == ("snapshot-too-new", "update etcdops")
+    assert "3.99" in reason.message
 
 
 def test_snapshot_of_an_unknown_version_is_accepted() -> None:
@@ -177,3 +194,152 @@ def test_data_directory_that_is_a_mount_point_is_refused() -> None:
     assert [str(reason) for reason in reasons] == [
         "etcd02: /var/lib/etcd/default.etcd is a mount point and cannot be renamed"
     ]
+
+
+NOW = datetime.now(UTC)
+OTHER_CA = CA.create("Other", "ecdsa-p256", timedelta(days=9), NOW)
+
+
+def run_in(directory: Path, running: Collection[str] = (), **cluster: Any) -> Run:
+    """Return a run with ``directory`` as pki.dir.
+
+    ``running`` lists the "HOST URL QUERY" combinations for which etcdctl succeeds.
+    """
+
+    def host(name: str) -> SimpleNamespace:
+        def etcdctl(script: str, *argv: str, check: bool = True) -> CommandResult:
+            assert script.startswith("etcdctl ")
+            assert script.endswith(' endpoint "$2" >/dev/null 2>&1')
+            assert check is False
+            return ended("", int(" ".join([name, *argv]) not in running))
+
+        return SimpleNamespace(run_with_credentials=etcdctl)
+
+    run = run_of()
+    run.config = build.config(**cluster)
+    run.keystore = Keystore(directory, PkiSection())
+    run._fleet = FakeFleet(host)
+    return run
+
+
+def kinds(
+    run: Run,
+    *hosts: HostFacts,
+    snapshot: SnapshotInfo | None = None,
+    manifest: Manifest | None = None,
+    of_cluster: str = "",
+) -> set[str]:
+    """Return the kinds of refusal for a restore onto serving members and ``hosts``."""
+    old = OldCluster(three(serving, *hosts))
+    source = SimpleNamespace(info=snapshot or info(), manifest=manifest)
+    try:
+        restore_preflight.check(run, old, source, of_cluster)
+    except Refused as refusal:
+        return {reason.kind for reason in refusal.reasons}
+    return set()
+
+
+def listing(*members: ClusterMember) -> list[HostFacts]:
+    """Return the facts of three serving members that have this member list."""
+    return [serving(name, view=view(name, members=members)) for name in NAMES]
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ({"manifest": of("3.6.16")}, set()),
+        ({"manifest": of("3.7.3")}, {"snapshot-too-new"}),
+        ({"manifest": of("3.4.23")}, {"snapshot-too-old"}),
+        ({"manifest": of("3.6.16", "prod")}, {"snapshot-of-other-cluster"}),
+        ({"manifest": of("3.6.16", "prod"), "of_cluster": "prod"}, set()),
+    ],
+)
+def test_check_refuses_an_incompatible_snapshot(tmp_path, source, expected) -> None:
+    assert kinds(run_in(tmp_path), **source) == expected
+
+
+@pytest.mark.parametrize(
+    ("hosts", "kind"),
+    [
+        ([serving("etcd02", mounted=True)], "data-not-replaceable"),
+        (
+            [serving(ca_files={paths.CLIENT_CA: OTHER_CA.certificate_pem.decode()})],
+            "pki-of-other-cluster",
+        ),
+        (
+            listing(member("etcd03", id=9, peer_urls=("https://192.0.2.99:2380",))),
+            "other-address",
+        ),
+        (listing(member("etcd04")), "not-in-config"),
+    ],
+)
+def test_check_refuses_unsuitable_hosts(tmp_path, hosts, kind) -> None:
+    run = run_in(tmp_path, ["etcd01 https://192.0.2.14:2379 status"])
+    assert kinds(run, *hosts) == {kind}
+
+
+@pytest.mark.parametrize(
+    ("tls", "user", "is_enabled", "is_refused"),
+    [
+        (False, None, True, True),
+        (False, None, False, False),
+        (False, "root", True, False),
+        (True, None, True, False),
+    ],
+)
+def test_snapshot_with_authentication_requires_tls_or_a_user(
+    tls: bool, user: str | None, is_enabled: bool, is_refused: bool
+) -> None:
+    config = build.config(tls=tls)
+    auth = config.auth.model_copy(update={"user": user})
+    snapshot = replace(info(), auth_enabled=is_enabled)
+    refusals = restore_preflight.incompatible_snapshot(
+        config.model_copy(update={"auth": auth}), snapshot, None, ""
+    )
+    assert [refusal.kind for refusal in refusals] == ["password-needed"] * is_refused
+
+
+@pytest.mark.parametrize(
+    ("running", "count"),
+    [
+        ([], 0),
+        (["etcd02 http://a,http://b health"], 1),
+        (["etcd02 http://a,http://b health", "etcd02 http://c health"], 2),
+        (["etcd02 http://c health", "etcd03 http://c health"], 1),
+    ],
+)
+def test_unlisted_members_are_probed_from_one_host_with_data(
+    tmp_path: Path, running: list[str], count: int
+) -> None:
+    _, *with_data = listing(
+        member("etcd04", client_urls=("http://a", "http://b")),
+        member("etcd05", client_urls=("http://c",)),
+    )
+    refusals = restore_preflight.running_members_not_in_config(
+        run_in(tmp_path, running), three(fresh, *with_data), "health"
+    )
+    assert len(refusals) == count
+
+
+@pytest.mark.parametrize(
+    ("cluster", "peer", "certified", "is_refused"),
+    [
+        ("prod", "192.0.2.99", "192.0.2.99", True),
+        ("prod", "192.0.2.99", "192.0.2.11", False),
+        ("prod", "192.0.2.11", "192.0.2.11", False),  # the cluster was renamed
+        ("etcd-cluster", "192.0.2.99", "192.0.2.99", False),  # it has new hosts
+    ],
+)
+def test_copy_of_a_cluster_must_not_use_the_original_keys(
+    tmp_path: Path, cluster: str, peer: str, certified: str, is_refused: bool
+) -> None:
+    request = LeafRequest("peer", "old", (certified,))
+    pair = OTHER_CA.issue(request, "ecdsa-p256", timedelta(days=1), NOW)
+    for name, pem in {"damaged": b"x", "old": pair.certificate_pem}.items():
+        (tmp_path / "members" / name).mkdir(parents=True)
+        (tmp_path / "members" / name / "peer.pem").write_bytes(pem)
+    manifest = snapshots.manifest(cluster=cluster, members=at(peer))
+    found = kinds(run_in(tmp_path), manifest=manifest, of_cluster=cluster)
+    assert found == ({"pki-of-other-cluster"} if is_refused else set())
+    without_tls = run_in(tmp_path, tls=False)
+    assert not list(restore_preflight.keys_of_other_cluster(without_tls, manifest))
