@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -26,17 +28,22 @@ from etcdops.recovery.lost_writes.rollback import (
     members_ahead,
 )
 from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository.expire import effective_retention
-from etcdops.recovery.repository.last_seen import FellBehind
+from etcdops.recovery.repository.last_seen import FellBehind, LastBackup
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import backup as backup_task
-from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
+from tests.unit.build import CLUSTER_ID, NAMES, hanging, silent, status, view
 from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.probes import asked
+from tests.unit.recovery.lost_writes.fake_cluster import FakeCluster
 from tests.unit.snapshots import NOW, config, manifest
 from tests.unit.stored_log import catalog
 
@@ -140,6 +147,147 @@ def run_with(directory: Path, views: dict[str, View]) -> Run:
     run.config = config(directory)
     run._fleet = Answering(views)
     return run
+
+
+@pytest.mark.parametrize(
+    ("positions", "ahead"),
+    [
+        ([(101, 500), (100, 500)], ["etcd01"]),
+        ([(102, 502), (100, 500)], []),
+        ([(103, 502), (100, 500)], ["etcd01"]),
+        ([(100, 502), (101, 500)], ["etcd02"]),
+    ],
+)
+def test_member_is_ahead_if_it_has_more_revisions_than_entries(positions, ahead):
+    assert list(members_ahead(at(*positions))) == ahead
+
+
+def test_member_of_another_cluster_is_not_ahead() -> None:
+    other = view(status=status(cluster_id=7, revision=900))
+    assert members_ahead({"etcd01": view(), "etcd02": other}) == {}
+
+
+@pytest.mark.parametrize(
+    ("reached", "marks"),
+    [
+        ("7 200", [HighWaterMark(7, 200, "record of etcd01")]),
+        (f"7 200 {BEHIND_SINCE}", [HighWaterMark(7, 200, "record of etcd01", NOW)]),
+        ("7 x", []),
+        ("x 200", []),
+        ("", []),
+    ],
+)
+def test_only_a_valid_record_is_a_mark(reached, marks) -> None:
+    assert marks_from_records(at((1, 1), reached=reached)) == marks
+
+
+def test_backup_without_a_cluster_id_matches_no_cluster() -> None:
+    assert mark_from_backup(manifest()).cluster_id == 0
+
+
+def mark(revision: int, command: str = "", **known: Any) -> HighWaterMark:
+    return replace(HighWaterMark(CLUSTER_ID, revision, "", command=command), **known)
+
+
+EARLIER = NOW - timedelta(hours=1)
+
+
+@pytest.mark.parametrize(
+    ("marks", "command"),
+    [
+        ([mark(200), mark(101, "a")], "a"),
+        ([mark(200), mark(100, "a")], ""),
+        ([mark(200), mark(150, "a", cluster_id=7)], ""),
+        ([mark(90, behind_since=NOW), mark(90, "a")], "a"),
+        ([mark(90, behind_since=NOW), mark(80, "a")], ""),
+        ([mark(200, "data"), mark(200, "backup", taken=NOW)], "backup"),
+        ([mark(200), mark(80, "a", taken=EARLIER)], ""),
+        (
+            [
+                mark(95, behind_since=NOW),
+                mark(90, behind_since=NOW, fell_to=80),
+                mark(80, "a", taken=EARLIER),
+            ],
+            "",
+        ),
+    ],
+)
+def test_only_a_source_with_missing_writes_is_advised(marks, command) -> None:
+    assert compare(at(*SAME), marks).command == command
+
+
+@pytest.mark.parametrize(
+    ("best", "others", "advised"),
+    [
+        (mark(200), [(201, 2, "b"), (202, 3, "b")], 0),
+        (mark(200), [(200, 0, "b")], None),
+        (mark(200), [(201, 0, "c1")], None),
+        (mark(200, taken=EARLIER), [(900, 1, "b")], None),
+    ],
+)
+def test_backup_with_another_id_is_advised_only_if_it_is_newer(best, others, advised):
+    own = [
+        manifest(revision=revision, age=timedelta(hours=hours), cluster_id=id_)
+        for revision, hours, id_ in others
+    ]
+    expected = "" if advised is None else mark_from_backup(own[advised]).command
+    assert compare(at(*SAME), [best], own).command == expected
+
+
+def find_in(cluster: FakeCluster, *backups: Manifest) -> ClusterRollback | None:
+    views = query_members(cluster.run, also=PROBES)
+    return find(Repository(cluster.run), views, backups)
+
+
+def test_last_backup_of_this_machine_is_evidence(cluster: FakeCluster) -> None:
+    last = manifest(revision=42, cluster_id="c1")
+    LastBackup(store="", manifest=last).try_write(cluster.run.config)
+    assert find_in(cluster).furthest == mark_from_backup(last)
+
+
+def test_scheduled_backup_is_evidence(cluster: FakeCluster) -> None:
+    newest = manifest(revision=42, cluster_id="c1")
+    for name, backup in (("etcd01", None), ("etcd02", newest)):
+        schedule = SimpleNamespace(newest=backup)
+        cluster.views[name] = view(name, probed={SCHEDULE: schedule})
+    assert find_in(cluster).furthest == mark_from_backup(newest)
+
+
+@pytest.mark.parametrize(
+    ("others", "reads"),
+    [(view(), [("etcd03", rollback.QUICK_SECONDS)]), (view(healthy=False), [])],
+)
+def test_stopped_member_is_read_briefly_and_only_with_a_quorum(cluster, others, reads):
+    cluster.views = {"etcd01": others, "etcd02": others, "etcd03": silent()}
+    cluster.data["etcd03"] = (CLUSTER_ID, "1.2e+06")
+    missing = find_in(cluster)
+    assert cluster.reads == reads
+    assert not reads or missing.furthest.revision == 1_200_000
+    assert not reads or missing.command.endswith("`inv restore etcd03`")
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_store_is_searched_for_the_missing_writes(cluster, is_down) -> None:
+    stored = manifest(revision=150, cluster_id="c1")
+    cluster.backups = OpsError("the store is down") if is_down else [stored]
+    cluster.views = at(*SAME, reached=f"{CLUSTER_ID} 200")
+    expected = "" if is_down else mark_from_backup(stored).command
+    assert find_in(cluster).command == expected
+
+
+def test_views_that_are_older_than_a_backup_are_not_a_rollback(cluster) -> None:
+    stale = HostResults(at((40, 5)))
+    backups = [manifest(revision=41, cluster_id="c1")]
+    assert find(Repository(cluster.run), stale, backups) is None
+    assert FellBehind.read(cluster.run.config) is None
+
+
+def test_record_of_a_rollback_follows_the_highest_mark(cluster: FakeCluster) -> None:
+    for revision in (50, 60):
+        find_in(cluster, manifest(revision=revision, cluster_id="c1"))
+        seen = FellBehind.read(cluster.run.config).furthest
+        assert (seen.revision, seen.fell_to, seen.command) == (revision, 41, "")
+        assert seen.behind_since
 
 
 def test_rollback_is_still_reported_after_further_writes(tmp_path: Path) -> None:
@@ -299,3 +447,30 @@ def test_backup_detects_a_rollback_from_a_host_record(
     seen = FellBehind.read(run.config)
     assert seen
     assert (seen.furthest.revision, seen.furthest.source) == (200, "record of etcd01")
+
+
+def test_only_the_given_members_are_queried_again(cluster: FakeCluster) -> None:
+    del cluster.views["etcd03"]
+    backups = [manifest(revision=42, cluster_id="c1")]
+    views = query_members(cluster.run, NAMES[:2], also=PROBES)
+    assert find(Repository(cluster.run), views, backups)
+
+
+def test_revision_that_arrives_at_the_timeout_is_used() -> None:
+    results = [
+        CommandResult(0, f"cluster\tc1\nrevision\t{revision}\n", "", 5)
+        for revision in ("", "200")
+    ]
+    host = SimpleNamespace(
+        name="etcd03", run_with_credentials=lambda *_, **__: results.pop()
+    )
+    assert rollback.read_data_mark(host, 5).revision == 200
+    with pytest.raises(OpsError) as failed:
+        rollback.read_data_mark(host, 5)
+    assert failed.value.host == "etcd03"
+
+
+def test_database_is_read_with_the_long_timeout_by_default(cluster) -> None:
+    assert cluster.run.fleet.on("etcd03", rollback.read_data_mark) is None
+    ((_, seconds),) = cluster.reads
+    assert seconds >= rollback.READ_SECONDS

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
-from etcdops.config.settings import ContinuousSection
+from etcdops.config.settings import BackupSection, ContinuousSection
 from etcdops.errors import HostError, Refused
+from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository import take_over
+from tests.unit.clock import Clock
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, ID, THERE, base, catalog, config_at, file
 
@@ -23,6 +26,7 @@ def segments(*seconds_ago: int):
     [
         ((), 0),
         ((13, 3), 27),
+        ((43, 13, 3), 27),
         ((40, 30), 0),
         ((3, 2), 10),
         ((80, 20), 110),
@@ -43,21 +47,32 @@ def test_a_slow_archiver_is_watched_for_longer(every, wait):
     assert take_over.watch_duration(timeline, NOW, settings).total_seconds() == wait
 
 
-def check(later, address=THERE, id_="", takes_over=False) -> list[str]:
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    clock = Clock(monkeypatch)
+    monkeypatch.setattr(take_over, "time", clock)
+    return clock
+
+
+def check(
+    later, address=THERE, id_="", takes_over=False, archive=None, backup=()
+) -> list[str]:
     """Run the takeover check and return its warnings.
 
-    The archive ended a minute ago. ``later`` returns the segments that the store has
-    when it is polled.
+    By default, the archive ended a minute ago. ``later`` returns the segments that the
+    store has when it is polled.
     """
     said: list[str] = []
+    settings = BackupSection.model_validate(dict(backup))
+    archive = segments(70, 60) if archive is None else archive
     run = SimpleNamespace(
-        config=config_at(address),
-        ui=SimpleNamespace(warn=said.append),
+        config=config_at(address).model_copy(update={"backup": settings}),
+        ui=SimpleNamespace(warn=said.append, step=lambda _: None),
         now=lambda: NOW,
         takes_over=takes_over,
     )
     store = SimpleNamespace(files=lambda _: {one.name: 1 for one in later()})
-    stored = catalog(segments(70, 60), [base(5, 1)], address=address)
+    stored = catalog(archive, [base(5, 1)], address=address)
     take_over.check_take_over(
         SimpleNamespace(run=run, id_=id_, store=store, catalog=lambda: stored)
     )
@@ -90,3 +105,44 @@ def test_allowed_takeover_warns_that_it_is_not_a_rehearsal(later, takes_over):
 
 def test_restore_of_the_same_cluster_is_not_a_takeover():
     assert check(grown, address=HERE) == check(grown, id_=ID) == []
+
+
+@pytest.mark.parametrize(
+    ("grows_at", "is_refused", "waited"),
+    [(0, True, 0), (9, True, 10), (20, True, 20), (21, False, 20)],
+)
+def test_archive_is_watched_until_it_grows_or_the_time_is_up(
+    clock, grows_at, is_refused, waited
+):
+    start = clock.now
+
+    def later():
+        assert clock.now - start < 60
+        return segments(20, 10, 0) if clock.now >= start + grows_at else []
+
+    with pytest.raises(Refused) if is_refused else nullcontext() as caught:
+        check(later, archive=segments(20, 10))
+    assert not caught or caught.value.kind == "cluster-still-writes"
+    assert clock.now - start == waited
+
+
+def test_configured_interval_extends_the_watch(clock):
+    start = clock.now
+    check(list, backup={"continuous": {"keep": "7d", "every": "1m"}})
+    assert clock.now - start == 70
+
+
+def test_first_segment_of_an_empty_archive_refuses_the_restore():
+    with pytest.raises(Refused):
+        check(grown, archive=[])
+
+
+def test_segment_of_another_cluster_does_not_refuse_the_restore():
+    assert check(lambda: [file(90, 90, 0, cluster_id="b")])
+
+
+def test_other_cluster_is_checked_after_the_restored_one(monkeypatch):
+    clusters = {"b": "198.51.100.9", ID: HERE}
+    monkeypatch.setattr(Catalog, "chosen_elsewhere", lambda *_: clusters)
+    with pytest.raises(Refused):
+        check(grown, id_="b")
