@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
+from types import SimpleNamespace
+
 import pytest
 
-from etcdops.errors import HostError
+from etcdops.errors import HostError, Refused
+from etcdops.host_scripts import CLEAN_HOST, REMOVE_SCHEDULE
 from etcdops.output.markup import plain
+from etcdops.paths import BACKUP_FILES, BACKUP_TIMER, CONF, CURRENT, IDENTITY
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.members.clean_host import skip_reason
-from tests.unit.build import config, fresh, identity, serving
-from tests.unit.fleet import Fleet, ended, run_of
+from tests.unit.build import ACTIVE, config, fresh, identity, serving, silent
+from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
+from tests.unit.snapshots import NOW
 
 
 def test_host_of_another_member_is_not_cleaned() -> None:
@@ -61,3 +68,59 @@ def test_failed_cleanup_is_only_a_warning(
     said = capsys.readouterr().err
     assert "Read-only file system; etcd may still be installed on that host" in said
     assert plain(clean_host.MANUAL_CLEANUP) in said
+
+
+def test_host_that_waits_for_its_disk_is_not_cleaned() -> None:
+    assert skip_reason(config(), serving(view=silent(waits_for_disk=True)))
+
+
+@pytest.mark.parametrize(
+    ("fact", "expected"),
+    [
+        (fresh(), ""),
+        (fresh(mounted=True), ""),
+        (fresh(unit=ACTIVE), "the running etcd"),
+    ],
+)
+def test_host_without_data_needs_cleaning_only_if_etcd_runs(fact, expected) -> None:
+    assert clean_host.leftovers(fact) == expected
+
+
+def test_data_on_a_mount_point_cannot_be_set_aside() -> None:
+    with pytest.raises(Refused) as refused:
+        clean_host.leftovers(serving(mounted=True))
+    assert refused.value.kind == "data-is-mount-point"
+
+
+@pytest.mark.parametrize(
+    ("existing", "removes_schedule", "removes_member"),
+    [
+        ([CURRENT], False, False),
+        ([BACKUP_TIMER], True, False),
+        ([IDENTITY], False, True),
+        ([BACKUP_TIMER, CONF], True, True),
+    ],
+)
+def test_clean_removes_only_what_is_installed(
+    existing: list[str], removes_schedule: bool, removes_member: bool
+) -> None:
+    calls = []
+
+    def record(*argv: object) -> CommandResult:
+        calls.append(argv)
+        return ended("", 0)
+
+    run = run_of(FakeFleet(lambda name: SimpleNamespace(run=partial(record, name))))
+    run.now = lambda: NOW
+    clean_host.clean(run, "etcd02", serving(paths=dict.fromkeys(existing)))
+    schedule = ("etcd02", REMOVE_SCHEDULE, *BACKUP_FILES)
+    member = ("etcd02", CLEAN_HOST, "20261122T200000Z-etcd02", *clean_host.MEMBER_FILES)
+    assert calls == [schedule] * removes_schedule + [member] * removes_member
+
+
+def test_cleaned_host_has_the_facts_of_a_fresh_host() -> None:
+    member = serving(ca_files={"a": "b"}, misplaced_data="/srv", wal_path="/wal")
+    after = clean_host.facts_after(member)
+    fields = "identity conf ca_files data misplaced_data wal_path unit running view"
+    for field in fields.split():
+        assert getattr(after, field) == getattr(fresh(), field)

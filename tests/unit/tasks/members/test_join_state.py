@@ -12,7 +12,11 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight.member_list import at_unknown_addresses
-from etcdops.tasks.members.join_state import JoinState, find_join_state
+from etcdops.tasks.members.join_state import (
+    JoinState,
+    find_join_state,
+    runs_with_quorum,
+)
 from tests.unit.build import (
     NAMES,
     address,
@@ -213,3 +217,39 @@ def test_data_on_a_mount_point_is_refused(data: str) -> None:
 def test_join_needs_the_address_of_every_other_member(listed, kinds):
     reasons = at_unknown_addresses(config(), [*THREE[:2], listed])
     assert [reason.kind for reason in reasons] == kinds
+
+
+@pytest.mark.parametrize(
+    ("listed", "kind"),
+    [
+        (member("etcd05", learner=True), "other-join-unfinished"),
+        (replace(member("etcd04"), name="old"), "address-taken"),
+        (learner(peer_urls=("https://192.0.2.99:2380",)), "name-taken"),
+        (member("etcd04"), "member-down"),
+    ],
+)
+def test_member_that_may_have_data_is_never_removed_for_a_join(listed, kind) -> None:
+    with pytest.raises(Refused) as refused:
+        find_join_state(config(), (*THREE, listed), NEW, fresh("etcd04"))
+    assert refused.value.kind == kind
+
+
+def test_unstarted_member_is_added_again_if_its_host_has_an_identity() -> None:
+    listed = unstarted("etcd04", learner=True)
+    fact = fresh("etcd04", identity=identity("etcd09"))
+    state = find_join_state(config(), (*THREE, listed), NEW, fact)
+    assert (state.listed, state.remove_first) == (None, listed)
+
+
+@pytest.mark.parametrize(
+    ("fact", "expected"),
+    [
+        (serving("etcd04"), True),
+        (serving("etcd04", view=view("etcd04", healthy=False)), False),
+        (serving("etcd04", view=view("etcd04", status=None)), False),
+        (serving("etcd04", view=view("etcd09")), False),
+        (fresh("etcd04", view=view("etcd04")), False),
+    ],
+)
+def test_member_runs_with_quorum_only_under_its_own_id(fact, expected) -> None:
+    assert runs_with_quorum(fact, member("etcd04")) is expected
