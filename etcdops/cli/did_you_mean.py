@@ -20,7 +20,7 @@ from etcdops.formats.etcd import flags
 
 NEW_PASSWORD = "`inv client.renew NAME --password`"  # noqa: S105 - a command
 OWN_CA = (
-    "to replace the CA, after which every client needs new files:"
+    "to replace the CA (every client will then need new certificate files):"
     " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
 )
 # Maps each hint to the task names that people may try instead. The words of a name can
@@ -55,7 +55,9 @@ TASK_SYNONYMS = {
     "`inv doctor >REPORT`; `inv logs --since=TIME >LOGS`": (
         "support-bundle, support, bundle, sosreport, report, collect-logs"
     ),
-    "`inv backup`; as text: `inv get / --prefix`": "dump, export",
+    "to take a backup: `inv backup`; or dump the keys as text: `inv get / --prefix`": (
+        "dump, export"
+    ),
     "`inv backup`": (
         "snapshot, save, snapshot-save, snapshot-create, snapshot-take, "
         "create-backup, backup-now, backup-create, backup-make, take-backup, "
@@ -79,7 +81,7 @@ TASK_SYNONYMS = {
         "backup-unschedule, unschedule, backup-disable, snapshot-schedule-off, "
         "snapshot-schedule-disable, snapshot-schedule-remove"
     ),
-    "to see which backups it would delete: `inv snapshot.prune --dry-run`": (
+    "to see which backups pruning would delete: `inv snapshot.prune --dry-run`": (
         "prune, backup-prune, prune-backups, backup-delete, delete-backup, expire, "
         "snapshot-delete, snapshot-remove, backup-remove, backup-clean, retention"
     ),
@@ -128,7 +130,8 @@ TASK_SYNONYMS = {
         "add, join, scale, scale-up, grow, expand, learner, new-member, promote, "
         "member-promote, member-join"
     ),
-    "to remove it from the cluster and set its data aside: `inv remove-member NAME`": (
+    "to remove a member from the cluster and set its data aside:"
+    " `inv remove-member NAME`": (
         "remove, scale-down, shrink-cluster, member-leave, evict, decommission"
     ),
     "`inv replace-member NAME`": "replace, rebuild-member, reinstall-member",
@@ -160,7 +163,7 @@ TASK_SYNONYMS = {
         "to find closed ports: `inv check`; deploy can open them:"
         " docs/hosts.md#manage-firewall-rules"
     ): ("firewall, firewall-rules, open-ports"),
-    "to write its files to pki/clients/NAME: `inv client.add NAME`": (
+    "to write an application's files to pki/clients/NAME: `inv client.add NAME`": (
         "client-export, client-show, client-get, client-config, client-endpoints"
     ),
     "`inv upgrade`": (
@@ -176,12 +179,14 @@ TASK_SYNONYMS = {
         "renew-certificates"
     ),
     (
-        "to see the CAs: `inv certs`; to replace them, after which every"
-        " client needs new files: `inv rotate-ca`"
+        "to see the CAs: `inv certs`; to replace them (every client will then need new"
+        " certificate files): `inv rotate-ca`"
     ): "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
     "`inv enable-tls`": "tls, ssl, https, tls-on, encrypt, tls-enable",
-    "for an application: `inv client.add NAME PREFIX`; another operator needs"
-    " config.yaml and pki/": "user, users, user-add, add-user, invite, admin",
+    "if an application needs access: `inv client.add NAME PREFIX`; to add an operator,"
+    " give them a copy of config.yaml and pki/": (
+        "user, users, user-add, add-user, invite, admin"
+    ),
     "`inv client.add NAME`": (
         "app, application, app-add, add-app, access, "
         "grant, role, roles, role-add, client, clients, add-client, connect, "
@@ -210,8 +215,8 @@ TASK_SYNONYMS = {
     "`inv upkeep.schedule`": (
         "auto, automate, housekeeping, autopilot, self-heal, daemon, service, maintain"
     ),
-    "an application's lock is a key: `inv keys PREFIX`; if another run is stuck,"
-    " repeat your command with --break-lock": (
+    "application locks are ordinary keys, which you can list: `inv keys PREFIX`; if"
+    " another etcdops run is stuck, repeat your command with --break-lock": (
         "unlock, lock, force-unlock, break-lock, lock-release, release-lock"
     ),
     "`inv keys`": "ls, list, find, scan, list-keys, key-list, tree, key",
@@ -224,8 +229,8 @@ TASK_SYNONYMS = {
     ),
     "`inv adopt ADDRESS`": "takeover, take-over, existing, attach, import-cluster",
     (
-        "only if most members are permanently lost, along with any writes that only"
-        " they had: `inv recover`"
+        "run this only if a majority of the members is permanently lost (any writes"
+        " that only those members had will be lost too): `inv recover`"
     ): "force-new-cluster, disaster-recovery",
     (
         "to stop the cluster and keep its data: `inv stop`; to remove the"
@@ -243,9 +248,8 @@ TASK_SYNONYMS = {
         "for the version of etcd: `inv status`; for the version of etcdops:"
         " `inv --version`"
     ): ("version, versions"),
-    "with its current address: `inv replace-member OLD NEW ADDRESS`": (
-        "rename, rename-member"
-    ),
+    "rename a member by replacing it, using its current address:"
+    " `inv replace-member OLD NEW ADDRESS`": "rename, rename-member",
     NEW_PASSWORD: (
         "client-passwd, client-password, new-password, rotate-password, "
         "client-reset-password"
@@ -254,7 +258,7 @@ TASK_SYNONYMS = {
     "to list all settings: `inv config`; to show one: `inv config KEY`": (
         "config-get, config-show, config-list"
     ),
-    "docs/install.md#update-etcdops; then `inv deploy --dry-run`": (
+    "follow docs/install.md#update-etcdops; then run `inv deploy --dry-run`": (
         "self-update, update-etcdops, upgrade-etcdops"
     ),
     "to see when the certificates expire: `inv certs`; to replace them:"
@@ -283,8 +287,8 @@ TASK_SYNONYMS = {
 KEY_COMMAND_HINTS = {
     "`inv get KEY --prefix --json`": "export dump save download",
     "to find the holder's key: `inv etcdctl get KEY --prefix --sort-by=CREATE"
-    " --limit=1 --keys-only`; only if the holder is dead, because it would still"
-    " believe it has the lock: `inv del HOLDER`": (
+    " --limit=1 --keys-only`; delete the key only if the holder is dead, because a"
+    " live holder would still believe that it has the lock: `inv del HOLDER`": (
         "unlock release release-lock force-unlock"
     ),
     "`inv get KEY --prefix --json >FILE.json`;"
@@ -375,7 +379,7 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     },
     "monitoring": {
         (
-            "set notify.command, or a URL: `inv config notify.url URL`; then"
+            "set notify.command or notify.url: `inv config notify.url URL`; then run"
             " `inv upkeep.schedule`"
         ): ("mail email notify slack to"),
         "pass the directory without a flag: `inv monitoring VALUE`": (
@@ -433,8 +437,8 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
         "before the first deploy, put ca.pem and ca-key.pem into pki/: "
         "docs/certificates.md#use-your-own-ca": "ca ca-cert ca-key cert key import",
         (
-            "it keeps the existing CAs; to replace them, after which every"
-            " client needs new files: `inv rotate-ca`"
+            "gen-ca never overwrites existing CAs; to replace them (every client will"
+            " then need new certificate files): `inv rotate-ca`"
         ): "force new renew",
     },
     "client.renew": {NEW_PASSWORD: "new-password pass"},
@@ -449,7 +453,10 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
             "to list slow requests: `inv who`; to look for the cause: `inv doctor`"
         ): "slow"
     },
-    "snapshot.list": {"it lists all backups; --set-aside lists old data": "all"},
+    "snapshot.list": {
+        "all backups are listed by default; use --set-aside to list data that was set"
+        " aside on the hosts": "all"
+    },
     "snapshot.verify": {"one at a time: `inv snapshot.verify NAME`": "all"},
     "defrag": MEMBER_FLAG_HINTS,
     "reboot": MEMBER_FLAG_HINTS,
@@ -464,8 +471,8 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
         "`watch -n 5 inv status`": "watch follow live refresh",
     },
     "client.add": {
-        "a password is generated if the program needs one: --for=PROGRAM; otherwise"
-        " the certificate is enough": "password pass",
+        "a password is generated if the program given with --for=PROGRAM needs one;"
+        " otherwise the certificate is enough": "password pass",
         "access does not expire; to revoke it: `inv client.revoke NAME`": (
             "ttl expire expires expiry days until valid-for duration lifetime"
         ),
@@ -500,12 +507,13 @@ ARGUMENT_HINTS = {
         " one: `inv restart NAME`"
     ),
     **{
-        task: f"{task} covers all members; for the log of one: `inv logs NAME`"
+        task: f"{task} always covers all members; for one member's log, run"
+        " `inv logs NAME`"
         for task in ("check", "doctor", "health", "status")
     },
     "certs": (
-        "to list all: `inv certs`; for the names in one:"
-        " `openssl x509 -noout -text -in FILE`"
+        "to list all certificates: `inv certs`; for the host names in a certificate,"
+        " run `openssl x509 -noout -text -in FILE`"
     ),
 }
 # Only read-only etcdctl commands are suggested, because the others would bypass the
@@ -671,7 +679,7 @@ def setting_for(task: str, flag: str, value: str) -> str:
 def is_typo(typed: str, name: str) -> bool:
     """Return whether the names differ by one or two inserted or deleted letters.
 
-    This includes one wrong letter and one misplaced letter.
+    A substituted or misplaced letter counts as one deletion plus one insertion.
     """
     blocks = difflib.SequenceMatcher(None, typed, name).get_matching_blocks()
     same = sum(block.size for block in blocks)

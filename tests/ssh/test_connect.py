@@ -509,9 +509,7 @@ def test_invalid_address_is_refused(ground: Ground, sshd: Sshd) -> None:
     fleet = Fleet(one(sshd, ssh="127.0.0.1:first"), ground.ssh(), Path, ask=None)
     with (
         fleet,
-        pytest.raises(
-            UsageError, match=r"^127.0.0.1:first: is not a valid address for SSH"
-        ),
+        pytest.raises(UsageError, match=r"^127.0.0.1:first: not a valid SSH address"),
     ):
         fleet["m1"].run("true")
 

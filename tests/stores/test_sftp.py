@@ -336,9 +336,7 @@ def test_corrupted_upload_is_detected(
 
 def test_invalid_address_is_a_usage_error(ground: Ground) -> None:
     store = SftpStore(SftpSection(host="a@b@c:d", path="x"), ground.ssh(), Path)
-    assert (
-        "is not a valid address for SSH" in refused(store.manifests, UsageError).message
-    )
+    assert "not a valid SSH address" in refused(store.manifests, UsageError).message
 
 
 def test_put_works_if_the_server_cannot_stat_open_files(

@@ -67,7 +67,10 @@ def list_(run: Run) -> None:
 @task(
     "dry_run",
     help={
-        "name": "The application (default: all whose certificate expires soon).",
+        "name": (
+            "The application (default: every application whose certificate expires"
+            " soon)."
+        ),
         "password": "Generate a new password instead, for Patroni or APISIX.",
     },
 )

@@ -42,8 +42,8 @@ class Deletion(ChangeGroup):
         objects: The requested objects and all that were deleted with them, except
             noise.
         is_start_known: Whether ``first`` is the revision of the request. If not, the
-            request predates the changes that were read, or is hidden in an opaque
-            value.
+            request predates the changes that were read, or is in a value that cannot be
+            decoded, such as an encrypted one.
         burst: All deletions that happened in quick succession, including this one.
     """
 
@@ -198,7 +198,7 @@ class Deletions:
         return True
 
     def _cause_of(self, object_: KubernetesObject) -> Deletion | None:
-        """Return the deletion of the object's owner, claim, namespace or definition."""
+        """Return the deletion of the object's owner, PVC, namespace or CRD."""
         uids = [*(owner.uid for owner in object_.owners), object_.claim]
         causes = [
             *map(self._by_uid.get, uids),
@@ -280,9 +280,9 @@ def link_bursts(deletions: Iterable[Deletion]) -> None:
 def in_undo_order(burst: Iterable[Deletion]) -> list[Deletion]:
     """Sort the deletions of a burst into the order in which to undo them.
 
-    Containers and owners come before the objects that need them. Claims, Secrets and
-    ConfigMaps come before the objects whose controllers would otherwise create new
-    ones.
+    Namespaces, CRDs and owners come before the objects that depend on them. PVCs,
+    Secrets and ConfigMaps come before the objects whose controllers would otherwise
+    recreate them.
     """
 
     def priority(deletion: Deletion) -> tuple[bool, bool, bool, int]:

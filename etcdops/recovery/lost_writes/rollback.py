@@ -2,10 +2,10 @@
 
 This happens, for example, when the hosts are rolled back to last night's VM snapshots.
 
-A cluster's revision never decreases. So if it is below a *high-water mark*, meaning the
-revision in a backup, in a host's record or in the data of a member that is not serving,
-the writes in between are lost. A restore does not count, whatever its revision, because
-it starts a new cluster with a different ID.
+A cluster's revision never decreases, so writes have been lost if it is below a
+*high-water mark*: a revision found in a backup, recorded on a host, or stored by a
+member that is not serving. A restore is never treated as a rollback, because it starts
+a new cluster with a different ID.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class ClusterRollback:
 
     revision: int
     furthest: HighWaterMark
-    command: str  # a hint that restores the most writes, or '' if there is none
+    command: str  # a hint with the command that recovers the most writes, or ''
 
     @property
     def reason(self) -> Reason:
@@ -56,8 +56,8 @@ class ClusterRollback:
         )
         if since := self.furthest.behind_since:
             description = (
-                f"the cluster had reached revision {before}, but was found below it on"
-                f" {since:%F %H:%M} UTC"
+                f"the cluster had reached revision {before}, but was at a lower"
+                f" revision on {since:%F %H:%M} UTC"
             )
         return Reason(
             "writes are missing because the cluster has reverted to older data, for"
@@ -126,10 +126,10 @@ def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
 def members_ahead(views: Mapping[str, View]) -> dict[str, HighWaterMark]:
     """Return the members whose revision is too high for their position in the log.
 
-    Each entry raises the revision by at most one. A member whose lead over another in
-    revisions exceeds its lead in applied entries must therefore have writes that the
-    other is missing. This happens because a member with newer data rejoins as soon as
-    the others' log is as long as its own, and keeps its data.
+    Each entry raises the revision by at most one. If a member is further ahead of
+    another in revisions than in applied entries, it must have writes that the other is
+    missing. This can happen because a member with newer data rejoins, without
+    discarding that data, once the other members' logs have grown as long as its own.
     """
     statuses = statuses_of(views)
 
@@ -190,7 +190,9 @@ def compare(
     newest = max(
         useful, key=lambda mark: (mark.revision, bool(mark.taken)), default=None
     )
-    if not newest or newest.taken:  # a member's data is newer than any backup
+    # Look for a newer backup, unless the best source is a member's data, which is newer
+    # than any backup.
+    if not newest or newest.taken:
         newest = _newer_backup_with_other_id(newest or furthest, own) or newest
     return ClusterRollback(revision, furthest, newest.command if newest else "")
 
@@ -200,9 +202,10 @@ def _newer_backup_with_other_id(
 ) -> HighWaterMark | None:
     """Return the newest backup with a different cluster ID, if newer than ``best``.
 
-    A restore gives the cluster a new ID, but the old ID returns with old data, or when
-    a kubeadm pod starts without any data. If ``best`` has no date, compare revisions
-    instead, since a restore bumps them.
+    A restore gives the cluster a new ID, but the cluster reverts to its old ID if the
+    old data is put back or a kubeadm pod starts with an empty data directory. If
+    ``best`` has no timestamp, compare revisions instead, since a restore bumps the
+    revision.
     """
     later = [
         backup
@@ -223,9 +226,9 @@ def find(
 ) -> ClusterRollback | None:
     """Check the cluster against all known high-water marks, and record any rollback.
 
-    The marks come from ``backups``, this machine's last backup, the hosts' scheduled
-    backups and records, the data of members that are not serving or are ahead, and the
-    finding of an earlier run.
+    The marks come from ``backups``, the last backup taken from this machine, each
+    host's newest scheduled backup and recorded revision, the data of members that are
+    ahead or not serving, and any rollback detected by an earlier run.
 
     Args:
         views: The members' views, which must include ``PROBES``.
@@ -246,9 +249,9 @@ def find(
     ]
     if not compare(views, [*map(mark_from_backup, known), *reached]):
         return None
-    # The views may simply be older than a mark, so query the members again. This first
-    # query acts as a barrier: a member that passes its health check has applied all
-    # earlier writes.
+    # The views may simply be older than a mark, so query the members twice more. The
+    # first of these queries acts as a barrier: a member that passes its health check
+    # has applied all earlier writes.
     query_members(run, list(views))
     if not backups:
         with suppress(OpsError):  # report the rollback even if the store is down

@@ -99,7 +99,7 @@ class EtcdLocator:
         errors = [*self._errors[-1:], *self._hosts.errors.values()]
         why = str(errors[0]) if errors else "no host has a suitable working directory"
         unknown = unsupported_release_reason(wanted)
-        if unknown:  # older minor versions cannot read its data
+        if unknown:  # older minor versions cannot read data written by ``wanted``
             versions = {
                 candidate
                 for candidate in versions
@@ -120,8 +120,8 @@ class EtcdLocator:
             f"etcd {wanted} is needed, but could not be run on this machine or on any"
             f" host: {why}",
             hint=(
-                f"{RELEASE_SOURCE_HINT}; if this machine does not run Linux:"
-                " `inv check`"
+                f"{RELEASE_SOURCE_HINT}; if this machine does not run Linux, find out"
+                " why no host can be used: `inv check`"
             ),
         )
 
@@ -138,7 +138,10 @@ class EtcdLocator:
         )
 
     def _find_on_host(self, version: str) -> ReplaySite | None:
-        """Pick a host, preferring those with the release installed, then by memory."""
+        """Pick a host on which to run ``version``.
+
+        Prefer hosts that have the release installed, then those with the most memory.
+        """
 
         def rank(name: str) -> tuple[bool, int]:
             report = self._hosts[name]

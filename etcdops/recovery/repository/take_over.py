@@ -21,16 +21,17 @@ from etcdops.recovery.store.address import init_command
 from etcdops.recovery.store.archive.wal_archive import archive_files
 
 DEFAULT_SEGMENT_INTERVAL = timedelta(seconds=10)  # between two segments
-# A longer gap between two segments is an interruption, or the interval of upkeep.
+# A longer gap between two segments means that archiving was interrupted, or that only
+# the scheduled `inv upkeep` job is archiving.
 MAX_SEGMENT_INTERVAL = timedelta(minutes=1)
-# If backup.continuous.every is longer than this, it is too long to wait for.
+# Ignore backup.continuous.every if it exceeds this, because the wait would be too long.
 MAX_CONFIGURED_INTERVAL = timedelta(minutes=5)
 MARGIN = timedelta(seconds=10)
 POLL_INTERVAL = 2.0  # seconds
 
 
 def check_take_over(repository: Repository) -> None:
-    """Warn that the restore replaces the stored cluster, if that ran on other hosts.
+    """Warn if the restore will replace a cluster that wrote backups from other hosts.
 
     Raise ``Refused`` if that cluster archives another WAL segment while we watch,
     unless --take-over was given.
@@ -39,7 +40,8 @@ def check_take_over(repository: Repository) -> None:
     catalog = repository.catalog()
     name = catalog.cluster
     copy_hint = (
-        "to rehearse or create a copy, run in a new directory: `etcdops"
+        "to rehearse a restore or clone the cluster, run this in a new directory:"
+        " `etcdops"
         f" {init_command(run.config, absolute=True)} --of-cluster={name}"
         " --name=staging ADDRESS...`"
     )
@@ -51,14 +53,18 @@ def check_take_over(repository: Repository) -> None:
         ):
             raise Refused(
                 f"{name} is still running at {addresses} and writing to"
-                f" {catalog.listing.where}: this restore would replace it there",
-                hint=f"{copy_hint}; to replace it, repeat the command with --take-over",
+                f" {catalog.listing.where}: the restored cluster would take over that"
+                " store",
+                hint=(
+                    f"{copy_hint}; to replace the running cluster, repeat the command"
+                    " with --take-over"
+                ),
                 kind="cluster-still-writes",
             )
         run.ui.warn(
-            f"this is not a rehearsal: in the store, this restore replaces {name} at"
-            f" {addresses}, whose backups will stop if it is still running;"
-            f" {copy_hint}"
+            "this is not a rehearsal: the restored cluster will take over the store"
+            f" from {name} at {addresses}; if the old cluster is still running, its"
+            f" backups will stop; {copy_hint}"
         )
 
 
@@ -87,13 +93,16 @@ def _interval(times: Sequence[datetime]) -> timedelta:
 
 
 def _is_still_archiving(repository: Repository, timeline: Timeline) -> bool:
-    """Return whether the archive has grown since it was listed, or grows shortly."""
+    """Return whether the archive has grown since it was listed.
+
+    If it has not, poll for up to ``watch_duration`` before returning False.
+    """
     run = repository.run
     wait = watch_duration(timeline, run.now(), run.config.backup.continuous)
     if wait:
         run.ui.step(
-            "Check whether the old cluster still writes to the store, for up to"
-            f" {format_duration(wait)} (--take-over skips this)"
+            f"Wait up to {format_duration(wait)} to see whether the old cluster is"
+            " still writing to the store (--take-over skips this)"
         )
     deadline = time.monotonic() + wait.total_seconds()
     while not _has_grown(repository, timeline):

@@ -31,7 +31,7 @@ def query_members(
 
 
 def query_member(host: Host, queries: str = QUERIES, also: Probes = ()) -> View:
-    """Run ``queries`` against the member on ``host``, and the probes in ``also``.
+    """Run ``queries`` and the probes in ``also`` against the member on ``host``.
 
     Raise ``Denied`` if etcd rejects our credentials.
     """

@@ -2,8 +2,8 @@
 
 Fabric provides support for ~/.ssh/config, the agent and jump hosts. This module adds
 host key checking (Fabric accepts any key), a timeout for every wait, and detection of a
-dead network. It also disables Nagle's algorithm, which makes each command four times
-slower.
+dead network. It also disables Nagle's algorithm, which would otherwise make each
+command four times slower.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class Connector:
     def connection_to(self, member: Member) -> Connection:
         """Return a Fabric connection to ``member`` that is not open yet."""
         address = member.ssh or member.address
-        with _address_errors(address, "'ssh' of the member, ssh.gateway"):
+        with _address_errors(address, "the member's 'ssh' setting, ssh.gateway"):
             return self._connection(member_address(member, self._ssh), self._gateway())
 
     def connect_non_member(self, host: str, user: str, port: int) -> SshConnection:
@@ -113,8 +113,8 @@ class Connector:
         """Close all connections, even those still opening, and allow no new ones."""
         with self._lock:
             self._closed = True
-        # Jump hosts come first in the list, so that closing the connections behind them
-        # does not block on them.
+        # Jump hosts come first in the list, so that closing a tunneled connection
+        # cannot block on its jump host.
         for transport in self._transports:
             close(transport)
 
@@ -288,7 +288,7 @@ def _address_errors(address: str, keys: str) -> Iterator[None]:
     try:
         yield
     except (ValueError, RecursionError) as error:
-        reason = f"is not a valid address for SSH: {error}"
+        reason = f"not a valid SSH address: {error}"
         if isinstance(error, RecursionError):
             reason = "its jump hosts form a loop"
         raise UsageError(
@@ -374,13 +374,15 @@ def explain(
             f"{endpoint}: its sshd has too many concurrent logins",
             hint="try again in a minute, or raise MaxStartups in its sshd_config",
         )
-    if "Not allowed at this time" in pre_banner:  # OpenSSH 9.8+, for either cause
+    # OpenSSH 9.8+ sends this for both MaxStartups and PerSourcePenalties.
+    if "Not allowed at this time" in pre_banner:
         return SshdBusy(
             f"{endpoint}: its sshd has too many concurrent logins, or has banned this"
             " machine after failed logins",
             hint=(
-                "try again in a minute: a ban usually expires within 10 min; see"
-                " MaxStartups and PerSourcePenalties in its sshd_config"
+                "try again in a minute; if this machine is banned, the ban usually"
+                " expires within 10 min; see MaxStartups and PerSourcePenalties in the"
+                " host's sshd_config"
             ),
         )
     if isinstance(error, NoValidConnectionsError):
@@ -408,7 +410,7 @@ def _reason(
             return (
                 "could not resolve the name"
                 f" ({getattr(error, 'strerror', None) or error})",
-                "check the name in config.yaml ('ssh' and 'address' of a member), and"
+                "check the member's 'ssh' and 'address' settings in config.yaml, and"
                 " ~/.ssh/config",
             )
         case TimeoutError():

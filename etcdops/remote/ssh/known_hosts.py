@@ -63,7 +63,10 @@ class KnownHost:
         return f"{self.path}:{self.line}"
 
     def covers(self, name: str) -> bool:
-        """Return whether ``name`` matches a pattern of the entry and no negated one."""
+        """Return whether this entry applies to ``name``.
+
+        The name must match at least one pattern and none of the negated patterns.
+        """
         matches = [
             pattern
             for pattern in self.names
@@ -141,10 +144,10 @@ class KnownHosts:
             raise HostError(
                 f"the host key {key.fingerprint} of {name} is not in {self._path}",
                 hint=(
-                    "correct ssh.known_hosts in config.yaml; or compare the key on the"
-                    " host's console:"
-                    " `cat /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -`; if it is"
-                    " the same, add it:"
+                    "check ssh.known_hosts in config.yaml; if it is correct, display"
+                    " the fingerprints on the host's console:"
+                    " `cat /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -`; if one of"
+                    " them matches, add the key:"
                     f" `ssh-keyscan {server} >> {shlex.quote(str(self._path))}`"
                 ),
             )
@@ -206,8 +209,9 @@ class KnownHosts:
             f" {', '.join(map(str, conflicting))} has a different key",
             hint=(
                 "another machine may be impersonating this host. If the host was"
-                " reinstalled, compare the key on its console, then remove the old"
-                f" one: `ssh-keygen -f {shlex.quote(str(conflicting[0].path))}"
+                " reinstalled, verify the new fingerprint on its console, then remove"
+                " the old key:"
+                f" `ssh-keygen -f {shlex.quote(str(conflicting[0].path))}"
                 f" -R '{name}'`"
             ),
         )

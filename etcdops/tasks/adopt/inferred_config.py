@@ -1,4 +1,4 @@
-"""Infer the settings that a member was deployed with from the files on its host.
+"""Infer a member's deployment settings from the files on its host.
 
 This lets adopt recreate a lost config.yaml for a cluster that etcdops deployed.
 """
@@ -30,7 +30,10 @@ def cluster_name(member: RunningMember) -> str:
 
 
 def data_path(member: RunningMember) -> str:
-    """Return the directory that etcdops mounted at /var/lib/etcd, or else that path."""
+    """Return the directory that etcdops mounted at /var/lib/etcd.
+
+    Return /var/lib/etcd itself if there is no such mount.
+    """
     unit = member.files.get(paths.MOUNT, b"").decode(errors="replace")
     mounted = re.match(r"(?s)# Written by etcdops.*\nWhat=([^\n]+)", unit)
     return mounted[1] if mounted else paths.STATE_DIR

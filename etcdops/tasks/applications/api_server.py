@@ -26,8 +26,9 @@ class ApiServer:
 
     Attributes:
         pid: The process ID, or '' if the server is not running.
-        has_read_ca: False if the CA file has changed since the server started. It reads
-            that file only at startup, but its certificate on every connection.
+        has_read_ca: False if the CA file has changed since the server started. The
+            server reads the CA file only at startup, but rereads its client certificate
+            for every connection.
     """
 
     certificate_file: str

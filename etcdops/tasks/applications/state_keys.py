@@ -21,15 +21,16 @@ from etcdops.tasks.applications.base import KeysByName
 from etcdops.tasks.clients import application
 
 T = TypeVar("T")
-# Matches the endings of the state keys. A snapshot may have millions of other keys.
+# Matches the state keys by suffix, to filter out the other keys in a snapshot, which
+# may number in the millions.
 STATE_KEY_PATTERN = re.compile(
     rb"/(initialize|config|leader|members/[^/]+"
     rb"|masterleases/[^/]+|namespaces/kube-system|kube-system/kubeadm-config)\Z"
 )
 KUBERNETES_KEYS = ("masterleases/", "namespaces/kube-system")
-# Find Patroni's scopes, and append them to the arguments. Patroni can use any
-# namespace, but a dedicated cluster has few keys. So search the first 2,000 keys
-# overall, and the first 2,000 under each prefix in $1 (one per line).
+# Find Patroni's scopes and append them to the arguments. Patroni can use any namespace,
+# so search the first 2,000 keys overall (enough for a cluster that only Patroni uses)
+# and the first 2,000 under each prefix in $1 (one per line).
 FIND_SCOPES = r"""
 names() { client --command-timeout=5s get --keys-only --limit=2000 "$@" </dev/null; }
 listed=$(names --from-key '') || exit

@@ -131,7 +131,7 @@ class Engine(ABC):
 
     @abstractmethod
     def is_available(self) -> bool:
-        """Return whether this user has the engine. It may still be unusable."""
+        """Return whether the engine is available to this user. It may be unusable."""
 
     @abstractmethod
     def require_usable(self) -> None:

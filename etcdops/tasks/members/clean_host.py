@@ -55,9 +55,10 @@ def skip_reason(config: Config, fact: HostFacts) -> str:
 
 
 def leftovers(fact: HostFacts) -> str:
-    """Describe what on the host would keep a new member from starting, or return ''.
+    """Describe anything on the host that would keep a new member from starting.
 
-    Raise ``Refused`` if there is data that cannot be set aside.
+    Return '' if there is nothing. Raise ``Refused`` if there is data that cannot be set
+    aside.
     """
     if fact.data and fact.mounted:
         raise fact.refused(
@@ -81,7 +82,7 @@ def lines(where: str, fact: HostFacts) -> list[str]:
     """Return the plan lines for ``clean``, with ``where`` as the host label."""
     changes = []
     if is_installed(fact):
-        changes.append("systemctl disable --now etcd and its timers")
+        changes.append("stop and disable etcd and its timers")
         if fact.data:
             changes.append(f"set {paths.DATA_DIR} aside")
     for path in (*paths.BACKUP_FILES, *MEMBER_FILES):
@@ -112,7 +113,7 @@ def clean(run: Run, name: str, fact: HostFacts) -> None:
     except HostsFailed as error:
         run.ui.warn(
             f"{cause(error)}; etcd may still be installed on that host; once the"
-            f" problem is fixed, run there: {MANUAL_CLEANUP}"
+            f" problem is fixed, run these commands on the host: {MANUAL_CLEANUP}"
         )
 
 
@@ -152,5 +153,5 @@ def warn_unreachable(run: Run, name: str) -> None:
     """Explain how to clean up an unreachable host manually if it comes back."""
     run.ui.warn(
         f"{name} did not respond, so etcd is still installed on its host; when the"
-        f" host is back, run there: {MANUAL_CLEANUP}"
+        f" host is back, run these commands on it: {MANUAL_CLEANUP}"
     )

@@ -48,7 +48,7 @@ def unsuitable_host(
     if architecture(facts.machine) is None:
         yield facts.refused(
             f"{facts.machine} has no supported etcd release",
-            "use a host with x86_64 or aarch64",
+            "use an x86_64 or aarch64 host",
             kind="unsupported-machine",
         )
     if not facts.systemd:
@@ -83,8 +83,8 @@ def unsuitable_host(
         yield facts.refused(
             f"runs an etcd that etcdops did not set up ({facts.executable},"
             f" {facts.unit.fragment})",
-            "if it belongs to this cluster: `inv adopt`; otherwise stop it, and move"
-            " its unit and data directory away",
+            "if it belongs to this cluster, run `inv adopt`; otherwise stop it and"
+            " move its unit file and data directory out of the way",
             kind="foreign-etcd",
         )
 
@@ -96,7 +96,7 @@ def _unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
         if fact and fact.kind != "link" and not facts.was_adopted:
             yield facts.refused(
                 f"{path} was not installed by etcdops",
-                f"move it away: `mv {path} {path}.old`",
+                f"move it out of the way: `mv {path} {path}.old`",
                 kind="foreign-program",
             )
 
@@ -192,7 +192,7 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
         )
     elif name != facts.name:
         yield facts.refused(
-            f"is member {name} of this cluster",
+            f"already belongs to member {name} of this cluster",
             "correct 'ssh' or 'name' in config.yaml",
             kind="other-member",
         )
@@ -282,16 +282,16 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
     id_ = facts.view.restore.unfinished
     if id_ == paths.RECOVERY:
         yield facts.refused(
-            "recover was interrupted here",
+            "a recovery was interrupted on this host",
             "continue with: `inv recover`",
             kind="recover-cut-short",
         )
     elif id_:
         yield facts.refused(
-            f"restore {id_} was interrupted here",
+            f"restore {id_} was interrupted on this host",
             "run the same restore again to continue; to put the old data back:"
-            " `inv restore-undo`; if it was a recovery, or a host is permanently lost,"
-            " repeat: `inv recover`",
+            " `inv restore-undo`; if the restore was part of a recovery, or a host is"
+            " permanently lost, repeat: `inv recover`",
             kind="restore-cut-short",
         )
 
@@ -311,7 +311,7 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
         if path not in facts.paths:
             yield facts.refused(
                 f"{path} is missing",
-                f"run `inv {task}`; for all steps: `inv deploy`",
+                f"run `inv {task}`; or perform all deployment steps: `inv deploy`",
                 kind="file-missing",
             )
 
@@ -327,8 +327,8 @@ def start_over_hint(facts: HostFacts) -> str:
         return ""
     stop = f"`systemctl stop etcd`; `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
     return (
-        "or, if its first start has failed and no cluster has ever run: on each host"
-        f" {stop}"
+        "or, if the member's first start failed and the cluster has never run, run"
+        f" these commands on each host: {stop}"
     )
 
 
@@ -386,8 +386,8 @@ def data_dir_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"its {what} is in {old or default_location}, but belongs in"
             f" {new or default_location} according to {config.path.name}",
-            f"one member at a time: `inv replace-member {facts.name}`; or change {key}"
-            " back",
+            "replace the affected members one at a time:"
+            f" `inv replace-member {facts.name}`; or change {key} back",
             kind="data-in-other-folder",
         )
 
@@ -422,8 +422,9 @@ def minor_version_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused
     if version and minor(version) != config.cluster.minor:
         yield facts.refused(
             f"runs etcd {version}, but config.yaml specifies {config.cluster.version}",
-            "if the release should change, run `inv upgrade`; or `inv downgrade`;"
-            f" otherwise set cluster.version to a {minor(version)} release",
+            "if you want a newer release, run `inv upgrade`; for an older one, run"
+            " `inv downgrade`; otherwise set"
+            f" cluster.version to a {minor(version)} release",
             kind="other-minor",
         )
 
@@ -454,9 +455,10 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
         and not tls_stage.serves_both(version)
     ):
         yield facts.refused(
-            f"serves both http and https, but with etcd {version} http sometimes fails"
-            " after a start",
-            "first run `inv enable-tls --close-http`; or"
+            f"serves both HTTP and HTTPS, but in that configuration etcd {version}"
+            " sometimes fails to serve HTTP after starting",
+            "first switch to HTTPS only: `inv enable-tls --close-http`; or to HTTP"
+            " only:"
             " `inv disable-tls --close-https`; or use a newer patch release",
             kind="http-unreliable",
         )

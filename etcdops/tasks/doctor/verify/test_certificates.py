@@ -146,7 +146,8 @@ def test_operator_gets_in(shell: ssh.Host, member: Member, pki: Path) -> None:
     assert b'"health":"true"' in response
 
 
-# Builds with Go older than 1.21 send "bad certificate" in both cases.
+# When built with Go 1.20 or earlier, etcd sends "bad certificate" for both an unknown
+# CA and a missing certificate.
 UNKNOWN_CA_ALERTS = {"unknown ca", "bad certificate"}
 NO_CERTIFICATE_ALERTS = {"certificate required", "bad certificate"}
 
@@ -157,7 +158,8 @@ def test_others_are_refused(
 ) -> None:
     """Check that each port rejects a missing or untrusted certificate.
 
-    The peer port must also reject a client certificate, and vice versa.
+    If the ports have separate CAs, the peer port must also reject the member's server
+    certificate, and the client port must reject its peer certificate.
     """
     assert connect(pki / "none").refusal in NO_CERTIFICATE_ALERTS
     assert connect(unknown_client).refusal in UNKNOWN_CA_ALERTS

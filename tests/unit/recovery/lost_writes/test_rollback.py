@@ -299,7 +299,7 @@ def test_rollback_is_still_reported_after_further_writes(tmp_path: Path) -> None
     assert missing
     assert (
         f"the cluster had reached revision 200 (backup {newer[0].name}), but was"
-        " found below it on 20"
+        " at a lower revision on 20"
     ) in missing.reason.message
     assert missing.reason.hint == f"{COST}: `inv restore {newer[0].name}`"
 

@@ -261,8 +261,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(fresh, fresh("etcd02", machine="riscv64")),
         [
-            "etcd02: riscv64 has no supported etcd release; use a host with x86_64 or"
-            " aarch64"
+            "etcd02: riscv64 has no supported etcd release; use an x86_64 or aarch64"
+            " host"
         ],
     ),
     "no systemd": (
@@ -389,8 +389,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
             (
                 "etcd02: its data is in /var/lib/etcd, but belongs in /srv/etcd"
-                " according to config.yaml; one member at a time: inv replace-member"
-                " etcd02; or change data_dir back"
+                " according to config.yaml; replace the affected members one at a time:"
+                " inv replace-member etcd02; or change data_dir back"
             ),
         ],
     ),
@@ -407,8 +407,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
             (
                 "etcd02: its write-ahead log is in the data directory, but belongs in"
-                " /wal according to config.yaml; one member at a time: inv"
-                " replace-member etcd02; or change wal_dir back"
+                " /wal according to config.yaml; replace the affected members one at a"
+                " time: inv replace-member etcd02; or change wal_dir back"
             ),
         ],
     ),
@@ -465,7 +465,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "etcd02: /usr/local/bin/etcdctl was not installed by etcdops; move it"
-            " away: mv /usr/local/bin/etcdctl /usr/local/bin/etcdctl.old"
+            " out of the way: mv /usr/local/bin/etcdctl /usr/local/bin/etcdctl.old"
         ],
     ),
     "port taken": (
@@ -526,8 +526,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(fresh, foreign(ETCD_LISTEN_CLIENT_URLS="http://0.0.0.0:2379")),
         [
             "etcd02: runs an etcd that etcdops did not set up (/usr/bin/etcd,"
-            " /etc/systemd/system/etcd.service); if it belongs to this cluster: inv"
-            " adopt; otherwise stop it, and move its unit and data directory away"
+            " /etc/systemd/system/etcd.service); if it belongs to this cluster, run inv"
+            " adopt; otherwise stop it and move its unit file and data directory out of"
+            " the way"
         ],
     ),
     "TLS wanted, plain http runs": (
@@ -582,9 +583,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config("3.7.3"),
         three(lambda name: serving(name, releases={"3.7.3": "aa"})),
         [
-            f"{name}: runs etcd 3.6.16, but config.yaml specifies 3.7.3; if the"
-            " release should change, run inv upgrade; or inv downgrade; otherwise set"
-            " cluster.version to a 3.6 release"
+            f"{name}: runs etcd 3.6.16, but config.yaml specifies 3.7.3; if you want a"
+            " newer release, run inv upgrade; for an older one, run inv downgrade;"
+            " otherwise set cluster.version to a 3.6 release"
             for name in NAMES
         ],
     ),
@@ -600,9 +601,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd02: runs etcd 3.6.16, but config.yaml specifies 3.5.30; if the"
-            " release should change, run inv upgrade; or inv downgrade; otherwise set"
-            " cluster.version to a 3.6 release"
+            "etcd02: runs etcd 3.6.16, but config.yaml specifies 3.5.30; if you want a"
+            " newer release, run inv upgrade; for an older one, run inv downgrade;"
+            " otherwise set cluster.version to a 3.6 release"
         ],
     ),
     "most data is damaged": (
@@ -652,9 +653,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            f"{name}: runs etcd 3.6.16, but config.yaml specifies 3.7.3; if the"
-            " release should change, run inv upgrade; or inv downgrade; otherwise set"
-            " cluster.version to a 3.6 release"
+            f"{name}: runs etcd 3.6.16, but config.yaml specifies 3.7.3; if you want a"
+            " newer release, run inv upgrade; for an older one, run inv downgrade;"
+            " otherwise set cluster.version to a 3.6 release"
             for name in NAMES
         ],
     ),
@@ -779,8 +780,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, cut_short("etcd02", identity=identity("etcd03"))),
         [
-            "etcd02: is member etcd03 of this cluster; correct 'ssh' or 'name' in"
-            " config.yaml"
+            "etcd02: already belongs to member etcd03 of this cluster; correct 'ssh'"
+            " or 'name' in config.yaml"
         ],
     ),
     "emptied data directory": (
@@ -1115,8 +1116,8 @@ def test_pki_directory_of_a_different_cluster_is_refused(
     ]
     assert all("pki directory" in reason.hint for reason in reasons)
     fresh = (
-        "if its first start has failed and no cluster has ever run: on each host"
-        " `systemctl stop etcd`"
+        "if the member's first start failed and the cluster has never run, run these"
+        " commands on each host: `systemctl stop etcd`"
     )
     assert all((fresh in reason.hint) == (not facts.identity) for reason in reasons)
 
@@ -1216,10 +1217,14 @@ def test_peer_port_without_tls_is_refused(facts: HostFacts, refused: bool) -> No
 @pytest.mark.parametrize(
     ("id_", "said", "ways"),
     [
-        ("recover", "recover was interrupted here", ["continue with: `inv recover`"]),
+        (
+            "recover",
+            "a recovery was interrupted on this host",
+            ["continue with: `inv recover`"],
+        ),
         (
             "20261122T1-77ab",
-            "restore 20261122T1-77ab was interrupted here",
+            "restore 20261122T1-77ab was interrupted on this host",
             ["restore-undo", "repeat: `inv recover`"],
         ),
     ],
@@ -1456,5 +1461,5 @@ def test_cloned_host_may_join_only_if_its_original_exists(is_there: bool) -> Non
         del facts["etcd03"]
     reasons = preflight.for_new_member(four, "etcd04", facts, {1, 2, 3}, TOKEN)
     assert [str(reason) for reason in reasons] == (
-        [] if is_there else ["etcd04: is member etcd03 of this cluster"]
+        [] if is_there else ["etcd04: already belongs to member etcd03 of this cluster"]
     )

@@ -152,7 +152,7 @@ def test_deploy_is_refused_for_an_etcd_that_was_not_adopted() -> None:
     ("known", "line"),
     [
         ({"cluster": "other"}, "is a member of another cluster, other"),
-        ({"name": "etcd09"}, "is member etcd09 of this cluster"),
+        ({"name": "etcd09"}, "already belongs to member etcd09 of this cluster"),
     ],
 )
 def test_a_member_of_another_cluster_or_name_is_refused(

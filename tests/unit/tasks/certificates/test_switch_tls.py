@@ -286,7 +286,8 @@ def test_member_without_identity_file_is_refused() -> None:
 
 
 BY_CHANCE = (
-    "serves both http and https, but with etcd 3.5.1 http sometimes fails after a start"
+    "serves both HTTP and HTTPS, but in that configuration etcd 3.5.1 sometimes fails"
+    " to serve HTTP after starting"
 )
 
 

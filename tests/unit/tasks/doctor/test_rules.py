@@ -413,8 +413,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "machine",
         cluster(healthy("etcd02", machine="riscv64")),
         [
-            "error etcd02: riscv64 has no supported etcd release; use a host with"
-            " x86_64 or aarch64"
+            "error etcd02: riscv64 has no supported etcd release; use an"
+            " x86_64 or aarch64 host"
         ],
     ),
     "old systemd": (
@@ -640,9 +640,10 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "data",
         cluster(interrupted(healthy("etcd02"), "20260820T1")),
         [
-            "error etcd02: restore 20260820T1 was interrupted here; run the same"
-            " restore again to continue; to put the old data back: inv restore-undo;"
-            " if it was a recovery, or a host is permanently lost, repeat: inv recover"
+            "error etcd02: restore 20260820T1 was interrupted on this host; run the"
+            " same restore again to continue; to put the old data back: inv"
+            " restore-undo; if the restore was part of a recovery, or a host is"
+            " permanently lost, repeat: inv recover"
         ],
     ),
     "emptied": (

@@ -24,7 +24,7 @@ def test_host_of_another_member_is_not_cleaned() -> None:
     assert skip_reason(config(), fresh("etcd03")) == ""
     assert (
         skip_reason(config(), serving("etcd03", identity=identity("etcd04")))
-        == "is member etcd04 of this cluster"
+        == "already belongs to member etcd04 of this cluster"
     )
     other = {**identity("etcd03"), "cluster": "other"}
     assert (

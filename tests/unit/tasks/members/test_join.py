@@ -277,7 +277,7 @@ def test_replace_does_not_clean_another_members_host(
     monkeypatch.setattr(Join, "steps", lambda self, undone: [])
     where = "etcd03 (192.0.2.13)"
     cleaning = [
-        f"{where}  systemctl disable --now etcd and its timers",
+        f"{where}  stop and disable etcd and its timers",
         f"{where}  set {paths.DATA_DIR} aside",
         f"{where}  remove {paths.IDENTITY}",
     ]
@@ -337,11 +337,11 @@ def test_plan_to_move_a_member(alone: bool) -> None:
         (
             # Not a copy of etcd02's disk, because the cluster ID differs.
             cut_short("etcd04", identity={**identity("etcd02"), "cluster_id": "c2"}),
-            "is member etcd02 of this cluster",
+            "already belongs to member etcd02 of this cluster",
         ),
         (
             interrupted(fresh("etcd04"), "20260101T000000Z-ab"),
-            "restore 20260101T000000Z-ab was interrupted here",
+            "restore 20260101T000000Z-ab was interrupted on this host",
         ),
         (
             fresh(
