@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
-from etcdops.recovery.project_dir.enforced import Enforced, compare_trust
+from etcdops.pki.extra_cas import fingerprints_in
+from etcdops.recovery.project_dir.enforced import Enforced, check, compare_trust
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.store.host_trust import HostTrust
+from tests.unit.project_dirs import certificate, compared, record, write_files
 
 OWN = PkiMetadata(cas=("a",), former_cas=("z",))
 # Each letter is a CA. Timelines and their observations are listed newest first.
@@ -18,6 +22,9 @@ CASES = {
     "removed elsewhere": ("x", [["a", "ax"]], "", "x"),
     "added here, not deployed": ("x", [["a"]], "", ""),
     "restored without pki.dir since": ("", [["n"], ["a"]], "", ""),
+    "added here and deployed": ("x", [["ax"]], "", ""),
+    "added elsewhere, then here": ("x", [["ax", "a"]], "", ""),
+    "removed on both sides": ("", [["a", "ax"]], "", ""),
     "never observed": ("", [[]], "", ""),
 }
 
@@ -37,3 +44,34 @@ def test_revocations_of_all_related_timelines_count() -> None:
         [HostTrust(cas=(ca,), revoked=(serial,))] for ca, serial in ("a1", "n2", "z3")
     ]
     assert compare_trust(OWN, set(), timelines).revoked == {"1", "3"}
+
+
+def catalog(*observed: HostTrust | None) -> SimpleNamespace:
+    """Return one timeline with the backups '0', '1' and so on."""
+    bases = [
+        SimpleNamespace(name=str(number), trust=trust)
+        for number, trust in enumerate(observed)
+    ]
+    return SimpleNamespace(followed=[SimpleNamespace(bases=bases)])
+
+
+@pytest.mark.parametrize(
+    ("store", "newest"),
+    [
+        ([], "backup"),
+        ([record(1, trust_after="1")], "backup"),
+        ([record(1, trust=HostTrust(cas=("record",)), trust_after="0")], "backup"),
+        ([record(1, trust=HostTrust(cas=("record",)), trust_after="1")], "record"),
+    ],
+)
+def test_record_is_newer_than_the_backup_that_it_names(store, newest) -> None:
+    backups = catalog(HostTrust(cas=("ca",)), HostTrust(cas=("backup",)), None)
+    assert check(compared(store), backups).missing_cas == {newest}
+
+
+def test_extra_cas_of_clients_and_peers_are_checked(tmp_path) -> None:
+    pems = {"trusted/a.pem": certificate(1), "trusted-peers/a.pem": certificate(2)}
+    write_files(tmp_path / "pki", pems)
+    extra = fingerprints_in(b"".join(pems.values()))
+    backups = catalog(HostTrust(cas=("ca", *extra)), HostTrust(cas=("ca",)))
+    assert check(compared(root=tmp_path), backups).dropped_cas == extra

@@ -12,6 +12,7 @@ from etcdops.recovery.project_dir.three_way import (
     compare,
     entries_of,
     group_of,
+    key_of,
     merge,
 )
 
@@ -74,3 +75,38 @@ def test_certificate_and_key_are_not_taken_from_different_sides() -> None:
     ours = base | entries_of({"pki/ca.pem": "2"})
     theirs = base | entries_of({"pki/ca-key.pem": "2"})
     assert merge(ours, base, theirs) == ({*base}, {("pki", "*ca*.pem")})
+
+
+@pytest.mark.parametrize(
+    ("name", "group"),
+    [
+        ("config.yaml/members", "config.yaml/members"),
+        ("config.yaml/clients/a/b", "config.yaml/clients/a/b"),
+        ("pki/clients/shop/client-key.pem", "pki/clients/shop"),
+        ("pki/members/etcd01/peer.pem", "pki/members/etcd01"),
+        ("pki/peer-ca-key.pem", "pki/*ca*.pem"),
+        ("pki/next/ca.pem", "pki/*ca*.pem"),
+        ("pki/old/ca-key.pem", "pki/*ca*.pem"),
+        ("pki/client.pem", "pki/client*.pem"),
+        ("pki/client-key.pem", "pki/client*.pem"),
+        ("pki/trusted/ca.pem", "pki/trusted/ca.pem"),
+    ],
+)
+def test_files_that_belong_together_form_a_group(name: str, group: str) -> None:
+    assert group_of(key_of(name)) == key_of(group)
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "is_taken", "is_conflict"),
+    [
+        ("1", "1", False, False),
+        ("2", "1", False, False),
+        ("2", "2", False, False),
+        ("1", "2", True, False),
+        ("2", "3", True, True),
+    ],
+)
+def test_merge_takes_only_what_they_changed(ours, theirs, is_taken, is_conflict):
+    key = ("pki", "a")
+    taken, conflicts = merge({key: ours}, {key: "1"}, {key: theirs})
+    assert (key in taken, key in conflicts) == (is_taken, is_conflict)

@@ -1,0 +1,263 @@
+"""When a directory follows the store's copy, and when it is stale."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.errors import OpsError
+from etcdops.recovery.project_dir import directory, git, records
+from etcdops.recovery.project_dir.directory import Origin
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.project_dir.three_way import Relation
+from tests.unit.project_dirs import (
+    FACTS,
+    FILES,
+    FIRST,
+    Keys,
+    broken,
+    cases,
+    compared,
+    config_text,
+    configured,
+    origin_at,
+    public,
+    record,
+)
+
+SAME, AHEAD, BEHIND, DIVERGED = Relation
+OURS = FILES | {"pki/ours": b""}
+THEIRS = FILES | {"pki/theirs": b""}
+COMPRESSED = configured("  compress: true")
+COMMAND = configured("notify: {command: report}")
+MOVED_HOSTS = FILES | {"config.yaml": config_text().replace(b"0.2.2", b"0.2.3")}
+OTHER_CAS = PkiMetadata(cas=("other",))
+UNSET = {"files": configured(include=None)}
+OFF = {"files": configured(include=False)}
+CLONE = {
+    "files": {"config.yaml": config_text()},
+    "facts": PkiMetadata(),
+    "origin": Origin(),
+}
+KEPT = origin_at(1, kept_config=records.digests(COMPRESSED)["config.yaml"])
+
+
+def newer(files=THEIRS, **fields) -> dict:
+    return {"store": [record(2, files, **fields), FIRST]}
+
+
+def notice(**fields) -> dict:
+    return newer(None, **fields)
+
+
+@cases(
+    "given, number",
+    {
+        "no copy": ({"store": []}, None),
+        "origin": ({}, None),
+        "newer": (newer(), 2),
+        "older": ({"origin": origin_at(2)}, None),
+        "same number": ({"store": [record(1, THEIRS, rival=1), FIRST]}, 1),
+        "copies are off": (newer() | OFF, None),
+        "enabled by a colleague": (newer() | UNSET, 2),
+        "stored by 0.2.0": (newer(parent=None) | UNSET, None),
+        "disabled again": (
+            {"store": [record(3, ends_copies=True), record(2, THEIRS)]} | UNSET,
+            None,
+        ),
+        "enabled again": (
+            {"store": [record(2, THEIRS), record(2, rival=1, ends_copies=True)]}
+            | UNSET,
+            2,
+        ),
+        "config kept by 0.2.0": ({"files": COMPRESSED, "origin": KEPT}, 1),
+        "kept config was edited": ({"origin": KEPT}, None),
+    },
+)
+def test_copy_is_pending_until_it_is_merged(given, number) -> None:
+    copy = compared(**given).newer_copy
+    assert (copy and copy.number) == number
+
+
+@cases(
+    "given, state",
+    {
+        "unchanged": ({}, SAME),
+        "our change": ({"files": OURS}, AHEAD),
+        "only the origin matches": (
+            {"files": OURS, "origin": origin_at(1, OURS)},
+            SAME,
+        ),
+        "empty store": ({"store": []}, AHEAD),
+        "origin was deleted": ({"files": OURS, "origin": origin_at(2, OURS)}, AHEAD),
+        "copies are off": (OFF, SAME),
+        "unreadable": (newer(reader="b"), BEHIND),
+        "unreadable but equal": (newer(OURS, reader="b") | {"files": OURS}, SAME),
+        "unreadable, our change": (newer(reader="b") | {"files": OURS}, DIVERGED),
+        "unreadable for a clone": (newer(reader="b") | CLONE, SAME),
+        "their change": (newer(), BEHIND),
+        "both changed": (newer() | {"files": OURS}, DIVERGED),
+        "clone": (CLONE, SAME),
+        "outdated clone": (newer(COMPRESSED) | CLONE, DIVERGED),
+    },
+)
+def test_state_compares_both_sides_with_the_origin(given, state) -> None:
+    assert compared(**given).state is state
+
+
+@cases(
+    "given, why",
+    {
+        "current": ({}, None),
+        "ahead": ({"files": OURS}, None),
+        "broken old record": ({"store": [FIRST, broken(0)]}, None),
+        "broken new record": ({"store": [broken(2), FIRST]}, "damaged"),
+        "broken rival": ({"store": [FIRST, broken(1)]}, "damaged"),
+        "broken and skipped": (
+            {"store": [broken(2), FIRST], "origin": origin_at(3, path=FIRST.path)},
+            None,
+        ),
+        "broken, no copy": ({"store": [broken(2)]}, None),
+        "broken, copies are off": ({"store": [broken(2), FIRST]} | OFF, None),
+        "moved": (notice(moved_to="/new"), "--from=/new"),
+        "moved, unsealed": (notice(moved_to="/new", seals=""), None),
+        "moved, then unsealed": (
+            {"store": [record(3, seals=""), record(2, moved_to="/new"), FIRST]},
+            "--from=/new",
+        ),
+        "moved, no copy": (
+            {"store": [record(1, moved_to="/new")], "origin": Origin()},
+            "--from=/new",
+        ),
+        "moved here": (notice(moved_to="/nonexistent/backups"), None),
+        "moved back": (
+            notice(moved_to="/new") | {"origin": origin_at(1, path="a")},
+            None,
+        ),
+        "copies ended": (notice(ends_copies=True), "disabled"),
+        "no key": (newer(reader="b"), "cannot be read"),
+        "behind": (newer(), None),
+        "behind, other setting": (newer(COMPRESSED), None),
+        "behind, then copies ended": (
+            {"store": [record(3, ends_copies=True), *newer()["store"]]},
+            None,
+        ),
+        "broken, then superseded": ({"store": [*newer()["store"], broken(1)]}, None),
+        "other CAs": (newer(facts=OTHER_CAS), "different CAs"),
+        "unsealed": (newer(seals=""), "forged"),
+        "sealed by a stranger": (newer(seals="ca", recipients="ac"), "forged"),
+        "later release": (newer(configured("new: 1")), "upgrade"),
+        "other hosts": (newer(MOVED_HOSTS), "append 192.0.2.2"),
+        "both changed": (newer() | {"files": OURS}, "pki/ours"),
+        "outdated clone": (newer(COMPRESSED) | CLONE, "backup.compress"),
+        "new command": (newer(COMMAND), "unattended"),
+    },
+)
+def test_directory_is_stale_unless_it_can_follow_safely(given, why) -> None:
+    reason = compared(**given).stale_reason(is_attended=False)
+    assert (reason.hint and why in reason.text) if why else reason is None
+
+
+def test_attended_run_accepts_a_new_command() -> None:
+    assert compared(**newer(COMMAND)).stale_reason(is_attended=True) is None
+
+
+@pytest.mark.parametrize(("files", "is_stale"), [(THEIRS, False), (COMPRESSED, True)])
+def test_tracked_config_blocks_only_new_settings(monkeypatch, files, is_stale) -> None:
+    monkeypatch.setattr(git, "is_tracked", lambda path: True)
+    assert bool(compared(**newer(files)).stale_reason(is_attended=True)) is is_stale
+
+
+def test_unreadable_local_file_is_stale_only_with_a_newer_copy(monkeypatch) -> None:
+    def fail(config):
+        raise OpsError("unreadable", hint="mount")
+
+    monkeypatch.setattr(directory, "read_files", fail)
+    current = compared()
+    behind = compared(**newer())
+    del vars(current.directory)["files"], vars(behind.directory)["files"]
+    reason = behind.stale_reason(is_attended=True)
+    assert "unreadable" in reason.message and reason.hint == "mount"
+    with pytest.raises(OpsError):
+        current.stale_reason(is_attended=True)
+
+
+@cases(
+    "given, expected",
+    {
+        "keyless origin": ({"store": [record(1, FILES, seals="")]}, True),
+        "keyless newer copy": (newer(seals=""), True),
+        "both keyless": (newer(seals="") | {"keys": Keys("")}, False),
+        "sealed": (newer(), False),
+        "no copy": ({"store": []}, False),
+    },
+)
+def test_second_machine_has_a_key_that_the_writer_does_not(given, expected) -> None:
+    assert compared(**given).is_second_machine is expected
+
+
+@cases(
+    "given, expected",
+    {
+        "different": (newer(facts=OTHER_CAS), True),
+        "rotated": (newer(facts=PkiMetadata(cas=("b",), former_cas=FACTS.cas)), False),
+        "none stored": (newer(facts=PkiMetadata()), False),
+        "none here": (CLONE, False),
+        "no copy": ({"store": []}, False),
+    },
+)
+def test_cas_are_unrelated_only_if_both_sides_have_some(given, expected) -> None:
+    assert compared(**given).has_unrelated_cas is expected
+
+
+REKEYED = config_text().replace(*(key.encode() for key in public("a") + public("b")))
+NO_AGE = config_text().partition(b"backup:")[0]
+
+
+@cases(
+    "given, expected",
+    {
+        "no newer copy": ({"keys": Keys("a", "ab")}, False),
+        "replaced": (newer(recipients="b"), True),
+        "added there": (newer(recipients="ab"), False),
+        "added here": (newer() | {"keys": Keys("a", "ab")}, False),
+        "replaced on both": (newer(recipients="b") | {"keys": Keys("a", "b")}, False),
+        "no encryption here": (newer(recipients="b") | {"keys": Keys("a", "")}, True),
+        "no origin": ({"origin": Origin(), "keys": Keys("a", "ab")}, True),
+        "0.2.0": (newer({"config.yaml": REKEYED}, recipients=None), True),
+        "0.2.0 without age": (newer({"config.yaml": NO_AGE}, recipients=None), False),
+    },
+)
+def test_recipient_that_the_newer_copy_omits_is_noticed(given, expected) -> None:
+    assert compared(**given).has_removed_recipient is expected
+
+
+@cases(
+    "given, is_refused",
+    {
+        "clone": (CLONE, True),
+        "CAs are here": (newer(), False),
+        "no CAs stored": (newer(facts=PkiMetadata()) | CLONE, False),
+        "no copy": ({"store": []} | CLONE, False),
+    },
+)
+def test_clone_must_fetch_the_stored_cas(given, is_refused) -> None:
+    reason = compared(**given).missing_pki_reason
+    assert (reason.message and reason.hint) if is_refused else reason is None
+
+
+REVOKED = notice(facts=FACTS.model_copy(update={"revoked": ("1",)}))
+ISSUED = notice(facts=FACTS.model_copy(update={"applications": {"1": "shop"}}))
+
+
+@cases(
+    "given, why",
+    {
+        "current": ({}, None),
+        "revocation": (REVOKED, "revocation"),
+        "application": (ISSUED, "shop"),
+        "clone": (REVOKED | CLONE, None),
+    },
+)
+def test_stored_metadata_reveals_an_outdated_directory(given, why) -> None:
+    reason = compared(**given).outdated_reason
+    assert (reason.hint and why in reason.message) if why else reason is None

@@ -1,0 +1,282 @@
+"""When a record is added to the store, and what it contains."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops.errors import OpsError
+from etcdops.recovery.project_dir import records, save
+from etcdops.recovery.project_dir.directory import Origin
+from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.store.host_trust import HostTrust
+from tests.unit import snapshots
+from tests.unit.project_dirs import (
+    FACTS,
+    FILES,
+    FIRST,
+    KEYS,
+    NOWHERE,
+    MemoryStore,
+    cases,
+    compared,
+    configured,
+    directory,
+    origin_at,
+    path_of,
+    public,
+    record,
+    seal,
+)
+
+OURS = FILES | {"pki/ours": b""}
+OFF = {"files": configured(include=False)}
+TRUST = HostTrust(cas=("ca",), revoked=("1",))
+REVOKED = PkiMetadata(cas=("ca",), revoked=("1",))
+ROTATED = PkiMetadata(cas=("new",), former_cas=("ca",))
+
+
+@pytest.fixture(autouse=True)
+def origins(monkeypatch) -> list[Origin]:
+    """The origins that are written, none of which reaches the disk."""
+    written = []
+
+    def write(origin: Origin, pki) -> None:
+        assert pki == NOWHERE / "pki"
+        written.append(origin)
+
+    monkeypatch.setattr(Origin, "write", write)
+    return written
+
+
+class FakeRepository:
+    def __init__(self, addresses=("192.0.2.2",), purposes=()) -> None:
+        self.store = MemoryStore()
+        self.warnings = []
+        self.run = SimpleNamespace(ui=SimpleNamespace(warn=self.warnings.append))
+        backups = [SimpleNamespace(name=name, purpose=name) for name in purposes]
+        self.catalog = lambda: SimpleNamespace(
+            history=SimpleNamespace(chosen=["a1"]),
+            addresses_of={"a1": addresses}.get,
+            own_backups=backups,
+        )
+
+    def save(self, observed={}, *, with_copy=False, options={}, **given):  # noqa: B006
+        """Save, and return the record that was added, if any."""
+        before = {*self.store}
+        save.save(self, compared(**given), observed, with_copy=with_copy, **options)
+        return next((new for new in read(self.store) if new.path not in before), None)
+
+
+def read(store: MemoryStore) -> list:
+    return [*records.read_records(store, "test", KEYS)]
+
+
+def add(store: MemoryStore, stored):
+    return replace(stored, path=records.add_record(store, stored.record, KEYS))
+
+
+def test_copy_is_sealed_and_becomes_the_origin(origins) -> None:
+    repository = FakeRepository()
+    hosts = {"timers": ("a",), "trust": TRUST, "trust_after": "b"}
+    copy = repository.save(
+        with_copy=True, files=OURS, store=[record(2, **hosts), FIRST]
+    )
+    expected = record(3, OURS, parent=FIRST.path, encrypted="", **hosts).record
+    assert copy.record == expected.model_copy(
+        update={"encrypted": copy.record.encrypted}
+    )
+    assert (records.decrypt(copy, KEYS), copy.seals) == (OURS, {seal("aa")})
+    assert origins == [origin_at(3, OURS, path=copy.path)]
+    assert not repository.warnings
+
+
+COPY = {"with_copy": True}
+REPLACING = {"options": {"replaces_cas": True}}
+ROTATED_THERE = {"store": [record(2, facts=ROTATED), FIRST]}
+REVOKED_THERE = {"store": [record(2, facts=REVOKED), FIRST]}
+
+
+@cases(
+    "given, expected",
+    {
+        "nothing new": ({}, None),
+        "revoked here": ({"facts": REVOKED}, {"facts": REVOKED, "digest": ""}),
+        "revoked there": (REVOKED_THERE, None),
+        "revoked on the hosts": ({"observed": {"trust": TRUST}}, {"facts": REVOKED}),
+        "earlier observation": ({"store": [record(2, trust=TRUST), FIRST]}, None),
+        "timers": ({"observed": {"timers": ()}}, {"timers": (), "trust_after": ""}),
+        "first record": (
+            {"store": [], "origin": Origin()},
+            {"number": 1, "parent": "", "trust_after": "", "timers": None},
+        ),
+        "outdated CAs": (COPY | ROTATED_THERE, None),
+        "deployed CAs": (COPY | ROTATED_THERE | REPLACING, {"facts": FACTS}),
+        "deployed, same CAs": (COPY | REVOKED_THERE | REPLACING, {"facts": REVOKED}),
+        "copies are off": (COPY | OFF | {"origin": Origin()}, None),
+        "origin was deleted": (
+            COPY | {"origin": origin_at(5)},
+            {"number": 6, "parent": path_of(5)},
+        ),
+        "newer copy": (
+            COPY | {"store": [record(2, OURS), FIRST]},
+            {"parent": path_of(2)},
+        ),
+        "rejected copy": (
+            COPY
+            | {"store": [record(2, OURS)], "origin": origin_at(3, path=path_of(1))},
+            {"parent": path_of(1)},
+        ),
+        "no origin": (
+            OFF | {"origin": Origin(), "facts": REVOKED},
+            {"parent": path_of(1), "recipients": public("a")},
+        ),
+    },
+)
+def test_record_is_added_only_for_something_new(given, expected) -> None:
+    added = FakeRepository().save(**given)
+    assert (added and added.record.model_dump(include={*(expected or ())})) == (
+        expected
+        and FIRST.record.model_copy(update=expected).model_dump(include={*expected})
+    )
+
+
+@pytest.mark.parametrize(
+    ("purposes", "name"), [(["rescue", "backup"], "backup"), (["rescue"], "")]
+)
+def test_observation_is_dated_by_the_newest_regular_backup(purposes, name) -> None:
+    added = FakeRepository(purposes=purposes).save({"trust": TRUST})
+    assert (added.record.trust, added.record.trust_after) == (TRUST, name)
+
+
+ENDED = [record(2, ends_copies=True), FIRST]
+
+
+@cases(
+    "given, announces, numbers",
+    {
+        "turned off": ({}, True, [3]),
+        "announced elsewhere": ({"store": ENDED}, False, [3]),
+        "announced here": (
+            {"store": ENDED, "origin": origin_at(3, path=FIRST.path)},
+            False,
+            [],
+        ),
+        "not our copy": ({"store": [record(2, OURS), FIRST]}, False, []),
+        "copy of 0.2.0": ({"store": [record(1, FILES, recipients=None)]}, False, []),
+    },
+)
+def test_end_of_copies_is_announced_once(origins, given, announces, numbers) -> None:
+    added = FakeRepository().save(**OFF, **given)
+    assert added.record.ends_copies if announces else added is None
+    assert origins == [origin_at(number, path=FIRST.path) for number in numbers]
+
+
+@pytest.mark.parametrize(
+    ("addresses", "is_stored"),
+    [
+        (["192.0.2.2", "192.0.2.3"], True),
+        (["192.0.2.3"], False),
+        (["localhost"], True),
+        ([], True),
+    ],
+)
+def test_directory_for_different_hosts_is_not_stored(addresses, is_stored) -> None:
+    repository = FakeRepository(addresses)
+    with nullcontext() if is_stored else pytest.raises(OpsError):
+        repository.save(with_copy=True)
+    assert bool(repository.store) is is_stored
+
+
+@cases(
+    "files, is_known, warnings",
+    {
+        "same number, different files": (FILES, False, 1),
+        "same number, same files": (OURS, False, 0),
+        "seen before": (FILES, True, 0),
+    },
+)
+def test_concurrent_copy_is_reported(files, is_known, warnings) -> None:
+    repository = FakeRepository()
+    other = add(repository.store, record(2, files))
+    store = [other, FIRST] if is_known else [FIRST]
+    repository.save(with_copy=True, files=OURS, store=store)
+    assert len(repository.warnings) == warnings
+
+
+def test_immediate_successor_is_not_a_concurrent_copy() -> None:
+    repository = FakeRepository()
+
+    def put(path: str, content: bytes) -> None:
+        del repository.store.put
+        repository.store[path] = content
+        add(repository.store, record(3, FILES, parent=path))
+
+    repository.store.put = put
+    repository.save(with_copy=True, files=OURS)
+    assert len(repository.store) == 2 and not repository.warnings
+
+
+@cases(
+    "settings, old_store, is_announced",
+    {
+        "moved": ({"dir": "old"}, "old", True),
+        "not moved": ({}, "old", False),
+        "origin of 0.2.0": (None, "old", False),
+        "same store": ({"dir": "old"}, "same", False),
+        "unrelated store": ({"dir": "old"}, "empty", False),
+    },
+)
+def test_move_is_announced_only_in_the_previous_store(
+    monkeypatch, settings, old_store, is_announced
+) -> None:
+    repository = FakeRepository()
+    stores = {"old": MemoryStore(), "same": repository.store, "empty": MemoryStore()}
+    first = add(repository.store, FIRST)
+    add(stores["old"], FIRST)
+
+    def open_store(config):
+        assert config.backup.dir == "old" or not is_announced
+        return nullcontext(stores[old_store])
+
+    monkeypatch.setattr(save, "open_store", open_store)
+    origin = origin_at(1, path=first.path, store=settings)
+    repository.save(with_copy=True, store=[first], origin=origin)
+    notices = [new for new in read(stores[old_store]) if new.record.moved_to]
+    assert [(new.record.moved_to, new.seals) for new in notices] == is_announced * [
+        ("/nonexistent/backups", {seal("aa")})
+    ]
+
+
+def test_unreachable_previous_store_is_only_a_warning(monkeypatch) -> None:
+    monkeypatch.setattr(save, "open_store", Mock(side_effect=OpsError("down")))
+    repository = FakeRepository()
+    assert repository.save(with_copy=True, origin=origin_at(1, store={"dir": "old"}))
+    assert len(repository.warnings) == 1
+
+
+@pytest.mark.parametrize(
+    ("settings", "store", "written"),
+    [(None, [FIRST], [origin_at(1)]), (None, [], []), ({"dir": "old"}, [FIRST], [])],
+)
+def test_store_settings_are_added_but_never_replaced(origins, settings, store, written):
+    save.record_store_settings(compared(store, origin=origin_at(1, store=settings)))
+    assert origins == written
+
+
+@pytest.mark.parametrize("error", [OpsError, OSError])
+def test_read_only_directory_keeps_its_origin(monkeypatch, error) -> None:
+    monkeypatch.setattr(Origin, "write", write := Mock(side_effect=error("read-only")))
+    save.record_store_settings(compared(origin=origin_at(1, store=None)))
+    assert write.called
+
+
+@pytest.mark.parametrize(("cluster", "expected"), [("test", True), ("test-eu", False)])
+def test_store_needs_a_backup_of_this_cluster(cluster: str, expected: bool) -> None:
+    name = snapshots.manifest(b"", cluster=cluster).name
+    store = MemoryStore({"notes": b"", f"{name}.json": b""})
+    assert save.has_backup(directory().config, store) is expected

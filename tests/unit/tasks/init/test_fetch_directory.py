@@ -1,0 +1,176 @@
+"""What ``init --from`` overwrites once it has chosen a copy, and when it asks first."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.recovery.project_dir import git
+from etcdops.recovery.project_dir.directory import Origin
+from etcdops.recovery.project_dir.history import History
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.records import CONFIG
+from etcdops.tasks.init import fetch, from_store
+from tests.unit.project_dirs import (
+    FILES,
+    KEYS,
+    cases,
+    certificate,
+    config_text,
+    configured,
+    files_in,
+    origin_at,
+    record,
+    write_files,
+)
+
+CA = {"pki/ca.pem": certificate(1)}
+BASE = FILES | CA
+COMPRESSED = configured("  compress: true") | CA
+KEY = "pki/ca-key.pem"
+
+
+class Fetch:
+    """A directory with the files ``ours``, whose origin is ``BASE``."""
+
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.root = root
+        self.monkeypatch = monkeypatch
+        self.questions = []
+        self.warnings = []
+        self.lines = []
+        self.pushes = []
+
+    def __call__(
+        self, ours, theirs, *, has_copy=True, hosts="", name="", commits=(), **fields
+    ) -> None:
+        write_files(self.root, ours)
+        if "pki/ca.pem" in ours:
+            origin_at(1, BASE).write(self.root / "pki")
+        copy = record(2, theirs) if has_copy else None
+        fields = {"identity": None, "store": {"dir": self.root / "backups"}, **fields}
+        source = SimpleNamespace(
+            files=theirs,
+            record=copy,
+            history=History([copy, record(1, BASE)]),
+            keys=KEYS,
+            **{"skipped_numbers": [], **fields},
+        )
+        ui = SimpleNamespace(
+            warn=self.warnings.append, line=self.lines.append, step=self.lines.append
+        )
+        run = SimpleNamespace(path=self.root / CONFIG, ui=ui, confirm=self.confirm)
+
+        def read_source(*args):
+            assert args == (run, "store", "key", name)
+            return source
+
+        def syncer(*args, is_attended):
+            assert args == (run, Sync.LOCAL)
+            return SimpleNamespace(push=lambda: self.pushes.append(True))
+
+        patch = self.monkeypatch.setattr
+        patch(fetch, "read_source", read_source)
+        patch(fetch, "Syncer", syncer)
+        patch(fetch, "wrapper_if_missing", lambda path: [*path.parent.glob("none")])
+        patch(git, "is_tracked", lambda path: bool(commits))
+        patch(git, "earlier_versions", lambda path: path and commits)
+        self.before = files_in(self.root)
+        assert fetch.fetch_directory(run, "store", "key", hosts, name) is source
+
+    def confirm(self, question: str) -> None:
+        assert files_in(self.root) == self.before
+        self.questions.append(question)
+
+
+@pytest.fixture
+def fetched(tmp_path: Path, monkeypatch) -> Fetch:
+    return Fetch(tmp_path, monkeypatch)
+
+
+def test_deleted_ca_key_is_set_aside_and_reported(fetched: Fetch) -> None:
+    theirs = {name: BASE[name] for name in BASE if name != KEY}
+    fetched(BASE, theirs, name="test")
+    (aside,) = fetched.root.glob("replaced-*")
+    assert (files_in(fetched.root), files_in(aside)) == (theirs, BASE)
+    assert str(aside / KEY) in fetched.warnings[0]
+    assert fetched.pushes and not fetched.questions
+    assert len(fetched.lines) == 2  # where the old files are, and what has changed
+
+
+@pytest.mark.parametrize("given", [{"name": "other"}, {"has_copy": False}])
+def test_unrelated_config_is_not_overwritten(fetched: Fetch, given) -> None:
+    with pytest.raises(Refused) as refused:
+        fetched(BASE, COMPRESSED, **given)
+    assert refused.value.kind == "config-exists"
+    assert files_in(fetched.root) == BASE
+
+
+def test_config_from_manifests_is_written_to_an_empty_directory(fetched) -> None:
+    fetched({}, {CONFIG: config_text()}, has_copy=False)
+    assert files_in(fetched.root) == {CONFIG: config_text()}
+    assert (fetched.root / CONFIG).stat().st_mode & 0o777 == 0o644
+
+
+def test_sample_is_replaced_and_pki_dir_stays_inside(fetched, monkeypatch) -> None:
+    monkeypatch.setattr(from_store, "is_sample_config", lambda content: True)
+    fetched({CONFIG: b"ssh: {port: 1}"}, configured("pki: {dir: .hidden}"))
+    assert files_in(fetched.root) == configured("pki: {dir: pki}")
+    assert not fetched.questions and not fetched.pushes
+    assert len(fetched.lines) == 1  # where the sample is
+
+
+def test_existing_pki_dir_is_kept(fetched: Fetch) -> None:
+    ours = {CONFIG: config_text("pki: {dir: .hidden}")}
+    fetched(ours, BASE)
+    assert files_in(fetched.root) == ours
+    assert Origin.read(fetched.root / ".hidden").number == 2
+
+
+def test_config_is_adapted_to_this_machine_but_not_stored(fetched: Fetch) -> None:
+    root = fetched.root
+    fetched(
+        BASE, BASE, hosts="192.0.2.3", identity=root / "a", store={"dir": root / "b"}
+    )
+    config = from_store.existing_config(root / CONFIG)
+    assert (config.backup.age.identity, config.backup.dir) == ("a", "b")
+    assert config.peer_hosts == {"192.0.2.3"} and not fetched.pushes
+
+
+def test_skipped_records_count_as_processed(fetched: Fetch) -> None:
+    fetched(BASE, BASE, skipped_numbers=[5, 3])
+    assert Origin.read(fetched.root / "pki").number == 6
+    assert not fetched.pushes and not fetched.lines
+
+
+TRACKED = {"commits": [config_text("ssh: {port: 1}")]}
+CLONE = {CONFIG: COMPRESSED[CONFIG]}
+
+
+@cases(
+    "ours, theirs, given, question, compresses",
+    {
+        "conflict": (BASE | {KEY: b"a"}, BASE | {KEY: b"b"}, {}, "*ca*.pem", False),
+        "untracked": (BASE, COMPRESSED, {}, None, True),
+        "tracked": (BASE, COMPRESSED, TRACKED, "backup.compress", True),
+        "tracked, unchanged": (COMPRESSED, BASE, TRACKED, None, True),
+        "older clone": (CLONE, BASE, TRACKED, "backup.compress", False),
+        "newer clone": (CLONE, BASE, {"commits": [b"[", config_text()]}, None, True),
+        "reverted there": (
+            BASE,
+            COMPRESSED,
+            {"commits": [COMPRESSED[CONFIG]]},
+            "git",
+            True,
+        ),
+    },
+)
+def test_operator_is_asked_before_a_local_version_is_replaced(
+    fetched, ours, theirs, given, question, compresses
+) -> None:
+    fetched(ours, theirs, **given)
+    assert [question in asked for asked in fetched.questions] == [True] * bool(question)
+    assert (b"compress" in files_in(fetched.root)[CONFIG]) is compresses
