@@ -101,3 +101,9 @@ def test_files_must_fit_into_half_a_record(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(module, "MAX_SIZE", 9)
     with pytest.raises(OpsError):
         read_files(config)
+
+
+def test_files_are_read_without_age_settings(tmp_path: Path) -> None:
+    files = FILES | {"config.yaml": config_text().partition(b"backup:")[0]}
+    write_files(tmp_path, files)
+    assert read_files(directory(files, root=tmp_path).config) == files

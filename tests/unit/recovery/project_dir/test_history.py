@@ -144,7 +144,7 @@ def test_trust_follows_the_recipients_of_authentic_copies(store) -> None:
         "own key": ("a", [(FIRST, True), (copy(2), True)]),
         "no key": ("", [(FIRST, False)]),
         "no seal": ("a", [(copy(1, seals=""), False)]),
-        "somebody else's key": ("a", [(copy(1, seals="ca"), False)]),
+        "unknown key": ("a", [(copy(1, seals="ca"), False)]),
         "only one of two keys": ("ab", [(FIRST, False)]),
         "retired key": (
             "ab",

@@ -9,9 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import OpsError
 from etcdops.recovery.project_dir import records, save
 from etcdops.recovery.project_dir.directory import Origin
+from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.store.host_trust import HostTrust
 from tests.unit import snapshots
@@ -244,6 +246,7 @@ def test_move_is_announced_only_in_the_previous_store(
         return nullcontext(stores[old_store])
 
     monkeypatch.setattr(save, "open_store", open_store)
+    monkeypatch.setattr(History, "read", lambda _, store: History.of(read(store)))
     origin = origin_at(1, path=first.path, store=settings)
     repository.save(with_copy=True, store=[first], origin=origin)
     notices = [new for new in read(stores[old_store]) if new.record.moved_to]
@@ -280,3 +283,41 @@ def test_store_needs_a_backup_of_this_cluster(cluster: str, expected: bool) -> N
     name = snapshots.manifest(b"", cluster=cluster).name
     store = MemoryStore({"notes": b"", f"{name}.json": b""})
     assert save.has_backup(directory().config, store) is expected
+
+
+@cases(
+    "existing, locked, files, expected",
+    {
+        "deployed": (
+            [paths.IDENTITY, paths.BACKUP_TIMER],
+            None,
+            FILES,
+            {"trust": TRUST, "timers": ("snapshot.schedule",)},
+        ),
+        "adopted": ([paths.ADOPTED], ["etcd01"], FILES, {"trust": TRUST, "timers": ()}),
+        "destroyed": ([paths.BACKUP_TIMER], None, FILES, {"trust": TRUST}),
+        "not locked": ([paths.IDENTITY], ["removed"], FILES, {}),
+        "copies are off": ([paths.IDENTITY], None, OFF["files"], {"trust": TRUST}),
+    },
+)
+def test_only_locked_members_are_observed(
+    monkeypatch, existing, locked, files, expected
+):
+    def run_script(script: str, *candidates: str) -> SimpleNamespace:
+        assert script == save.PRINT_EXISTING_PATHS
+        lines = [f"{path}\n" for path in candidates if path in existing]
+        return SimpleNamespace(stdout="".join(lines))
+
+    def try_all(action, names):
+        host = SimpleNamespace(run=run_script)
+        return {"bare": ""} | {name: action(host) for name in names}
+
+    run = SimpleNamespace(
+        names=["etcd01", "removed"],
+        operation=locked and SimpleNamespace(lock=SimpleNamespace(hosts=locked)),
+        fleet=SimpleNamespace(try_all=try_all),
+    )
+    monkeypatch.setattr(
+        save, "read_trust", lambda run, names: run and names == ["etcd01"] and TRUST
+    )
+    assert save.observe_hosts(run, directory(files).config) == expected

@@ -59,6 +59,7 @@ class World:
     missing_pki_reason = outdated_reason = None
     stored_facts = FACTS
     update_hint = "update"
+    is_reread = False  # whether the directory was read again after a change
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, **given) -> None:
         vars(self).update(given)
@@ -100,9 +101,8 @@ class World:
         monkeypatch.setattr(sync, "save", actions)
 
     def syncer(self) -> Syncer:
-        return Syncer(
-            self.run, self.policy, is_attended=self.is_attended, is_dry=self.is_dry
-        )
+        options = {"is_dry": True} if self.is_dry else {}
+        return Syncer(self.run, self.policy, is_attended=self.is_attended, **options)
 
     def log(self, event: str) -> None:
         if event == self.failing:
@@ -119,6 +119,7 @@ class World:
 
     def __call__(self, project, history) -> World:
         assert (project, history) == (self.directory, self.history)
+        self.is_reread = True
         return self
 
     def read(self, config, store) -> World:
@@ -218,6 +219,7 @@ def test_pull_applies_only_a_safe_copy(monkeypatch, given, events, warnings) -> 
     assert world.events == ["compare", *events.split()]
     assert len(world.warnings) == warnings and all(world.warnings)
     assert len(world.lines) == ("apply" in events and world.state is BEHIND)
+    assert all(".etcdops/aside" in line for line in world.lines)
     assert not syncer.has_changed
 
 
@@ -277,6 +279,7 @@ def test_missing_store_leaves_the_directory_unverified(
     world.syncer().pull()
     assert world.run.sync.is_unverified is is_unverified
     assert len(world.warnings) == warnings
+    assert world.failing != "compare" or "failed" in world.warnings[0]
 
 
 @cases(
@@ -317,6 +320,7 @@ CHANGED = {"changes": True}
     "given, event, notices",
     {
         "ahead": ({}, "save+copy", 0),
+        "config was repaired": ({"fingerprint": None} | CHANGED, "save+copy", 0),
         "same": ({"state": SAME}, "save", 0),
         "behind": (BEHIND_IT, "save", 0),
         "stale": (IS_STALE, "save", 0),
@@ -384,7 +388,7 @@ def test_only_passwords_set_by_the_task_supersede_the_stored_ones(
     world.syncer().push(**{"has_succeeded": True} if has_succeeded else {})
     pki = NOWHERE / "pki"
     assert recorded == has_succeeded * [(pki, "renewed", 4), (pki, "added", 0)]
-    assert world.events[-1] == "save"
+    assert world.events[-1] == "save" and world.is_reread is has_succeeded
 
 
 @pytest.mark.parametrize(

@@ -247,6 +247,7 @@ MEMBER = "members/etcd01"
     {
         "both renewed": (SHOP, b"1 2", b"1 3", [], set(), {1, 2, 3}),
         "revoked there": (SHOP, b"1 2", None, [1], {1, 2}, set()),
+        "already revoked": (SHOP, b"1 2", None, [1, 2], {1, 2}, set()),
         "revoked here": (SHOP, None, b"1 3", [1], {1, 3}, {1, 3}),
         "shared with the operator": (SHOP, b"1 2 9", None, [1], {1, 2}, set()),
         "deleted there": (SHOP, b"1 2", None, [], set(), set()),
@@ -264,3 +265,10 @@ def test_certificate_that_loses_a_conflict_stays_revocable(
     assert revocation.read(tmp_path / "pki") == revoked
     assert revocation.serials_in(tmp_path / "pki" / owner) == recorded
     assert not (listed and revocation.is_for_members((tmp_path / CRL).read_bytes()))
+
+
+def test_config_keeps_its_permissions(tmp_path: Path) -> None:
+    update = on_disk(tmp_path, FILES, COMPRESSED)
+    (tmp_path / CONFIG).chmod(0o600)
+    update.apply(tmp_path)
+    assert mode_of(tmp_path / CONFIG) == 0o600

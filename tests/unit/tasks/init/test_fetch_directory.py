@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from etcdops.config.edit_config import Draft
 from etcdops.errors import Refused
 from etcdops.recovery.project_dir import git
 from etcdops.recovery.project_dir.directory import Origin
@@ -14,9 +15,11 @@ from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.tasks.init import fetch, from_store
+from etcdops.tasks.init.adapt_config import with_pki_inside
 from tests.unit.project_dirs import (
     FILES,
     KEYS,
+    NOWHERE,
     cases,
     certificate,
     config_text,
@@ -50,7 +53,7 @@ class Fetch:
         write_files(self.root, ours)
         if "pki/ca.pem" in ours:
             origin_at(1, BASE).write(self.root / "pki")
-        copy = record(2, theirs) if has_copy else None
+        copy = record(fields.pop("number", 2), theirs) if has_copy else None
         fields = {"identity": None, "store": {"dir": self.root / "backups"}, **fields}
         source = SimpleNamespace(
             files=theirs,
@@ -123,11 +126,22 @@ def test_sample_is_replaced_and_pki_dir_stays_inside(fetched, monkeypatch) -> No
     assert len(fetched.lines) == 1  # where the sample is
 
 
+@pytest.mark.parametrize("stored", [".", "/a", "~/a", "../a", "a/../../b", "a/.git"])
+def test_stored_pki_dir_cannot_point_outside(stored: str) -> None:
+    draft = Draft.parse(config_text(f"pki: {{dir: '{stored}'}}"), NOWHERE / CONFIG)
+    assert with_pki_inside(draft).valid_config.pki.dir == "pki"
+
+
+def test_stored_pki_dir_inside_is_kept() -> None:
+    draft = Draft.parse(config_text("pki: {dir: X/keys}"), NOWHERE / CONFIG)
+    assert with_pki_inside(draft) == draft
+
+
 def test_existing_pki_dir_is_kept(fetched: Fetch) -> None:
     ours = {CONFIG: config_text("pki: {dir: .hidden}")}
-    fetched(ours, BASE)
+    fetched(ours, BASE, number=1)
     assert files_in(fetched.root) == ours
-    assert Origin.read(fetched.root / ".hidden").number == 2
+    assert Origin.read(fetched.root / ".hidden").number == 1
 
 
 def test_config_is_adapted_to_this_machine_but_not_stored(fetched: Fetch) -> None:

@@ -179,6 +179,13 @@ def test_review_shows_every_ca_and_setting(monkeypatch) -> None:
     assert f'backup.age.recipients: ["{public("a")[0]}"]' in search.shown
 
 
+def test_review_is_not_buried_in_defaults(monkeypatch) -> None:
+    search = Search(monkeypatch, [UNSEALED], answer="yes")
+    search.find()
+    sections = {line.split(".")[0] for line in search.shown}
+    assert "backup" in sections and "ssh" not in sections
+
+
 def test_review_escapes_control_characters() -> None:
     lines = from_store._setting_lines({"X\x1b": NOWHERE})
     assert [*lines] == [r'X\u001b: "/nonexistent"']
