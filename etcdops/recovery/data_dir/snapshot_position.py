@@ -17,7 +17,6 @@ from pathlib import Path
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
-from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
 from etcdops.formats.etcd_state.users import UnsupportedRequest
 from etcdops.recovery.data_dir.last_changes import puts_in
@@ -123,10 +122,7 @@ def _has_write_after(
                 requests.clear()  # they ran with different leases, users or alarms
     if requests:
         # A request that the model cannot evaluate is no evidence of a write.
-        with (
-            suppress(UnsupportedRequest, DecodeError),
-            python_replayer(database, work) as replayer,
-        ):
+        with suppress(UnsupportedRequest), python_replayer(database, work) as replayer:
             return any(map(replayer.state.apply, requests))
     return False
 

@@ -215,7 +215,7 @@ def _was_repaired(file: Path) -> bool:
     if not original.is_file():
         return False
     before = ScannedWal.read([original])
-    with file_errors(file, "read"), file.open("rb") as stream:
+    with file.open("rb") as stream:
         now = wal.read(stream)
     is_complete = not before.tail_problem and not before.damaged_files
     return is_complete and now.position.index >= before.last
