@@ -295,13 +295,10 @@ def _from_base(
         why = "its member IDs do not match the WAL's"
     else:
         verdict = check_position(wal, base.entry, snapshot, locator.work)
-        why = (
-            "its last write is not in the WAL"
-            if verdict is PositionVerdict.REFUTED
-            else ""
-        )
         if verdict is PositionVerdict.VERIFIED:
             return base
+        is_refuted = verdict is PositionVerdict.REFUTED
+        why = "its last write is not in the WAL" if is_refuted else ""
     is_restored = wal.beginning.has_first_entry and not wal.beginning.is_empty
     if is_restored and (why or not _may_have_puts_of(wal, snapshot, base)):
         return _from_restore(snapshot, directory, wal, locator)

@@ -359,11 +359,8 @@ def _plan_replay(
         if coverage.reaches_revision(point.revision, base):
             return Plan(coverage.timeline, point, base, coverage.segments_after(base))
     nearest = next(filter(None, bases), None)
-    where = (
-        "the end of the timeline"
-        if point.revision == END
-        else f"revision {point.revision}"
-    )
+    is_end = point.revision == END
+    where = "the end of the timeline" if is_end else f"revision {point.revision}"
     reason = "; ".join(coverage.damage.reasons[:3]) or _no_wal_reason(catalog)
     if not nearest and not coverage.gaps:
         raise PlanRefused(
