@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.recovery.data_dir.start_points import StartPoint
@@ -10,7 +12,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
 def start_at(
-    name: str, revision: int, entry: int, compacted: int | None = None
+    name: str, revision: int, entry: int, compacted: int | None = None, **other: Any
 ) -> StartPoint:
     info = SnapshotInfo(
         size=4096,
@@ -24,4 +26,4 @@ def start_at(
         storage_version="3.6.0",
         auth_enabled=False,
     )
-    return StartPoint(Snapshot(name, Path(name), info, None), entry)
+    return StartPoint(Snapshot(name, Path(name), replace(info, **other), None), entry)

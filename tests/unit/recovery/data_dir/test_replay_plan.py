@@ -39,3 +39,14 @@ def test_the_empty_cluster_counts_only_if_it_is_a_start() -> None:
 @pytest.mark.parametrize("revision", [END, 100, 101])
 def test_a_database_needs_no_wal(revision: int) -> None:
     assert plan_data_dir([OWN], ScannedWal([]), revision) == DataDirPlan([OWN])
+
+
+@pytest.mark.parametrize(
+    ("first", "revision", "is_replayed"),
+    [(61, 51, True), (62, 51, False), (62, 50, True), (62, END, True)],
+)
+def test_replay_needs_the_next_entry_unless_there_is_nothing_to_apply(
+    first: int, revision: int, is_replayed: bool
+) -> None:
+    wal = ScannedWal([], WalBeginning(), [range(first, 120)])
+    assert plan_data_dir([BASE, EMPTY], wal, revision).to_replay == [BASE] * is_replayed

@@ -3,14 +3,28 @@
 from __future__ import annotations
 
 import io
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
 
+from etcdops.errors import OpsError
 from etcdops.formats.etcd_files import wal
-from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.protobuf import message, read_fields
+from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
+from etcdops.recovery.data_dir import wal_scan
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from tests.unit import wal_files
+from tests.unit.recovery.data_dir.synthetic import (
+    GAP,
+    NOOP,
+    PADDING,
+    commit,
+    compact,
+    encode,
+    entry,
+    scan,
+)
 from tests.unit.wal_files import ZEROS
 
 LOG = wal_files.log("clients-3.6") + ZEROS
@@ -138,3 +152,113 @@ def test_the_uncommitted_tail_of_a_torn_earlier_file_is_dropped(
 
 def test_missing_wal_is_reported() -> None:
     assert ScannedWal.read([]).problem_after(7) == "the data directory has no WAL"
+
+
+def sent_to(member: int) -> bytes:
+    return message((4, message((1, b"k"))), (HEADER, message((1, member << 48))))
+
+
+def indexes(entries: Iterable[WalEntry]) -> list[int]:
+    return [entry.index for entry in entries]
+
+
+def test_scan_records_members_compactions_and_versions(tmp_path: Path) -> None:
+    metadata = wal.METADATA, message((1, 0xABCD_8001), (2, 7))
+    upgrade = message((1300, message((1, b"3.6.0"))))
+    requests = [NOOP, sent_to(2), compact(2), upgrade]
+    records = [entry(index, request) for index, request in enumerate(requests, 1)]
+    log = read(tmp_path, encode(metadata, *records, commit(3)) + PADDING)
+    assert log.beginning == wal.WalBeginning(7, True, True, 0xABCD_8001)
+    assert (log.members, log.compactions) == ({0x8001, 2}, [3])
+    assert (log.versions, log.committed, log.last) == ({5: "3.6"}, 3, 4)
+
+
+def test_beginning_is_read_from_the_first_file(tmp_path: Path) -> None:
+    files = [tmp_path / "0.wal", tmp_path / "1.wal"]
+    for index, file in enumerate(files, 1):
+        file.write_bytes(encode(entry(index), commit(index)) + PADDING)
+    log = ScannedWal.read(files)
+    assert (log.beginning.is_empty, log.ranges) == (True, [range(1, 3)])
+
+
+def test_iteration_stops_at_gaps_unless_all_entries_are_requested(tmp_path: Path):
+    log = scan(tmp_path, [NOOP, NOOP, GAP, NOOP, NOOP, NOOP, GAP, NOOP])
+    assert (log.first, log.last) == (1, 8)
+    reachable = [log.last_reachable_from(index) for index in range(10)]
+    assert reachable == [2, 2, 2, 6, 6, 6, 6, 8, 8, 9]
+    assert indexes(log.all_entries()) == [1, 2, 4, 5, 6, 8]
+    assert [indexes(log.entries_from(n)) for n in (2, 3, 4)] == [[2], [], [4, 5, 6]]
+    assert [indexes(log.entries_up_to(n)) for n in (2, 3, 5)] == [[1, 2], [], [4, 5]]
+    assert (bool(log.problem_after(7)), log.problem_after(8)) == (True, "")
+
+
+def test_entry_that_is_logged_twice_is_yielded_once(tmp_path: Path) -> None:
+    twice = entry(1), entry(2), commit(2), entry(1), entry(2), entry(3)
+    log = read(tmp_path, encode(*twice) + PADDING)
+    assert log.ranges == [range(1, 4)]
+    assert indexes(log.all_entries()) == indexes(log.entries_from(1)) == [1, 2, 3]
+
+
+def test_entry_that_is_out_of_order_does_not_fill_a_gap(tmp_path: Path) -> None:
+    log = read(tmp_path, encode(entry(1), entry(3), commit(3), entry(2)) + PADDING)
+    assert [indexes(log.entries_from(n)) for n in (1, 2, 3)] == [[1], [], [3]]
+
+
+@pytest.mark.parametrize("readable", [0, 1])
+def test_unreadable_file_is_an_error(tmp_path: Path, readable: int) -> None:
+    files = scan(tmp_path, [NOOP]).files[:readable]
+    with pytest.raises(OpsError, match=r"absent\.wal: cannot be read:"):
+        ScannedWal.read([*files, tmp_path / "absent.wal"])
+
+
+def test_empty_wal_has_no_first_or_last_entry() -> None:
+    log = ScannedWal.read([])
+    assert (log.first, log.last) == (0, 0)
+
+
+SNAPSHOT = wal.SNAPSHOT, message((1, 0), (2, 0))
+
+
+@pytest.mark.parametrize(
+    ("term", "after", "is_kept"),
+    [
+        pytest.param(7, [entry(5, term=7)], True, id="entry of the same term"),
+        pytest.param(
+            7, [SNAPSHOT, commit(1, term=7)], True, id="state of the same term"
+        ),
+        pytest.param(7, [entry(7, term=8)], False, id="entry of a new term"),
+        pytest.param(7, [commit(1, term=8)], False, id="state of a new term"),
+        pytest.param(1, [SNAPSHOT], False, id="unknown term"),
+    ],
+)
+def test_uncommitted_entries_before_a_hole_are_dropped_if_the_term_changes(
+    tmp_path: Path, term: int, after, is_kept: bool
+) -> None:
+    before = [entry(1), commit(1), entry(2), entry(3, term=term)]
+    lost = entry(4, term=term)
+    content = encode(*before, lost, lost, *after)
+    start, end = len(encode(*before)), len(encode(*before, lost))
+    log = read(tmp_path, content[:start] + bytes(end - start) + content[end:] + PADDING)
+    assert log.last_reachable_from(0) == (3 if is_kept else 1)
+    # Unless an entry follows the hole, it may have held the last entries.
+    assert bool(log.tail_problem) == (after[-1][0] != wal.ENTRY)
+    assert not log.is_torn
+
+
+@pytest.mark.parametrize(
+    ("spare", "padding", "problem"),
+    [(0, b"", "is missing"), (8, b"", "truncated"), (0, PADDING, "")],
+)
+def test_full_last_file_shows_that_the_next_one_is_missing(
+    tmp_path: Path, monkeypatch, spare: int, padding: bytes, problem: str
+) -> None:
+    content = encode(entry(1), commit(1))
+    monkeypatch.setattr(wal_scan, "FILE_SIZE", len(content) + spare)
+    found = read(tmp_path, content + padding).tail_problem
+    assert problem in found and bool(found) == bool(problem)
+
+
+def test_file_that_is_shorter_than_its_repaired_original_is_truncated(tmp_path: Path):
+    original = encode(entry(1), entry(2)) + PADDING
+    (tmp_path / f"{0:016x}-{0:016x}.wal.broken").write_bytes(original)
+    assert read(tmp_path, encode(entry(1))).tail_problem

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
@@ -17,7 +17,13 @@ from etcdops.recovery.replay.etcd_locator import release_distance
 from etcdops.recovery.replay.python_replayer import PythonReplayer, python_replayer
 from etcdops.recovery.replay.replay import END, WalReplay
 from etcdops.recovery.replay.replay_input import ReplayInput
-from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
+from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.recovery.store.witnesses import (
+    AuthWitness,
+    ReplayMismatch,
+    Witness,
+    Witnesses,
+)
 from etcdops.remote.runs.run import Run
 from tests.unit.build import config
 from tests.unit.snapshots import NOW
@@ -84,7 +90,8 @@ def test_inexact_witness_causes_no_mismatch(start, witnesses):
     ],
 )
 def test_revision_mismatch_names_the_last_matching_point(start, witnesses):
-    with pytest.raises(ReplayMismatch, match=r"matching point is revision 3 \(20"):
+    pattern = r"reached revision \d+ at .* matching point is revision 3 \(20"
+    with pytest.raises(ReplayMismatch, match=pattern):
         start(look(3, 2), *witnesses).advance_to(END)
     wal = start(look(3, 2), *witnesses, hashed(start, 11))
     wal.advance_to(3)
@@ -171,3 +178,125 @@ def test_releases_are_ordered_by_distance():
         sorted(set(best_first), key=lambda one: release_distance("3.5.16", one))
         == best_first
     )
+
+
+def expecting(*witnesses: Witness | AuthWitness) -> Witnesses:
+    pending = Witnesses(Witness(None, 1))
+    pending.add(witnesses)
+    return pending
+
+
+def test_witnesses_are_due_in_order_whatever_order_they_arrive_in():
+    hashes = look(9, 0, hash=0), look(5, 0, hash=0)
+    pending = expecting(AuthWitness(7, 1), look(9, 8), AuthWitness(3, 1), *hashes)
+    pending.add([look(6, 5), look(6, 5, 1)])
+    due = []
+    while entry := pending.next_entry:
+        due.append(entry)
+        pending.check_auth_revision(entry, 1, 0)
+        pending.check_revision(entry, entry + 1)
+    assert due == [3, 5, 7, 8]
+    assert [pending.next_hashed_revision(n) for n in (4, 5, 9)] == [5, 9, None]
+    assert pending.has_hashes is True
+    assert expecting(look(6, 5)).has_hashes is False
+
+
+def test_witness_of_a_recorded_time_is_not_exact():
+    assert Witness.of(RevisionTime(NOW, 5, 4)) == Witness(NOW, 5, 4)
+
+
+@pytest.mark.parametrize(
+    ("samples", "revision"),
+    [
+        pytest.param([look(5, 4), look(5, 4, 2)], 5, id="two seconds apart"),
+        pytest.param([look(5, 4), look(5, 4, 1)], None, id="too close"),
+        pytest.param([look(4, 4), look(5, 4, 9)], None, id="different revisions"),
+        pytest.param([look(4, 4), look(5, 4, is_exact=True)], 5, id="marked"),
+        pytest.param([Witness(None, 5, 4)] * 2, None, id="no times"),
+    ],
+)
+def test_witness_is_exact_if_marked_or_repeated(samples, revision):
+    exact = expecting(*samples).exact_at(4)
+    assert (exact and exact.revision) == revision
+
+
+@pytest.mark.parametrize(
+    ("offsets", "is_mismatch"),
+    [
+        ([-1, -1, -1], False),
+        ([-1, -1, -1, -1], True),
+        ([-1, -1, -1, 0, -1, -1, -1], False),
+        ([-1, -1, 1, -1, -1], True),
+    ],
+)
+def test_fourth_consecutive_late_sample_is_a_mismatch(offsets, is_mismatch):
+    pending = expecting(*(look(n + offset, n) for n, offset in enumerate(offsets, 5)))
+    with pytest.raises(ReplayMismatch) if is_mismatch else nullcontext():
+        for entry in range(5, 5 + len(offsets)):
+            pending.check_revision(entry, entry)
+
+
+def test_matching_revision_verifies_no_keys_unless_none_have_changed():
+    idle = look(1, 2, 9)
+    pending = expecting(look(1, 2), idle, Witness(None, 1, 2), look(2, 3))
+    pending.check_revision(2, 1)
+    pending.check_revision(3, 2)
+    assert (pending.verified, pending.agreed) == (idle, look(2, 3))
+    assert pending.evidence == ""
+
+
+@pytest.mark.parametrize(
+    ("point", "actual", "verified"),
+    [
+        pytest.param((5, 2), 11, 5, id="one member matches"),
+        pytest.param((5, 2), None, 1, id="not comparable"),
+        pytest.param((5, 1), 99, 1, id="earlier compaction"),
+        pytest.param((6, 2), 99, 1, id="already passed"),
+        pytest.param((5, 2), 0, None, id="no member matches"),
+    ],
+)
+def test_hash_verifies_keys_only_at_its_own_point(point, actual, verified):
+    pending = expecting(*(look(5, 0, hash=value, compacted=2) for value in (10, 11)))
+    if verified:
+        pending.check_hash(*point, lambda: actual)
+        assert pending.verified.revision == pending.agreed.revision == verified
+    else:
+        with pytest.raises(ReplayMismatch) as caught:
+            pending.check_hash(*point, lambda: actual)
+        assert caught.value.kind == "data-differs"
+
+
+def test_hash_is_not_computed_without_a_witness():
+    expecting().check_hash(5, 0, lambda: pytest.fail("hashing reads every key"))
+
+
+@pytest.mark.parametrize(
+    ("verified", "agreed", "evidence", "expected"),
+    [
+        (6, 6, "", "confirmed by the backup up to revision 6"),
+        (6, 6, "X", "confirmed by X up to revision 6"),
+        (
+            5,
+            5,
+            "X",
+            "confirmed by X up to revision 5; there are no records to check the later writes against",
+        ),
+        (
+            5,
+            6,
+            "",
+            "the keys are unconfirmed beyond revision 5; after that, only the revisions were checked, up to revision 6",
+        ),
+    ],
+)
+def test_verdict_is_unqualified_only_if_the_target_is_verified(
+    verified, agreed, evidence, expected
+):
+    pending = Witnesses(Witness(None, verified))
+    pending.agreed = Witness(None, agreed)
+    pending.evidence = evidence
+    assert pending.verdict(6, lambda revision: None) == expected
+
+
+def test_verdict_looks_up_a_missing_time():
+    assert expecting().verdict(1, {1: NOW}.get).endswith(str(Witness(NOW, 1)))

@@ -1,0 +1,14 @@
+"""Fixtures shared by the tests of data directories."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+import pytest
+
+
+@pytest.fixture
+def no_system_tmp(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Fail if keys are written to the system's temporary directory."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "absent"))
