@@ -33,9 +33,8 @@ def test_member_with_the_only_copy_of_writes_is_protected(
     late = "get /late 2>/dev/null || echo not yet"
     hosts.eventually(lambda: cluster.etcdctl("etcd01", late) == "")
 
-    only_copy = phrase("the cluster is missing writes")
-    hosts.eventually(lambda: only_copy in cluster.inv("status").stderr)
-    cluster.inv("status").failed(5, only_copy, "inv restore etcd03")
+    hosts.eventually(lambda: MISSING_WRITES in cluster.inv("status").stderr)
+    cluster.inv("status").failed(5, MISSING_WRITES, "inv restore etcd03")
     for task in ("replace-member", "remove-member"):
         cluster.inv(task, "etcd03", "--yes").failed(3)
         assert "last-copy-of-writes" in cluster.refusal_kinds()
