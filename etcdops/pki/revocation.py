@@ -120,13 +120,13 @@ def add(
 
 
 def union(first: bytes | None, second: bytes) -> bytes:
-    """Return a CRL with the serial numbers of both lists."""
+    """Return a CRL with the serial numbers of both lists, for the ports of both."""
     if first is None:
         return second
     serials = parse(first, REVOKED) | parse(second, REVOKED)
-    if serials == parse(first, REVOKED):
-        return first
     for_members = is_for_members(first) or is_for_members(second)
+    if serials == parse(first, REVOKED) and for_members == is_for_members(first):
+        return first
     return build_crl(serials, datetime.now(UTC), for_members=for_members)
 
 

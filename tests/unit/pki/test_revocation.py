@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography import x509
 
 from etcdops import paths
 from etcdops.config.settings import Member, PkiSection
@@ -185,3 +186,104 @@ def test_interrupted_renewal_still_records_the_new_serial(
     directory = client_dir(store, "shop")
     (directory / "client.pem").unlink()  # moved to the application's host
     assert len(revocation.serials_in(directory)) == 2
+
+
+def test_empty_crl_has_a_fixed_date() -> None:
+    """Any change to its bytes would be deployed as a new list."""
+    revocation.empty.cache_clear()
+    crl = x509.load_der_x509_crl(revocation.empty())
+    assert crl.last_update_utc == datetime(2025, 12, 31, 23, 55, tzinfo=UTC)
+    assert crl.next_update_utc == datetime(2125, 12, 8, tzinfo=UTC)
+    assert not revocation.is_for_members(revocation.empty())
+
+
+# A CRL's serial numbers, and whether it also applies to the peer port.
+Contents = tuple[set[int], bool]
+
+MERGES = pytest.mark.parametrize(
+    ("listed", "added", "expected"),
+    [
+        (None, ({1}, False), ({1}, False)),
+        (({1}, False), ({2}, False), ({1, 2}, False)),
+        (({1}, False), ({1, 2}, False), ({1, 2}, False)),
+        (({1}, True), ({2}, False), ({1, 2}, True)),
+        (({1}, False), ({2}, True), ({1, 2}, True)),
+        (({1, 2}, False), ({1}, True), ({1, 2}, True)),
+        (({1, 2}, False), ({1}, False), ({1, 2}, False)),
+        (({1, 2}, True), ({1}, False), ({1, 2}, True)),
+        (({1, 2}, True), ({1}, True), ({1, 2}, True)),
+    ],
+)
+
+
+def crl_of(contents: Contents) -> bytes:
+    serials, for_members = contents
+    return revocation.build_crl(serials, NOW - timedelta(1), for_members=for_members)
+
+
+def contents_of(der: bytes) -> Contents:
+    return {*revocation.parse(der, "x")}, revocation.is_for_members(der)
+
+
+@MERGES
+def test_adding_keeps_all_revocations_and_rewrites_only_if_needed(
+    tmp_path: Path, listed: Contents | None, added: Contents, expected: Contents
+) -> None:
+    path = tmp_path / "revoked.crl"
+    if listed:
+        path.write_bytes(crl_of(listed))
+        path.chmod(0o644)
+    revocation.add(tmp_path, added[0], NOW, for_members=added[1])
+    assert contents_of(path.read_bytes()) == expected
+    assert (path.read_bytes() == crl_of(expected)) == (listed == expected)
+    assert path.stat().st_mode & 0o777 == 0o644
+
+
+@MERGES
+def test_union_keeps_the_revocations_of_both_lists(
+    listed: Contents | None, added: Contents, expected: Contents
+) -> None:
+    merged = revocation.union(listed and crl_of(listed), crl_of(added))
+    assert contents_of(merged) == expected
+    assert (merged == crl_of(expected)) == (listed in (None, expected))
+
+
+def test_corrupt_local_crl_is_reported_and_kept(tmp_path: Path) -> None:
+    (tmp_path / "revoked.crl").write_bytes(b"corrupt")
+    for act in (
+        lambda: revocation.add(tmp_path, {1}, NOW, for_members=False),
+        lambda: revocation.revoked_only_on_host(ONE, b"corrupt"),
+        lambda: revocation.union(b"corrupt", ONE),
+        lambda: revocation.union(ONE, b"corrupt"),
+    ):
+        with pytest.raises(UsageError, match=r"revoked\.crl: "):
+            act()
+    assert (tmp_path / "revoked.crl").read_bytes() == b"corrupt"
+
+
+def test_recorded_serials_accumulate_by_origin(tmp_path: Path) -> None:
+    for serial in (0x1B, 0xA):
+        revocation.record_serials(tmp_path, [serial])
+        revocation.record_other_serials(tmp_path, [serial + 1])
+    assert {
+        path.name: (path.read_bytes(), path.stat().st_mode & 0o777)
+        for path in tmp_path.iterdir()
+    } == {"serials": (b"A\n1B\n", 0o644), "other-serials": (b"B\n1C\n", 0o644)}
+    assert revocation.issued_in(tmp_path) == {0xA, 0x1B}
+    assert revocation.serials_in(tmp_path) == {0xA, 0xB, 0x1B, 0x1C}
+
+
+@pytest.mark.parametrize(
+    ("options", "in_use"), [({}, {1, 2, 3, 4}), ({"without": "etcd01"}, {1, 3, 4})]
+)
+def test_serials_in_use_belong_to_the_operator_and_the_members(
+    tmp_path: Path, options: dict[str, str], in_use: set[int]
+) -> None:
+    for directory, serials in {
+        ".": [1],
+        "members/etcd01": [2, 3],
+        "members/etcd010": [3, 4],
+        "clients/shop": [5],
+    }.items():
+        revocation.record_serials(tmp_path / directory, serials)
+    assert revocation.in_use(tmp_path, **options) == in_use
