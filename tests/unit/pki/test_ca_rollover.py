@@ -10,11 +10,18 @@ import pytest
 
 from etcdops.config.settings import PkiSection
 from etcdops.pki.ca import CA
-from etcdops.pki.ca_rollover import CA_STEMS, CaRollover
-from etcdops.pki.keystore import Keystore, MemberPki
-from etcdops.pki.read_certificate import inspect
+from etcdops.pki.ca_rollover import (
+    CA_STEMS,
+    CaRollover,
+    cas_created_after,
+    is_generated_ca,
+)
+from etcdops.pki.keystore import MISSING, FileAction, Keystore, MemberPki
+from etcdops.pki.read_certificate import inspect, to_pem
 from etcdops.remote.hosts.facts import fingerprints
+from tests.unit.certificates import IS_CA, certificate
 from tests.unit.keystore import (
+    DAY,
     NOW,
     ONE,
     YEAR,
@@ -108,9 +115,9 @@ def test_each_stage_trusts_and_issues_with_the_right_cas(
     assert rollover.stage == ""
 
     made = rollover.add_new_cas(LATER)
-    assert [(item.path, item.action) for item in made] == [
-        ("next/ca.pem", "make"),
-        ("next/peer-ca.pem", "make"),
+    assert made == [
+        FileAction("next/ca.pem", "make", MISSING),
+        FileAction("next/peer-ca.pem", "make", MISSING),
     ]
     assert rollover.stage == "trust"
     new = {stem: ca.certificate_pem for stem, ca in rollover.new_cas.items()}
@@ -260,3 +267,73 @@ def test_empty_old_directory_is_not_a_rotation(tmp_path: Path) -> None:
     store = own(tmp_path / "pki")
     (store.directory / "old").mkdir()
     assert CaRollover(store).stage == ""
+
+
+def test_given_ca_becomes_the_client_ca_only(tmp_path: Path) -> None:
+    store = brought(tmp_path / "pki")
+    given = CA.create("company", "ecdsa-p256", YEAR, NOW)
+    rollover = CaRollover(store)
+    inode = store.key("ca").stat().st_ino
+    rollover.add_new_cas(LATER, given)
+    assert store.key("ca").stat().st_ino == inode  # the old key is not rewritten
+    (store.directory / "next/.ca.pem.new").touch()  # left by a killed run
+    for stem in CA_STEMS:
+        assert store.certificate(stem).stat().st_mode & 0o777 == 0o644
+        assert store.key(stem).stat().st_mode & 0o777 == 0o600
+    for advance in (rollover.issue_with_new_cas, rollover.trust_only_new_cas):
+        assert rollover.new_issuer(LATER) == given.bundle[0]
+        advance()
+    assert rollover.new_issuer(LATER) == given.bundle[0]
+    clients, peers = (ca for _, ca in store.cas())
+    assert clients == given
+    assert peers and peers.bundle != given.bundle
+
+
+@pytest.mark.parametrize("end", [b"", b"\n\n"], ids=["no newline", "blank line"])
+def test_new_ca_is_appended_to_the_old_one(tmp_path: Path, end: bytes) -> None:
+    store = Keystore(tmp_path, PkiSection())
+    old = to_pem([certificate("CN=old", IS_CA)])
+    store.certificate("ca").write_bytes(old.rstrip() + end)
+    CaRollover(store).add_new_cas(LATER)
+    assert store.read("ca.pem") == old + store.read("next/ca.pem")
+
+
+@pytest.mark.parametrize(
+    ("client_days", "peer_days", "expired"),
+    [([2], [2], False), ([1], [2], True), ([2], [1], True), ([1, 2], [2], False)],
+)
+def test_old_ca_is_expired_if_none_of_its_certificates_is_valid(
+    tmp_path: Path, client_days: list[int], peer_days: list[int], expired: bool
+) -> None:
+    store = Keystore(tmp_path, PkiSection())
+    rollover = CaRollover(store)
+    assert not rollover.old_ca_expired(NOW)
+    for stem, days_left in (("ca", client_days), ("peer-ca", peer_days)):
+        starts = [NOW + days * DAY - YEAR for days in days_left]
+        cas = [certificate("CN=old", IS_CA, start=start) for start in starts]
+        store.certificate(stem).write_bytes(to_pem(cas))
+    assert rollover.old_ca_expired(NOW + DAY) is expired
+    rollover.add_new_cas(NOW)
+    assert rollover.old_ca_expired(NOW + DAY) is expired
+
+
+@pytest.mark.parametrize(
+    ("name", "days", "is_generated", "is_newer"),
+    [
+        ("etcd client CA 2026-01-01", 2, True, True),
+        ("etcd peer CA 2026-01-01", 2, False, True),
+        ("etcd client CA 2026-01-01", 1, True, False),
+        ("etcd client CA", 2, True, False),
+        ("company", 2, False, False),
+    ],
+)
+def test_cas_of_a_later_rotation_are_recognized_by_name_and_date(
+    name: str, days: int, is_generated: bool, is_newer: bool
+) -> None:
+    issuers = [
+        to_pem([certificate("CN=ca", start=start)]) for start in (NOW, NOW + DAY)
+    ]
+    ca = certificate(f"CN={name}", start=NOW + days * DAY)
+    assert is_generated_ca(ca) is is_generated
+    assert cas_created_after(issuers, to_pem([ca])) == to_pem([ca] * is_newer)
+    assert cas_created_after(issuers, b"corrupt") == b""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import ssl
 import subprocess
 from collections.abc import Callable, Iterator
@@ -29,8 +30,10 @@ from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA, CertPair, LeafRequest
-from etcdops.pki.keystore import FileAction, Keystore
-from etcdops.pki.read_certificate import inspect, read_certificate
+from etcdops.pki.keystore import FileAction, Keystore, MemberPki
+from etcdops.pki.read_certificate import inspect, load_key, read_certificate
+from etcdops.pki.renewal import renew_from
+from etcdops.pki.serial_numbers import generation_of, next_serial
 from tests.unit.keystore import (
     DAY,
     NOW,
@@ -140,7 +143,7 @@ def test_second_run_writes_nothing(full: Keystore) -> None:
         plan_leaves(full, ONE, NOW),
     ):
         assert {item.action for item in items} == {"keep"}
-        assert all(item.why.startswith("valid until ") for item in items)
+        assert all(re.fullmatch(r"valid until .*: \d+", item.why) for item in items)
     assert (files(full), stamps(full)) == (before, stamped)
 
 
@@ -437,6 +440,66 @@ def test_no_renewal_without_a_longer_validity(store: Keystore) -> None:
     assert {item.action for item in plan_leaves(store, ONE, almost)} == {"keep"}
 
 
+def test_renewal_starts_exactly_at_the_renewal_time(full: Keystore) -> None:
+    due = renew_from(inspect(files(full)[SERVER]))
+    assert plan_leaves(full, ONE, due - timedelta(seconds=1))[0].action == "keep"
+    assert plan_leaves(full, ONE, due)[0].action == "renew"
+
+
+@pytest.mark.parametrize(
+    ("on_hosts", "generation"), [([], 1), ([next_serial([next_serial([])])], 2)]
+)
+def test_renewal_records_both_serials_and_increases_the_generation(
+    full: Keystore, on_hosts: list[int], generation: int
+) -> None:
+    old = inspect(files(full)[SERVER]).serial
+    lose(SERVER_KEY)(full)
+    lose("client-key.pem")(full)
+    full.update(NOW, full.requests(ONE), on_hosts=on_hosts)
+    new = inspect(files(full)[SERVER]).serial
+    assert generation_of(new) == generation
+    lose(SERVER)(full)
+    assert {old, new} <= revocation.issued_in(full.directory / "members/etcd01")
+    assert "serials" not in files(full)
+
+
+def test_certificate_for_a_key_kept_elsewhere_is_kept(full: Keystore) -> None:
+    made = files(full)
+    key = load_key(made["client-key.pem"]).public_key()
+    request = LeafRequest("client", "root", key=key)
+    lose("client-key.pem")(full)
+    put(full, client=b"\xef\xbb\xbf" + made["client.pem"])
+    assert full.check("client", request, NOW) == (CertPair(made["client.pem"], b""), "")
+    (item,) = full.update(NOW, {"client": request})
+    assert item.action == "keep"
+    assert item.why.startswith("valid until") and "rewritten" in item.why
+    assert files(full)["client.pem"] == made["client.pem"]
+
+
+@pytest.mark.parametrize("is_signed", [True, False])
+def test_requested_key_replaces_the_key_once_its_certificate_arrives(
+    full: Keystore, is_signed: bool
+) -> None:
+    ca = full.load_ca("ca")
+    new = ca.issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
+    put(full, client_requested_key=new.key_pem)
+    full.request("client").write_bytes(b"request")
+    expected = files(full)
+    if is_signed:
+        put(full, client=new.certificate_pem)
+        expected["client.pem"] = new.certificate_pem
+        expected["client-key.pem"] = expected.pop("client-requested-key.pem")
+        del expected["client.csr"]
+    make_leaves(full, ONE, NOW)
+    assert files(full) == expected
+
+
+def test_peer_names_include_those_of_the_existing_certificate(full: Keystore) -> None:
+    with_names(full, ["etcd1.example.net"], None)
+    names = set(inspect(files(full)["members/etcd01/peer.pem"]).sans)
+    assert full.peer_names(ONE[0], NOW) == full.member_files(ONE[0], NOW).names == names
+
+
 # Rotating all leaves
 
 
@@ -481,6 +544,18 @@ def test_rotation_with_a_future_start_keeps_new_certificates(full: Keystore) -> 
     assert rotate(full, NOW + timedelta(minutes=1)) == []
 
 
+@pytest.mark.parametrize(("seconds", "renewed"), [(0.5, 0), (1.5, 4)])
+def test_rotation_keeps_certificates_from_the_second_it_started(
+    full: Keystore, seconds: float, renewed: int
+) -> None:
+    """Certificates are dated in whole seconds."""
+    now = NOW + timedelta(seconds=seconds)
+    assert full.for_rotation(now).since == now.replace(microsecond=0)
+    assert len(rotate(full, now)) == renewed
+    assert (full.directory / "rotating").stat().st_mode & 0o777 == 0o644
+    assert full.rotating_since(now - DAY) == now.replace(microsecond=0) - DAY
+
+
 def test_any_run_continues_a_rotation(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
     full.for_rotation(later).start_rotation(later)
@@ -512,7 +587,7 @@ def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
 
 
 def test_invalid_rotation_start_time_is_reported(full: Keystore) -> None:
-    (full.directory / "rotating").write_text("soon")
+    (full.directory / "rotating").write_bytes(b"soon\xff")
     with pytest.raises(UsageError, match="rotating: does not contain a date and time"):
         plan_leaves(full, ONE, NOW)
 
@@ -576,6 +651,7 @@ def test_new_cluster_gets_a_separate_peer_ca(store: Keystore) -> None:
     """A user-supplied CA may have issued certificates to anyone."""
     bring_ca(store, own_ca())
     made = {"ca.pem": "keep", "peer-ca.pem": "make"}
+    assert store.ca_stems() == ["ca"]
     assert actions(plan_ca(store, NOW, is_new=True)) == made
     assert actions(make_ca(store, NOW, is_new=True)) == made
     make_leaves(store, ONE, NOW)
@@ -584,10 +660,27 @@ def test_new_cluster_gets_a_separate_peer_ca(store: Keystore) -> None:
     assert got.peer and issuer_of(got.peer) == "CN=etcd peer CA"
 
 
+def test_misnamed_peer_ca_is_refused_until_members_have_certificates(
+    store: Keystore,
+) -> None:
+    bring_ca(store, own_ca())
+    put(store, my_peer_ca=own_ca().certificate_pem)
+    with pytest.raises(UsageError, match=r"my-peer-ca\.pem: "):
+        store.cas()
+    revocation.record_serials(store.directory / "members/etcd01", [1])
+    assert store.ca_stems() == ["ca"]
+
+
+def test_member_has_no_files_before_the_cas_exist(store: Keystore) -> None:
+    assert store.member_files(ONE[0], NOW) == MemberPki(None, None, None, None)
+
+
 def test_single_ca_is_kept_once_it_has_signed_for_members(store: Keystore) -> None:
     bring_ca(store, own_ca())
     make_leaves(store, ONE, NOW)
-    assert actions(make_ca(store, NOW, is_new=True)) == {"ca.pem": "keep"}
+    (item,) = make_ca(store, NOW, is_new=True)
+    assert (item.path, item.action) == ("ca.pem", "keep")
+    assert item.why.startswith("valid until ")
 
 
 def test_user_supplied_client_and_peer_cas_are_used(store: Keystore) -> None:
@@ -597,6 +690,35 @@ def test_user_supplied_client_and_peer_cas_are_used(store: Keystore) -> None:
     assert set(actions(make_ca(store, NOW)).values()) == {"keep"}
     make_leaves(store, ONE, NOW)
     assert store.member_files(ONE[0], NOW).peer_ca == peers.certificate_pem
+
+
+def test_peers_trust_the_client_ca_only_if_a_ca_is_shared(store: Keystore) -> None:
+    clients, peers = own_ca().certificate_pem, own_ca().certificate_pem
+    assert not store.peers_trust_client_ca
+    put(store, ca=clients)
+    assert store.peers_trust_client_ca
+    put(store, peer_ca=peers)
+    assert not store.peers_trust_client_ca
+    put(store, peer_ca=peers + clients)
+    assert store.peers_trust_client_ca
+
+
+def test_members_trust_extra_cas_only_on_their_own_port(full: Keystore) -> None:
+    clients, peers, old = (own_ca().certificate_pem for _ in range(3))
+    for name, pem in {
+        "trusted/a.pem": clients,
+        "trusted-peers/b.pem": peers,
+        "old/ca.pem": old,
+    }.items():
+        (full.directory / name).parent.mkdir()
+        (full.directory / name).write_bytes(pem)
+    got, made = full.member_files(ONE[0], NOW), files(full)
+    assert got.client_ca == made["ca.pem"] + clients
+    assert got.peer_ca == made["peer-ca.pem"] + peers
+    assert (got.other_cas, got.replaced_cas) == (clients + peers, old)
+    assert set(x509.load_pem_x509_certificates(got.known_cas)) == {
+        read_certificate(pem) for pem in (made["ca.pem"], made["peer-ca.pem"], old)
+    }
 
 
 def test_members_get_the_whole_bundle(store: Keystore) -> None:
@@ -675,6 +797,23 @@ def test_missing_ca_key_is_an_error_when_issuing(
         )
         assert caught.value.hint
     assert files(full) == before
+
+
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        (lose("client.pem"), "there is none yet"),
+        (overwrite("client.pem", b"x"), "is not a PEM certificate"),
+    ],
+)
+def test_pending_request_without_a_valid_certificate_is_reported(
+    full: Keystore, damage: Callable[[Keystore], object], message: str
+) -> None:
+    lose("ca-key.pem")(full)
+    damage(full)
+    full.request("client").touch()
+    with pytest.raises(UsageError, match=rf"/client\.pem: {message}"):
+        plan_leaves(full, ONE, NOW)
 
 
 # Invalid files
@@ -865,6 +1004,15 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
             item.action for item in make_ca(store, NOW) + make_leaves(store, ONE, NOW)
         } == {"keep"}
     assert 30 < at < 149  # every kill point was exercised
+
+
+def test_ca_whose_write_was_interrupted_is_completed(store: Keystore) -> None:
+    make_ca(store, NOW)
+    before = files(store)
+    path = store.certificate("ca")
+    path.rename(atomic_file.temporary_path(path))
+    make_ca(store, NOW)
+    assert files(store) == before
 
 
 def test_full_disk_changes_nothing(

@@ -3,30 +3,59 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
+from contextlib import nullcontext
+from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, Refused
+from etcdops.errors import HostError, NoForwarding, Refused
 from etcdops.host_results import HostResults
-from etcdops.pki.ca import CertPair
-from etcdops.pki.ca_rollover import RolloverStage
+from etcdops.pki import revocation
+from etcdops.pki.ca import CA, CertPair, LeafRequest
+from etcdops.pki.ca_rollover import STAGES, RolloverStage
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.pki.layout import CaFiles
-from etcdops.remote.cluster import host_changes, rolling_restart
+from etcdops.remote.cluster import compare_data, health_gate, host_changes, tls_checks
+from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.hosts.desired import DesiredHost, distribute
-from etcdops.remote.hosts.facts import CA_VARIABLES, HostFacts, fingerprints
+from etcdops.remote.hosts.facts import (
+    CA_VARIABLES,
+    Facts,
+    HostFacts,
+    fingerprints,
+    read_facts,
+)
 from etcdops.remote.hosts.resources import Directory, File, Symlink
+from etcdops.remote.hosts.restart_state import RestartState
+from etcdops.remote.runs import steps
+from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import run_steps
+from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.tasks.certificates import rotate_ca
 from etcdops.tasks.certificates.rotate_ca import CaRotation, Rotation, find_pending
-from tests.unit.build import NAMES, TOKEN, config, path, serving, view
-from tests.unit.keystore import make_ca, make_leaves
+from tests.unit.build import (
+    NAMES,
+    TOKEN,
+    config,
+    hanging,
+    member,
+    path,
+    serving,
+    silent,
+    three,
+    view,
+)
+from tests.unit.fakes import given_run, two_members
+from tests.unit.fleet import Answering, FakeFleet
+from tests.unit.keystore import NOW, YEAR, make_ca, make_leaves
 
 
 def pem(*names: str) -> bytes:
@@ -184,7 +213,11 @@ def rotation(
     """
     run = Run(Path("config.yaml"), yes=True, command="inv rotate-ca")
     run._fleet = cast(
-        Any, SimpleNamespace(all=lambda work: dict(zip(NAMES, hosts, strict=True)))
+        Any,
+        SimpleNamespace(
+            all=lambda work: dict(zip(NAMES, hosts, strict=True)),
+            try_all=lambda work: HostResults({}),
+        ),
     )
     run.config = config()
     run.keystore = cast(
@@ -259,118 +292,352 @@ def test_read_only_directory_is_refused_before_any_change() -> None:
     ]
 
 
+@pytest.mark.parametrize("file", ["client_ca", "peer_ca"])
+def test_member_is_pending_until_it_has_loaded_both_ca_files(file: str) -> None:
+    facts = host(BOTH, replace(BOTH, **{file: getattr(OLD, file)}))
+    wanted = DesiredHost(config(), config().members[0], facts, TOKEN, BOTH)
+    assert [*find_pending({"etcd01": wanted})] == ["etcd01"]
+
+
+MASKED = RestartState(is_masked=True)
+CHECKS = {
+    "healthy": ({}, False, []),
+    "stopped": ({**STOPPED, "view": silent()}, False, []),
+    "unhealthy": ({"view": hanging()}, False, ["unhealthy"]),
+    "unhealthy, expired": ({"view": hanging()}, True, []),
+    "masked": ({"next_start": MASKED}, True, ["would-not-start"] * 3),
+    "other cluster": (
+        {"ca_files": {paths.CLIENT_CA: pem("other").decode()}},
+        False,
+        ["pki-of-other-cluster"] * 3,
+    ),
+}
+
+
+def refusals(task: Rotation, facts: Any) -> list[str]:
+    try:
+        task.check(facts)
+    except Refused as refused:
+        return [reason.kind for reason in refused.reasons or [refused]]
+    return []
+
+
+@pytest.mark.parametrize(("known", "ended", "kinds"), CHECKS.values(), ids=CHECKS)
+def test_rotation_needs_a_healthy_stopped_or_expired_cluster(
+    known: dict[str, Any], ended: bool, kinds: list[str]
+) -> None:
+    facts = three(lambda name: serving(name, **known))
+    task = rotation("leaves", OLD, [*facts.values()], ended=ended)
+    assert refusals(task, facts) == kinds
+
+
+def test_rotation_is_refused_if_the_ports_cannot_be_tested() -> None:
+    task = rotation("", OLD, [])
+    task.run._fleet = Answering(dict.fromkeys(NAMES, NoForwarding("refused")))
+    assert refusals(task, three(serving)) == ["no-forwarding"] * 3
+
+
+def test_dry_run_refuses_to_restart_one_of_two_members() -> None:
+    task = rotation("", OLD, [])
+    task.run.config = config(members=NAMES[:2])
+    task.run.dry_run = True
+    assert refusals(task, two_members(serving)) == ["would-lose-quorum"]
+
+
+@pytest.mark.parametrize(
+    ("stage", "expired", "asks"),
+    [("", False, True), ("trust", False, False), ("trust", True, True)],
+)
+def test_only_a_resumed_rotation_starts_without_confirmation(
+    stage: RolloverStage, expired: bool, asks: bool
+) -> None:
+    task = rotation(stage, OLD, [])
+    task.expired = expired
+    task.run.confirm = Mock()
+    task.ask()
+    questions = [call.args[0] for call in task.run.confirm.call_args_list]
+    assert ["etcd-cluster" in question for question in questions] == [True] * asks
+
+
 class Hosts:
-    """Three fake members.
+    """A fake cluster with the members ``names``.
 
     ``push`` copies the files from pki.dir to them, and a restart makes etcd load them.
     """
 
-    def __init__(self, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.run = run
-        self.log: list[str] = []
-        self.files = {name: self.current(name) for name in NAMES}
+    def __init__(
+        self, directory: Path, monkeypatch: pytest.MonkeyPatch, names: tuple[str, ...]
+    ) -> None:
+        self.run = run = Run(directory / "config.yaml", yes=True)
+        run.config = config(members=names)
+        run.keystore = Keystore(directory, run.config.pki)
+        make_ca(run.keystore, datetime.now(UTC))
+        make_leaves(run.keystore, run.config.members, datetime.now(UTC))
+        self.log: list[object] = []
+        self.stopped: set[str] = set()
+        self.files = {name: self.current(name) for name in names}
         self.loaded = dict(self.files)
-        run._fleet = cast(
-            Any, SimpleNamespace(all=self.facts, try_all=lambda work: HostResults({}))
-        )
-        monkeypatch.setattr(
-            host_changes, "push", lambda run, changes: self.push(*changes)
-        )
-        monkeypatch.setattr(
-            rotate_ca,
-            "send_certificates",
-            lambda run, facts, changes: (self.push(*changes), self.log.append("test")),
-        )
-        monkeypatch.setattr(
-            rotate_ca,
-            "start_members",
-            lambda run, start, with_data: self.restart(*start),
-        )
-        monkeypatch.setattr(
-            rolling_restart,
-            "one_by_one",
-            lambda run, names: (
-                (name, ()) for name in sorted(names, key="etcd01".__eq__)
-            ),
-        )
-        monkeypatch.setattr(
-            rolling_restart,
-            "restart_member",
-            lambda run, name, rest, prepare, way_back: (prepare(), self.restart(name)),
-        )
-        monkeypatch.setattr(rotate_ca.health_gate, "wait_healthy", lambda run: {})
-        monkeypatch.setattr(
-            rotate_ca.compare_data, "require_same_data", lambda run, views: None
-        )
-        monkeypatch.setattr(
-            rotate_ca.tls_checks,
-            "wait_until_correct",
-            lambda run, find_errors: self.log.append("test"),
-        )
+        run._fleet = FakeFleet()
+        run._fleet.all = lambda work: {read_facts: self.facts}[work]()
+        run._fleet.try_all = lambda work: HostResults({})
+        run.confirm = lambda what, **options: self.log.append("confirm")
+        run.announce = lambda *effects: self.log.extend(effects)
+        for module, name, fake in (
+            (rotate_ca, "inspect_cluster", self.facts),
+            (rotate_ca, "running_canary", self.canary),
+            (rotate_ca, "send_certificates", self.send_certificates),
+            (rotate_ca, "start_members", self.start),
+            (rotate_ca, "restart_all", self.restart_all),
+            (host_changes, "push", self.push),
+            (health_gate, "wait_healthy", lambda: "healthy"),
+            (compare_data, "require_same_data", self.log.append),
+            (tls_checks, "wait_for_certificates", lambda: self.log.append("test")),
+            (tls_checks, "wait_until_correct", lambda errors: [*errors("host")]),
+            (tls_checks, "new_ca_errors", partial(self.test_cas, "accept")),
+            (tls_checks, "old_ca_errors", partial(self.test_cas, "reject")),
+        ):
+            monkeypatch.setattr(module, name, given_run(run, fake))
 
     def current(self, name: str) -> MemberPki:
         return self.run.keystore.member_files(
             self.run.config.member(name), datetime.now(UTC)
         )
 
-    def facts(self, work: Any, names: Any = None) -> dict[str, HostFacts]:
-        return {
-            name: host(self.files[name], self.loaded[name], view=view(name))
-            for name in NAMES
-        }
+    def facts(self) -> HostResults[HostFacts]:
+        members = tuple(map(member, self.files))
+        return HostResults(
+            {
+                name: host(
+                    self.files[name],
+                    self.loaded[name],
+                    view=view(name, members=members),
+                    **(STOPPED if name in self.stopped else {}),
+                )
+                for name in self.files
+            }
+        )
 
-    def push(self, *names: str) -> None:
-        self.files |= {name: self.current(name) for name in names}
-        self.log.append(f"push {' '.join(names)}")
+    def canary(self) -> nullcontext[None]:
+        self.log.append("canary")
+        return nullcontext()
 
-    def restart(self, *names: str) -> None:
-        self.loaded |= {name: self.files[name] for name in names}
-        self.log.append(f"restart {' '.join(names)}")
+    def push(self, changes: Changes) -> None:
+        for change in itertools.chain(*changes.values()):
+            assert change.resource.path != paths.CONF, "only certificates are rotated"
+        self.files |= {name: self.current(name) for name in changes if changes[name]}
+
+    def send_certificates(self, facts: Facts, changes: Changes) -> None:
+        self.push(changes)
+        self.log.append(f"certificates {' '.join(facts)}")
+
+    def start(self, verbs: dict[str, str], with_data: dict[str, str]) -> None:
+        self.loaded |= {name: self.files[name] for name in with_data}
+        self.stopped -= verbs.keys()
+        self.log.append(verbs)
+
+    def restart_all(self, reasons: dict[str, str], changes: Changes) -> None:
+        for name in reasons:
+            assert reasons[name] in {"both CAs", "only the new CAs"}
+            self.push({name: changes[name]})
+            self.loaded[name] = self.files[name]
+            self.log.append(f"restart {name}")
+
+    def test_cas(self, outcome: str, host: str, cas: dict[str, CA]) -> list[str]:
+        assert host == "host" and cas.keys() == {"ca", "peer-ca"}
+        is_new = cas["ca"].bundle[0].subject.rfc4514_string() != "CN=etcd client CA"
+        self.log.append(f"{outcome} {'new' if is_new else 'old'} CAs")
+        return []
 
 
 @pytest.fixture
 def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hosts:
-    """The members of a cluster whose CAs and certificates are in pki.dir."""
-    run = Run(tmp_path / "config.yaml", yes=True, command="inv rotate-ca")
-    run.config = config()
-    run.keystore = Keystore(tmp_path, run.config.pki)
-    make_ca(run.keystore, datetime.now(UTC))
-    make_leaves(run.keystore, run.config.members, datetime.now(UTC))
-    return Hosts(run, monkeypatch)
+    return Hosts(tmp_path, monkeypatch, NAMES)
 
 
-RESTARTS = [
-    f"{what} {name}"
-    for name in ("etcd02", "etcd03", "etcd01")
-    for what in ("push", "restart")
-]
+@pytest.fixture
+def single(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hosts:
+    """A one-member cluster, which is faster."""
+    return Hosts(tmp_path, monkeypatch, NAMES[:1])
 
 
-def test_rotation_runs_all_three_stages_in_order(hosts: Hosts, tmp_path: Path) -> None:
+def test_rotation_runs_all_three_stages_in_order(
+    single: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (rotate_ca, steps):
+        clock = SimpleNamespace(monotonic=partial(next, itertools.count(100, 1.23)))
+        monkeypatch.setattr(module, "time", clock)
     old = (tmp_path / "ca.pem").read_bytes()
-    rotation = Rotation(hosts.run)
-    run_steps(rotation.steps(hosts.facts(None)))
-    assert [step["stage"] for step in rotation.done] == ["trust", "leaves", "retire"]
-    all_ = " ".join(NAMES)
-    assert hosts.log == [
-        *RESTARTS,
-        "test",
-        f"push {all_}",
-        "test",
-        *RESTARTS,
-        "test",
-        "test",
+    single.run.emit = Mock()
+    rotate_ca.rotate_ca(single.run)
+    assert single.log == [
+        *(ClientImpact.NEW_CA, ClientImpact.RESTARTS, "confirm"),
+        *("canary", "restart etcd01", "accept new CAs"),
+        *("confirm", ClientImpact.NEW_CA_SIGNS),
+        *("canary", "certificates etcd01"),
+        *("confirm", ClientImpact.OLD_CA_ENDS),
+        *("canary", "restart etcd01", "test", "reject old CAs", "healthy"),
     ]
-    assert (rotation.retired / "ca.pem").read_bytes() == old
+    document = single.run.emit.call_args.args[0]
+    assert document["stages"] == [
+        {"stage": stage, "seconds": 1.2, "canary": None} for stage in STAGES
+    ]
+    assert document["seconds"] == 1.2
+    assert Path(document["retired"], "ca.pem").read_bytes() == old
     assert (tmp_path / "ca.pem").read_bytes().count(b"BEGIN") == 1
     assert old not in (tmp_path / "ca.pem").read_bytes()
-    assert hosts.loaded == {name: hosts.current(name) for name in NAMES}
+    assert single.loaded == {"etcd01": single.current("etcd01")}
+
+
+def test_resumed_stage_restarts_only_pending_members(hosts: Hosts) -> None:
+    rotation = Rotation(hosts.run)
+    rotation.files.add_new_cas(hosts.run.now())
+    hosts.files["etcd02"] = hosts.loaded["etcd02"] = hosts.current("etcd02")
+    first, second, *_ = rotation.steps(hosts.facts())
+    assert [line.split()[0] for line in first.lines[1:]] == ["etcd03", "etcd01"]
+    assert [line.split()[0] for line in second.lines[1:]] == [
+        *("here", "etcd02", "etcd03", "etcd01")
+    ]
+    hosts.stopped = {"etcd03"}
+    first.do()
+    assert hosts.log == [
+        *("canary", {"etcd03": "start"}, "restart etcd01", "accept new CAs")
+    ]
+
+
+def test_stopped_cluster_is_started_without_a_canary(single: Hosts) -> None:
+    single.stopped = {"etcd01"}
+    Rotation(single.run).steps(single.facts())[0].do()
+    assert single.log == [{"etcd01": "start"}, "accept new CAs"]
+
+
+def test_stage_fails_if_a_member_did_not_load_the_cas(
+    single: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rotate_ca, "restart_all", Mock())
+    with pytest.raises(HostError):
+        Rotation(single.run).steps(single.facts())[0].do()
+
+
+COMPANY = CA.create("company", "ecdsa-p256", YEAR, NOW)
 
 
 def test_with_expired_cas_all_members_restart_together(hosts: Hosts) -> None:
-    rotation = Rotation(hosts.run, expired=True)
-    run_steps(rotation.steps(hosts.facts(None)))
-    all_ = " ".join(NAMES)
-    assert hosts.log[:3] == [f"push {all_}", f"restart {all_}", "test"]
+    rotation = Rotation(hosts.run, COMPANY, expired=True)
+    run_steps(rotation.steps(hosts.facts()))
+    assert hosts.log == [
+        *(dict.fromkeys(NAMES, "restart"), "test", "canary"),
+        *(f"restart {name}" for name in NAMES),
+        *("test", "reject old CAs", "healthy"),
+    ]
     assert [step["stage"] for step in rotation.done] == ["retire"]
     assert hosts.loaded == {name: hosts.current(name) for name in NAMES}
+    assert hosts.run.keystore.load_ca("ca") == COMPANY
+
+
+SEND_CAS = f"etcd01  {paths.CLIENT_CA}, {paths.PEER_CA}"
+LEAVES = f"{paths.SERVER}, {paths.PEER}, {paths.CLIENT}"
+RESTART = "; systemctl restart etcd"
+LAST_LINES = [SEND_CAS + RESTART, "here  set the old CAs aside in pki"]
+
+
+@pytest.mark.parametrize(
+    ("external", "line"),
+    [
+        (None, "create pki/next/ca.pem, and add it to ca.pem alongside the old CA"),
+        (COMPANY, "copy your CA to pki/next, and add it to ca.pem"),
+    ],
+    ids=["generated", "external"],
+)
+def test_plan_lists_every_file_that_is_replaced(external: CA | None, line: str) -> None:
+    task = rotation("", OLD, [])
+    task.external = external
+    facts = HostResults({"etcd01": serving()})
+    changes = [text for text in plan_lines(task.steps(facts)) if "  " in text]
+    assert changes == [
+        "here  create pki/next/peer-ca.pem, and add it to peer-ca.pem alongside the"
+        " old CA",
+        f"here  {line}",
+        SEND_CAS + RESTART,
+        "here  issue all certificates in pki with the new CAs",
+        f"etcd01  {LEAVES}",
+        "here  remove the old CA from pki/peer-ca.pem",
+        "here  remove the old CA from pki/ca.pem",
+        *LAST_LINES,
+    ]
+    task.expired = True
+    changes = [text for text in plan_lines(task.steps(facts)) if "  " in text]
+    assert changes == [
+        "here  replace the CAs and all certificates in pki",
+        f"{SEND_CAS}, {LEAVES}{RESTART}",
+        *LAST_LINES,
+    ]
+
+
+def test_declined_stage_changes_nothing(single: Hosts) -> None:
+    rotation, keystore = Rotation(single.run), single.run.keystore
+    rotation.files.add_new_cas(single.run.now())
+    single.run.confirm = Mock(side_effect=Refused("declined", kind="not-confirmed"))
+    with pytest.raises(Refused):
+        rotation._run_stage("leaves")
+    assert rotation.files.stage == "trust"
+    (question,), options = single.run.confirm.call_args
+    assert str(keystore.certificate("ca")) in question
+    assert rotate_ca.RENEW_HINT in question
+    assert "1 of 3" in options["otherwise"]
+
+
+def test_certificates_from_another_copy_are_recorded_before_they_are_replaced(
+    single: Hosts,
+) -> None:
+    """They could otherwise not be revoked while the old CAs are still trusted."""
+    other = COMPANY.issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
+    facts = serving(certificates={paths.CLIENT: other.certificate_pem.decode()})
+    single.facts = lambda: HostResults({"etcd01": facts})
+    Rotation(single.run)._refresh_changes()
+    (serial,) = revocation.serials_of(other.certificate_pem)
+    assert serial in revocation.in_use(single.run.keystore.directory)
+
+
+@pytest.mark.parametrize(("stage", "warns"), [("", True), ("trust", False)])
+def test_replacing_a_user_supplied_ca_warns_at_the_start(
+    stage: RolloverStage, warns: bool
+) -> None:
+    task = rotation(stage, OLD, [])
+    task.run.keystore.cas, task.run.ui = lambda: [CaFiles("ca", COMPANY)], Mock()
+    task.check(three(serving))
+    assert task.run.ui.warn.called is warns
+
+
+def test_external_ca_is_read_from_the_given_files(
+    single: Hosts, tmp_path: Path
+) -> None:
+    certificate, key = tmp_path / "company.crt", tmp_path / "company.key"
+    certificate.write_bytes(COMPANY.certificate_pem)
+    key.write_bytes(COMPANY.key_pem)
+    rotate_ca.rotate_ca(single.run, str(certificate), str(key))
+    assert single.run.keystore.load_ca("ca") == COMPANY
+
+
+def test_external_ca_must_be_new_and_match_a_rotation_in_progress(
+    single: Hosts,
+) -> None:
+    run, facts = single.run, single.facts()
+    own = run.keystore.load_ca("peer-ca")
+    assert refusals(Rotation(run, own), facts) == ["ca-is-not-new"]
+    Rotation(run).files.add_new_cas(run.now(), COMPANY)
+    assert refusals(Rotation(run, COMPANY), facts) == []
+    assert refusals(Rotation(run, own), facts) == ["rotation-under-way"]
+
+
+def test_rotation_asks_before_it_drops_a_manually_added_ca(
+    single: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    edited = SimpleNamespace(path=paths.CLIENT_CA, locks_out=True)
+    find = given_run(single.run, lambda facts: [edited for _ in facts])
+    monkeypatch.setattr(host_changes, "find_unmanaged_files", find)
+    monkeypatch.setattr(host_changes, "warn_of_drift", Mock())
+    single.run.dry_run, single.run.emit = True, Mock()
+    rotate_ca.rotate_ca(single.run)
+    assert single.run.emit.call_args.args[0].keys() == {"stage", "plan"}
+    host_changes.warn_of_drift.assert_called_once_with(single.run, {}, [edited])
+    assert single.log == ["confirm", ClientImpact.NEW_CA, ClientImpact.RESTARTS]

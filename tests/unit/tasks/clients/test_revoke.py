@@ -1,23 +1,27 @@
-"""The plan of client.revoke: which members restart, and when it is refused."""
+"""client.revoke: what is revoked, which members restart, and when it is refused."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import Refused, UsageError
+from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.cluster import tls_checks
+from etcdops.remote.cluster import handshake, tls_checks
 from etcdops.remote.hosts import backup_units, revision_times
 from etcdops.remote.hosts.resources import Change, DaemonReload, File, Resource
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.client_impact import ClientImpact, Revoked
+from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import certificate, revoke, users_and_roles
@@ -25,7 +29,8 @@ from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import Access
 from etcdops.tasks.deploy import deploy
 from etcdops.tasks.deploy.deploy import DeployPlan
-from tests.unit.build import NAMES, config, fresh
+from tests.unit.build import NAMES, config, fresh, serving, three
+from tests.unit.fakes import given_run, two_members
 from tests.unit.keystore import make_ca
 
 NOW = datetime.now(UTC)
@@ -183,3 +188,235 @@ def test_missing_revision_time_units_do_not_block_a_revocation(
             using=NAMES,
             missing=[*times, File("/etc/etcd/etcd.conf", b"")],
         )
+
+
+BOTH_CRLS = {"ETCD_CLIENT_CRL_FILE": "x", "ETCD_PEER_CRL_FILE": "x"}
+CLIENT_CRL = {"ETCD_CLIENT_CRL_FILE": "x"}
+
+
+class Cluster:
+    """A fake cluster in which shop has a user, a role and the serial numbers 1 and 2.
+
+    Attributes:
+        accepted: The directories whose client certificates the members accept.
+        log: The questions and changes, in order.
+    """
+
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.pki, self.shop = directory, directory / "clients/shop"
+        self.run = run = Run(directory / "config.yaml", yes=True)
+        run.config = config()
+        run.keystore = Keystore(directory, run.config.pki)
+        make_ca(run.keystore, NOW)
+        revocation.record_serials(self.shop, [1, 2])
+        (self.shop / "application.json").write_text(SHOP.model_dump_json())
+        (self.shop / "client-key.pem").touch()
+        self.facts = three(lambda name: serving(name, conf=BOTH_CRLS))
+        self.plan = DeployPlan(self.facts, "", [], {}, {}, {}, {})
+        self.access = Access(users={"shop": [], "web": []}, roles={"shop": []})
+        self.accepted = {directory}
+        self.no_forwarding: list[Refused] = []
+        self.log: list[object] = []
+        self.effects: list[object] = []
+        run.confirm = lambda question: self.log.append("confirm")
+        run.announce = lambda *effects: self.effects.extend(effects)
+        for module, name, fake in (
+            (users_and_roles, "read", self.read_access),
+            (users_and_roles, "change", self.change_access),
+            (deploy, "inspect_and_check", lambda: self.facts),
+            (deploy, "plan_deploy", lambda facts: replace(self.plan, facts=facts)),
+            (deploy, "deploy", self.deploy),
+            (tls_checks, "hosts_without_forwarding", lambda: self.no_forwarding),
+            (tls_checks, "wait_until_correct", self.check_members),
+        ):
+            monkeypatch.setattr(module, name, given_run(run, fake))
+        monkeypatch.setattr(handshake, "check_access", self.check_access)
+
+    def read_access(self, names: Sequence[str]) -> tuple[str, Access]:
+        users = {name: [] for name in names if name in self.access.users}
+        return "etcd02", replace(self.access, users=users)
+
+    def change_access(self, member: str, commands: Sequence[Any], _: str) -> None:
+        self.log += [" ".join([member, *command]) for command in commands]
+
+    def deploy(self) -> None:
+        self.log.append(revocation.read(self.pki))
+
+    def check_members(self, find_errors: Any) -> None:
+        member = self.run.config.members[0]
+        if errors := [*find_errors(SimpleNamespace(name=member.name, member=member))]:
+            raise Unhealthy(str(errors))
+
+    def check_access(self, host: Any, at: object, pair: Path) -> SimpleNamespace:
+        assert (at, pair.name) == (host.member.client_endpoint, "client")
+        return SimpleNamespace(refusal="" if pair.parent in self.accepted else "no")
+
+    def refusals(self) -> list[str]:
+        """Try to revoke shop, and return the refusal kinds."""
+        with pytest.raises(Refused) as caught:
+            revoke.revoke(self.run, "shop")
+        assert not self.log
+        return [reason.kind for reason in caught.value.reasons or [caught.value]]
+
+
+@pytest.fixture
+def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    return Cluster(tmp_path, monkeypatch)
+
+
+def test_revoke_deletes_the_user_sends_the_crl_and_sets_the_files_aside(
+    fake: Cluster,
+) -> None:
+    revoke.revoke(fake.run, "shop")
+    assert fake.log == [
+        "confirm",
+        "etcd02 user delete shop",
+        "etcd02 role delete shop",
+        {1, 2},
+    ]
+    assert fake.effects == [Revoked("shop", "/shop/")]
+    assert not fake.shop.exists()
+    assert any(fake.pki.glob("revoked/shop-*/client-key.pem"))
+
+
+def test_revoke_covers_other_copies_but_spares_certificates_in_use(
+    fake: Cluster,
+) -> None:
+    fake.access = Access()
+    fake.run.sync.issued = {1: "shop", 3: "shop", 4: "shop-eu", 5: "shop"}
+    revocation.record_serials(fake.pki / "members/etcd01", [2, 5])
+    revoke.revoke(fake.run, "shop")
+    assert fake.log == ["confirm", {1, 3}]
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_peer_port_needs_the_crl_only_if_it_trusts_the_client_ca(
+    fake: Cluster, is_shared: bool
+) -> None:
+    fake.facts = three(fake.facts.get, serving("etcd02", conf=CLIENT_CRL))
+    for path in fake.pki.glob("peer-ca*") if is_shared else ():
+        path.unlink()
+    revoke.revoke(fake.run, "shop")
+    assert (ClientImpact.RESTARTS in fake.effects) is is_shared
+    crl = (fake.pki / "revoked.crl").read_bytes()
+    assert revocation.is_for_members(crl) is is_shared
+
+
+@pytest.mark.parametrize(
+    ("accepted", "has_key", "is_done"),
+    [
+        ([".", "clients/shop"], True, False),
+        ([".", "clients/shop"], False, True),
+        ([], True, False),
+        ([], False, False),
+    ],
+    ids=["still accepted", "cannot be tested", "all rejected", "operator rejected"],
+)
+def test_files_stay_until_the_revocation_is_verified(
+    fake: Cluster, accepted: list[str], has_key: bool, is_done: bool
+) -> None:
+    fake.accepted = {fake.pki / name for name in accepted}
+    if not has_key:
+        (fake.shop / "client-key.pem").unlink()
+    with nullcontext() if is_done else pytest.raises(Unhealthy):
+        revoke.revoke(fake.run, "shop")
+    assert fake.shop.exists() is not is_done
+
+
+@pytest.mark.parametrize(
+    ("plan", "kind"),
+    [
+        ({"restart": {"etcd01": "quota"}}, "other-changes"),
+        ({"certificates": ["renew client.pem"]}, "other-changes"),
+        ({"start": {"etcd01": "start"}}, "member-down"),
+    ],
+)
+def test_partly_listed_application_does_not_count_as_resumed(
+    fake: Cluster, plan: dict[str, Any], kind: str
+) -> None:
+    revocation.add(fake.pki, {1}, NOW, for_members=False)
+    fake.plan = replace(fake.plan, **plan)
+    assert fake.refusals() == [kind]
+
+
+def test_resumed_revoke_keeps_the_restarts_of_the_interrupted_deploy(
+    fake: Cluster,
+) -> None:
+    revocation.add(fake.pki, {1, 2}, NOW, for_members=False)
+    fake.facts = three(fake.facts.get, serving("etcd03"))
+    fake.plan = replace(fake.plan, restart={"etcd02": "client-crl-file"})
+    fake.run.record_plan, fake.run.confirm = Mock(), Mock()
+    revoke.revoke(fake.run, "shop")
+    assert fake.run.record_plan.call_args.args[0][-3:] == [
+        "etcd02  systemctl restart etcd  (client-crl-file)",
+        "etcd03  systemctl restart etcd  (revocation list)",
+        "here  move pki/clients/shop to pki/revoked",
+    ]
+    (question,) = fake.run.confirm.call_args.args
+    assert "shop" in question and "etcd02, etcd03" in question
+
+
+@pytest.mark.parametrize(
+    ("issued", "conf", "notes"),
+    [({}, BOTH_CRLS, ["inv restart"]), (None, {}, ["inv rotate-ca"])],
+)
+def test_result_names_the_access_that_may_remain(
+    fake: Cluster, issued: dict | None, conf: dict[str, str], notes: list[str]
+) -> None:
+    fake.run.sync.issued, fake.run.ui = issued, Mock()
+    fake.facts = three(lambda name: serving(name, conf=conf))
+    revoke.revoke(fake.run, "shop")
+    result, *others = (call.args[0] for call in fake.run.ui.result.call_args_list)
+    assert ", ".join(NAMES) in result
+    assert [text.split("`")[-2] for text in others] == notes
+
+
+def test_revoke_is_refused_with_a_custom_crl(fake: Cluster) -> None:
+    fake.run.config = config(settings={"client-crl-file": "/my.crl"})
+    assert fake.refusals() == ["own-revocation-list"]
+
+
+def test_revoke_is_refused_if_the_ports_cannot_be_tested(fake: Cluster) -> None:
+    fake.no_forwarding = [Refused("untestable", kind="no-forwarding")]
+    assert fake.refusals() == ["no-forwarding"]
+
+
+def test_revoke_is_refused_only_if_the_deploy_cannot_make_a_restart_safe(
+    fake: Cluster,
+) -> None:
+    fake.facts = three(serving, serving(next_start=RestartState(is_masked=True)))
+    assert fake.refusals() == ["would-not-start"]
+    repairable = RestartState(kind="own", missing=("/etc/etcd/etcd.conf",))
+    fake.facts = three(serving, serving(next_start=repairable))
+    revoke.revoke(fake.run, "shop")
+
+
+def test_dry_run_refuses_to_restart_one_of_two_members(fake: Cluster) -> None:
+    fake.run.config = config(members=NAMES[:2])
+    fake.run.dry_run = True
+    fake.facts = two_members(serving)
+    assert fake.refusals() == ["would-lose-quorum"]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_reachable", "error"),
+    [
+        ("web", True, "etcd has a user web"),
+        ("web", False, "no application named"),
+        ("typo", True, "no application named"),
+    ],
+)
+def test_name_without_files_is_not_revoked(
+    fake: Cluster,
+    monkeypatch: pytest.MonkeyPatch,
+    name: str,
+    is_reachable: bool,
+    error: str,
+) -> None:
+    if not is_reachable:
+        failures = [HostError("down"), HostsFailed([])]
+        monkeypatch.setattr(users_and_roles, "read", Mock(side_effect=failures))
+    for _ in range(2):
+        with pytest.raises(UsageError, match=error):
+            revoke.revoke(fake.run, name)
+    assert not fake.log
