@@ -165,7 +165,7 @@ def serials_in(directory: Path) -> frozenset[int]:
 
 
 def _read_serials(path: Path) -> set[int]:
-    recorded = path.read_text(encoding="ascii").split() if path.exists() else []
+    recorded = path.read_bytes().split() if path.exists() else []
     return {int(serial, 16) for serial in recorded}
 
 
