@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -15,6 +17,7 @@ from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.kubernetes import restore_order
 from etcdops.formats.kubernetes.object_selector import parse_selector
+from etcdops.formats.kubernetes.restore_order import ObjectGraph
 from etcdops.output.markup import plain
 from etcdops.output.text import error_lines
 from etcdops.recovery.execution import executor
@@ -428,3 +431,279 @@ def test_non_kubernetes_keys_are_not_treated_as_objects(cluster: Cluster) -> Non
     assert objects_among(cluster, [entry])
     cluster.keys = {}
     assert not objects_among(cluster, [entry])
+
+
+def encrypted(path: str) -> KeyValue:
+    return KeyValue(f"/registry/{path}".encode(), b"k8s:enc:", 0)
+
+
+def names(objects: Any) -> str:
+    return " ".join(one.ref.name for one in objects)
+
+
+CRD = made_up("apiextensions.k8s.io/customresourcedefinitions/dbs.x.io")
+NAMESPACE = made_up("namespaces/a")
+# Each case has the wanted objects, the current ones, and the groups of each stage.
+ORDERS = {
+    "priorities": (
+        [
+            NAMESPACE,
+            made_up("services/endpoints/a/noise"),
+            encrypted("secrets/a/secret"),
+            encrypted("x.io/dbs/a/opaque"),
+            made_up("configmaps/a/plain"),
+            CRD,
+        ],
+        [],
+        [["dbs.x.io"], ["plain"], ["opaque"], ["secret", "noise"], ["a"]],
+    ),
+    "existing namespace first": (
+        [made_up("configmaps/a/plain"), NAMESPACE, CRD],
+        [NAMESPACE],
+        [["dbs.x.io", "a"], ["plain"]],
+    ),
+    "owners last, with their urgent dependents first": (
+        [
+            made_up("deployments/a/web"),
+            made_up("a.io/as/a/custom"),
+            made_up("services/specs/a/service"),
+            made_up("configmaps/a/plain"),
+            made_up("pods/a/pod", "web"),
+            made_up("roles/a/role", "web"),
+            made_up("secrets/a/secret", "web"),
+            made_up("persistentvolumeclaims/a/claim", "web"),
+        ],
+        [],
+        [["plain", "service", "custom", "web claim secret role pod"]],
+    ),
+    "shared dependent with its last owner": (
+        [made_up("as/a/one"), made_up("bs/a/two"), made_up("cs/a/both", "one", "two")],
+        [],
+        [["one", "two both"]],
+    ),
+    "inferred owner in an existing namespace": (
+        [NAMESPACE, made_up("x.io/dbs/a/db"), encrypted("secrets/a/db-key")],
+        [NAMESPACE],
+        [["a"], ["db db-key"]],
+    ),
+    "inferred owner in a missing namespace": (
+        [NAMESPACE, made_up("x.io/dbs/a/db"), encrypted("secrets/a/db-key")],
+        [],
+        [["db"], ["db-key"], ["a"]],
+    ),
+}
+
+
+@pytest.mark.parametrize(("wanted", "current", "stages"), ORDERS.values(), ids=ORDERS)
+def test_objects_are_written_in_dependency_order(
+    wanted: list[KeyValue], current: list[KeyValue], stages: list[list[str]]
+) -> None:
+    old = registry.relations(wanted)
+    present = registry.relations(current).objects
+    planned = restore_order.stages(old, old.objects.values(), present)
+    assert [[*map(names, stage)] for stage in planned] == stages
+
+
+@pytest.mark.parametrize(
+    ("owner", "is_requested", "is_skipped"),
+    [("Job", True, False), ("Job", False, True), ("ReplicaSet", True, True)],
+)
+def test_requested_pod_is_restored_unless_its_owner_would_delete_it(
+    owner: str, is_requested: bool, is_skipped: bool
+) -> None:
+    pod, parent = made_up("pods/a/pod", "up"), made_up("owners/a/up")
+    parent = parent._replace(value=parent.value.replace(b"Owner", owner.encode()))
+    old = registry.relations([pod, parent])
+    present = registry.relations([NAMESPACE, parent]).objects
+    key = pod.key if is_requested else b""
+    skipped = restore_order.left_out(old, [old.objects[pod.key]], present, key)
+    assert bool(skipped) == is_skipped
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_current_service_allocations_are_never_overwritten(exists: bool) -> None:
+    old = registry.relations([made_up("ranges/serviceips")]).objects
+    current = old if exists else {}
+    skipped = restore_order.left_out(ObjectGraph(old), old.values(), current)
+    assert bool(skipped) == exists
+
+
+@pytest.mark.parametrize("has_definition", [False, True])
+def test_custom_object_needs_its_definition_if_it_had_one(has_definition: bool) -> None:
+    db = made_up("x.io/dbs/a/db")
+    old = registry.relations([db, *[CRD] * has_definition])
+    present = registry.relations([NAMESPACE]).objects
+    skipped = restore_order.left_out(old, [old.objects[db.key]], present)
+    assert bool(skipped) == has_definition
+
+
+def test_inferred_owner_has_the_longest_matching_name_and_no_owner() -> None:
+    secret = encrypted("secrets/a/db-main-key")
+    best = made_up("x.io/dbs/a/db-main", uid="best")
+    others = [made_up("x.io/dbs/a/db"), made_up("x.io/sets/a/db-main", "best")]
+    old = registry.relations([secret, *others, best])
+    lineage = old.lineage(old.objects[secret.key])
+    assert [one.key for one in lineage] == [secret.key, best.key]
+    assert old.inferred_owners(lineage[0]) == lineage[1:]
+
+
+def test_lineage_follows_the_first_owner_and_stops_at_a_cycle() -> None:
+    chain = [("one", "two"), ("two", "three"), ("three", "two")]
+    old = registry.relations(made_up(f"as/a/{name}", owner) for name, owner in chain)
+    first, second, _ = old.objects.values()
+    assert names(old.lineage(first)) == "one two three"
+    assert names(old.family(second)) == "two one three"
+
+
+def test_opaque_owner_may_be_cluster_scoped() -> None:
+    owner, dependent = encrypted("x.io/anies/db"), made_up("pods/a/pod", "db")
+    other_kind = encrypted("secrets/a/db")
+    old = registry.relations([other_kind, owner, dependent])
+    assert old.owners(old.objects[dependent.key]) == [old.objects[owner.key]]
+
+
+@pytest.mark.parametrize(
+    ("entries", "expected"),
+    [
+        ([made_up("pods/a/pod", "web")], True),
+        ([made_up("pods/a/pod", "web"), made_up("jobs/a/web")], False),
+        ([encrypted("secrets/a/key")], True),
+        ([encrypted("secrets/a/key"), NAMESPACE], False),
+        ([encrypted("x.io/dbs/global")], False),
+    ],
+)
+def test_owners_may_be_outside_of_the_prefix(
+    entries: list[KeyValue], expected: bool
+) -> None:
+    old = registry.relations(entries)
+    assert old.may_have_unread_owners(old.objects[entries[0].key]) == expected
+
+
+def test_family_may_own_other_opaque_objects_in_its_namespace() -> None:
+    family = [encrypted("x.io/dbs/a/db"), made_up("x.io/dbs/global")]
+    others = ["secrets/a/key", "secrets/b/elsewhere", "x.io/dbs/unscoped"]
+    old = registry.relations(
+        [*family, *map(encrypted, others), made_up("configmaps/a/plain")]
+    )
+    assert names(old.opaque_in_same_namespaces(old.in_keys(family))) == "key"
+
+
+def test_skipped_root_and_namespace_have_their_refusal_kinds() -> None:
+    old = registry.relations([made_up("configmaps/a/map")])
+    (root,) = old.objects.values()
+    skipped = WritePlan([], {}, {}, {root: "why"}, {}, {}, False)
+    taken = replace(skipped, taken=skipped.left_out)
+    for check, first, plan, kind in (
+        (write_objects.refuse_if_root_omitted, root, skipped, "owner-is-deleted"),
+        (write_objects.refuse_if_root_omitted, root, taken, "service-address-taken"),
+        (write_objects.refuse_without_namespace, old, skipped, "owner-is-deleted"),
+    ):
+        with pytest.raises(Refused) as caught:
+            check(first, plan)
+        assert caught.value.kind == kind
+
+
+@pytest.mark.parametrize(
+    ("change", "kind"),
+    [("nothing", ""), ("namespace", "objects-have-changed"), ("pod", "summary")],
+)
+def test_plan_is_checked_again_after_the_prompt(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, change: str, kind: str
+) -> None:
+    old, blog = made_up("deployments/blog/x"), made_up("namespaces/blog")
+    new = made_up("deployments/blog/x", uid="new")._replace(changed=700)
+    cluster.keys = {blog.key: blog, new.key: new}
+    changed = {
+        "nothing": blog,
+        "namespace": made_up("namespaces/blog", dying=True),
+        "pod": made_up("pods/blog/a", "new"),
+    }[change]
+    monkeypatch.setattr(
+        Run, "confirm", lambda run, what: cluster.keys.update({changed.key: changed})
+    )
+    cluster.run.yes = False
+    restorer = restorer_of(cluster, old)
+    plan = restorer.plan([old._replace(changed=700)])
+    with pytest.raises(Refused) if kind else nullcontext() as caught:
+        restorer.carry_out(plan, [])
+    assert cluster.written == ([] if kind else [old.key])
+    assert not kind or caught.value.kind == kind
+
+
+def test_plan_has_plain_keys_first_and_omits_conflicting_objects(
+    cluster: Cluster,
+) -> None:
+    old, new = (
+        with_spec(f"minions/{name}", b"Node", (7, b"10.244.1.0/24")) for name in "ab"
+    )
+    other, config_map = KeyValue(b"/app", b"", 0), made_up("configmaps/a/map")
+    cluster.keys = {entry.key: entry for entry in (new, NAMESPACE)}
+    plan = cluster.plan(config_map, old, other)
+    assert plan.stages == [[[other]], [[config_map]]]
+    assert (names(plan.left_out), names(plan.taken)) == ("a", "a")
+    assert (plan.harmful, plan.has_hidden_addresses) == ({}, False)
+    assert [*plan.present] == [NAMESPACE.key]
+    assert cluster.plan(encrypted("services/specs/a/web")).has_hidden_addresses
+
+
+def test_plan_finds_owners_outside_of_the_prefix(cluster: Cluster) -> None:
+    """The owners' keys sort before and after the events, which are not read."""
+    owners = [made_up("cronjobs/a/early"), made_up("jobs/a/late")]
+    pod = made_up("pods/a/pod", "early", "late")
+    cluster.keys = {entry.key: entry for entry in (*owners, NAMESPACE)}
+    old = with_current_owners(cluster, registry.relations([pod]).objects)
+    assert names(old.objects.values()) == "early late pod"
+    assert not make_plan(cluster, old, [pod], b"").entries
+    plan = make_plan(cluster, old, [pod], pod.key)
+    assert (plan.entries, plan.needs) == ([pod], {pod.key: set()})
+
+
+def test_plan_includes_the_current_volume_of_a_claim(cluster: Cluster) -> None:
+    claim, bound = made_up("persistentvolumeclaims/a/data"), volume(b"Retain")
+    cluster.keys = {bound.key: bound}
+    plan = make_plan(cluster, registry.relations([claim, bound]), [claim], b"")
+    assert [*plan.present] == [bound.key]
+
+
+def restorer_of(cluster: Cluster, *old: KeyValue) -> write_objects.KeyRestorer:
+    graph = registry.relations(old)
+    hints = Mock(in_hex=False)
+    return write_objects.KeyRestorer(cluster.run, cluster, graph, "", hints, b"", "key")
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_conflicting_address_is_an_error_but_the_rest_is_written(
+    cluster: Cluster, dry_run: bool
+) -> None:
+    old, new = (
+        with_spec(f"minions/{name}", b"Node", (7, b"10.244.1.0/24")) for name in "ab"
+    )
+    cluster.keys = {new.key: new}
+    cluster.run.dry_run = dry_run
+    restorer = restorer_of(cluster, old)
+    with pytest.raises(OpsError) as caught:
+        restorer.carry_out(restorer.plan([old, KeyValue(b"/app", b"1", 0)]), ["/app"])
+    assert len(caught.value.reasons) == 1
+    assert cluster.written == ([] if dry_run else [b"/app"])
+
+
+def test_dependent_is_not_written_if_its_owner_changed(cluster: Cluster) -> None:
+    owner, secret = made_up("jobs/a/job"), made_up("secrets/a/key", "job")
+    cluster.keys = {NAMESPACE.key: NAMESPACE}
+    restorer = restorer_of(cluster, owner, secret)
+    plan = restorer.plan([owner, secret])
+    cluster.keys[owner.key] = made_up("jobs/a/job", uid="new")._replace(changed=901)
+    with pytest.raises(OpsError, match="0 keys written") as caught:
+        restorer.carry_out(plan, [])
+    assert not cluster.written
+    assert "not written: Secret a/key" in [one.message for one in caught.value.reasons]
+
+
+def test_terminating_object_is_an_error_unless_it_is_routine() -> None:
+    routine = [made_up("pods/a/pod", "set", dying=True), made_up("secrets/a/active")]
+    write_objects.require_none_terminating(
+        registry.relations(routine).objects.values(), "backup"
+    )
+    dying = registry.relations([made_up("secrets/a/key", dying=True)])
+    with pytest.raises(OpsError):
+        write_objects.require_none_terminating(dying.objects.values(), "backup")

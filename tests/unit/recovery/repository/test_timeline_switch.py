@@ -183,3 +183,12 @@ def test_the_second_run_of_a_restore_records_nothing_twice(desk):
     desk.begin("c2", "restore", NEW)
     desk.begin("c2", "restore")
     assert [one.parent for one in desk.catalog.listing.records] == [ID]
+
+
+def test_only_partial_files_of_the_sent_records_are_deleted(desk):
+    name = "prod-20261122T200000Z-c2.json"
+    others = [f"{name}.copy", f"other-{name}.1a2b.part"]
+    for file in (f"{name}.1a2b.part", *others):
+        (desk.directory / "timelines" / file).touch()
+    desk.begin("c2", "restore", NEW)
+    assert {*desk.store.files("timelines")} == {name, *others}

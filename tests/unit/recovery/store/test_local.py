@@ -437,3 +437,35 @@ def test_open_store_uses_backup_dir(tmp_path: Path, source: Path) -> None:
         stored: Manifest = store.add(source, manifest(DATA), no_progress)
         assert store.manifests() == [stored]
     shutil.rmtree(tmp_path / "b")
+
+
+SNAPSHOTS = [f"{NAME}.db", f"{NAME}.db.age", f"{NAME}.db.gz"]
+
+
+@pytest.mark.parametrize(
+    ("part", "kept"),
+    [
+        (f".{NAME}.json.part", [f"{NAME}.db.gz"]),
+        (f".{NAME}.db.part", SNAPSHOTS),
+        (".notes.json.part", [".notes.json.part", *SNAPSHOTS]),
+        (f"{NAME}.json.part", [*SNAPSHOTS, f"{NAME}.json.part"]),
+    ],
+)
+def test_only_an_unfinished_manifest_condemns_its_snapshot(
+    store: LocalStore, directory: Path, part: str, kept: list[str]
+) -> None:
+    directory.mkdir(exist_ok=True)
+    for name in (part, *SNAPSHOTS):
+        (directory / name).touch()
+    store._delete_unfinished()
+    assert sorted(os.listdir(directory)) == kept
+
+
+def test_snapshot_with_a_final_manifest_survives_a_leftover_part(
+    store: LocalStore, directory: Path
+) -> None:
+    directory.mkdir(exist_ok=True)
+    for name in (f".{NAME}.json.part", f"{NAME}.json", *SNAPSHOTS):
+        (directory / name).touch()
+    store._delete_unfinished()
+    assert sorted(os.listdir(directory)) == [*SNAPSHOTS, f"{NAME}.json"]

@@ -318,3 +318,16 @@ def test_record_has_the_output_and_the_error(tmp_path: Path) -> None:
         {"event": "decided", "lines": ["here  make ca.pem"]},
         {"event": "end", "code": 1, "error": ["error: broken; mend it"]},
     ]
+
+
+@pytest.mark.parametrize(("limit", "kept"), [(30, "abc"), (29, "bc"), (1, "c")])
+def test_oldest_records_beyond_the_total_size_are_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: int, kept: str
+) -> None:
+    monkeypatch.setattr(record, "MAX_TOTAL_BYTES", limit)
+    for name in ("a.jsonl", "b.jsonl", "c.jsonl", "0.txt"):
+        (tmp_path / name).write_bytes(bytes(10))
+    (tmp_path / "0.jsonl").symlink_to("deleted by another run")
+    record.delete_old_records(tmp_path)
+    left = sorted(path.stem for path in tmp_path.iterdir() if path.exists())
+    assert left == ["0", *kept]

@@ -7,6 +7,7 @@ from itertools import count, cycle
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -483,3 +484,112 @@ def test_old_member_is_not_removed_if_the_download_fails(
     with pytest.raises(OpsError, match="no route to the mirror"):
         _replace(plan)
     assert done == []
+
+
+@pytest.mark.parametrize(
+    ("clean_first", "host", "is_checked"),
+    [
+        ("its data", cut_short("etcd04"), True),
+        ("its files", fresh("etcd04"), False),
+        ("", cut_short("etcd04"), False),
+    ],
+)
+def test_data_is_checked_for_last_copies_before_it_is_set_aside(
+    monkeypatch: pytest.MonkeyPatch, clean_first: str, host: HostFacts, is_checked: bool
+) -> None:
+    run = run_of()
+    monkeypatch.setattr(
+        "etcdops.recovery.lost_writes.last_copy.refuse_if_last_copy", lambda *args: args
+    )
+    join = Join(run, NEW, survey_of(host), JoinState(clean_first=clean_first), "", EDIT)
+    assert join.check_old_data() == ((run, "etcd04") if is_checked else "")
+
+
+LEARNER = replace(plain("etcd04"), learner=True)
+
+
+@pytest.mark.parametrize(
+    ("listed", "is_voter"),
+    [((), False), ((LEARNER,), False), ((plain("etcd04"),), True)],
+)
+def test_new_member_is_a_voter_only_once_promoted(
+    listed: tuple[ClusterMember, ...], is_voter: bool
+) -> None:
+    join = Join(run_of(), NEW, survey_of(), JoinState(), "", EDIT)
+    assert join._is_voter((plain("etcd01"), *listed)) == is_voter
+
+
+@pytest.mark.parametrize("delay", [0, 1])
+def test_failed_join_removes_its_learner_and_then_cleans_its_host(
+    monkeypatch: pytest.MonkeyPatch, delay: int
+) -> None:
+    """The learner may only show up in the second poll."""
+    run = run_of()
+    join = Join(run, NEW, survey_of(*map(runs, NAMES)), JoinState(), "", EDIT)
+    voters = tuple(map(plain, NAMES))
+    polls = [voters] * delay + [(*voters, LEARNER)]
+
+    def query(*args: object) -> HostResults[View]:
+        assert args == (run, [*NAMES])
+        return HostResults({"etcd01": View(), "etcd02": view(members=polls.pop(0))})
+
+    done = Mock()
+    module = "etcdops.tasks.members.join"
+    monkeypatch.setattr(f"{module}.query_members", query)
+    monkeypatch.setattr(f"{module}.time", done.time)
+    monkeypatch.setattr(f"{module}.member_list.removal", done.removal)
+    monkeypatch.setattr(f"{module}.clean_host.remove_member", done.clean)
+    monkeypatch.setattr(f"{module}.ports", done.ports)
+    assert join._remove() == ""
+    remaining, others = done.ports.plan_rules.call_args.args
+    assert remaining.names == others == [*NAMES]
+    rules = call.ports.plan_rules(remaining, others)
+    assert done.mock_calls == [
+        *[call.time.sleep(1.0)] * delay,
+        *call.removal(run, ["etcd02"], LEARNER, "etcd04").do().call_list(),
+        call.clean(run, "etcd04"),
+        *call.ports.remove_all_rules(run, "etcd04").do().call_list(),
+        *rules.without_unsafe_removals(remaining.config, (*voters, LEARNER), LEARNER)
+        .remove.do()
+        .call_list(),
+    ]
+
+
+def test_learner_needs_a_running_etcd_with_nine_tenths_of_the_log() -> None:
+    fact = runs("etcd04", view=view("etcd04", status=status("etcd04", applied=90)))
+    learner = Learner(fact, 20, LEARNER, status("etcd01", index=100))
+    assert learner.is_in_sync
+    assert not replace(learner, furthest=status("etcd01", index=101)).is_in_sync
+    starting = replace(fact, unit=replace(fact.unit, active="activating"))
+    assert not replace(learner, fact=starting).is_in_sync
+
+
+@pytest.mark.parametrize(
+    ("tls", "listed", "action", "has_keys", "can_issue", "expected"),
+    [
+        (True, None, "renew", True, True, True),
+        (True, None, "keep", True, True, False),
+        (True, None, "renew", False, True, False),
+        (True, None, "renew", True, False, False),
+        (True, LEARNER, "renew", True, True, False),
+        (False, None, "renew", True, True, False),
+    ],
+)
+def test_keys_for_another_address_belong_to_a_former_member(
+    monkeypatch: pytest.MonkeyPatch,
+    tls: bool,
+    listed: ClusterMember | None,
+    action: str,
+    has_keys: bool,
+    can_issue: bool,
+    expected: bool,
+) -> None:
+    run = Mock(config=config(tls=tls))
+    run.keystore.update.return_value = [Mock(action=action)]
+    keys = SimpleNamespace(
+        has_keys=lambda run, name: has_keys, can_issue=lambda run: can_issue
+    )
+    monkeypatch.setattr("etcdops.tasks.members.join.revoke_member", keys)
+    join = Join(run, NEW, survey_of(), JoinState(listed=listed), "", EDIT)
+    assert join.has_keys_of_former_member == expected
+    assert all(one.kwargs["dry_run"] for one in run.keystore.update.call_args_list)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -146,3 +147,42 @@ def test_member_to_replace_is_found(
     assert replace.find_replaced((*LOST, *third), OLD, new, fact) == (
         third[0] if leaves else None
     )
+
+
+def test_serving_member_is_replaced_if_its_data_has_to_move() -> None:
+    members = (*LOST, member("etcd03"))
+    fact = serving("etcd03")
+    found = replace.find_replaced(members, OLD, OLD, fact, to_other_dir=True)
+    assert found == members[2]
+
+
+@pytest.mark.parametrize(
+    ("new", "is_listed", "can_issue", "keeps_keys"),
+    [
+        ("etcd03", False, True, False),
+        ("etcd03", True, True, True),
+        ("etcd03", False, False, True),
+        ("etcd04", True, False, False),
+    ],
+)
+def test_old_keys_are_kept_only_under_the_same_name(
+    monkeypatch: pytest.MonkeyPatch,
+    new: str,
+    is_listed: bool,
+    can_issue: bool,
+    keeps_keys: bool,
+) -> None:
+    join = Mock(entry=Mock(listed=member(new) if is_listed else None))
+    join.name = new
+    monkeypatch.setattr(replace.revoke_member, "can_issue", {join.run: can_issue}.pop)
+    plan = replace.Replacement(Mock(), config().member("etcd03"), None, None, join)
+    assert plan.keeps_keys == keeps_keys
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+@pytest.mark.parametrize("listed", [None, member("etcd03")])
+def test_replacement_is_done_once_both_members_have_changed(
+    listed: ClusterMember | None, has_joined: bool
+) -> None:
+    plan = replace.Replacement(Mock(), Mock(), listed, None, Mock(is_done=has_joined))
+    assert plan.is_done == (has_joined and not listed)

@@ -7,6 +7,7 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -23,8 +24,11 @@ from tests.unit.build import (
     NAMES,
     config,
     cut_short,
+    fresh,
+    member,
     serving,
     silent,
+    status,
     three,
     view,
     with_restores,
@@ -434,3 +438,263 @@ def test_only_the_newest_survivor_needs_local_disk_space(
     snapshot, _ = recover.save_survivors(run, NAMES[:2], backups)
     assert [*tmp_path.glob("*.db")] == [snapshot.path]
     assert "old data of etcd02" in run.left_to_do[0].message
+
+
+def no_leader(name: str, **known: Any) -> HostFacts:
+    reported = status(name, leader="", **known)
+    return serving(name, view=view(name, healthy=False, status=reported))
+
+
+def with_token(name: str, token: str) -> HostFacts:
+    return cut_short(name, conf={"ETCD_INITIAL_CLUSTER_TOKEN": token})
+
+
+def alone(name: str) -> HostFacts:
+    """Return a member that was restored by hand as a cluster of its own."""
+    reported = status(name, leader=name, cluster_id=0xC2)
+    return serving(name, view=view(name, status=reported, members=(member(name),)))
+
+
+FIVE = {"ETCD_INITIAL_CLUSTER": ",".join(f"{n}=http://{n}:2380" for n in "abcde")}
+SPLIT = [alone("etcd01"), serving("etcd02"), serving("etcd03")]
+QUORUMS = {
+    "serving": ([serving("etcd01"), serving("etcd02")], ["has-quorum"]),
+    "split brain": (SPLIT, []),
+    "one of three": ([cut_short("etcd01"), fresh("etcd02")], []),
+    "two of three": ([cut_short("etcd01"), no_leader("etcd02")], ["nothing-lost"]),
+    "two of five": ([cut_short(name, conf=FIVE) for name in NAMES[:2]], []),
+    "one is damaged": ([cut_short("etcd01"), damaged("etcd02")], []),
+    "one has no WAL": (
+        [cut_short("etcd01"), cut_short("etcd02", view=silent(lost_log=True))],
+        [],
+    ),
+    "a needed one fails": (
+        [cut_short("etcd01"), damaged("etcd02", "no space left on device")],
+        ["data-may-be-good"],
+    ),
+    "a spare one fails": (
+        [*map(cut_short, NAMES[:2]), damaged("etcd03", "no space left on device")],
+        ["nothing-lost"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("facts", "kinds"), QUORUMS.values(), ids=QUORUMS)
+def test_quorum_is_lost_only_if_too_few_members_can_start(
+    run: Run, facts: list[HostFacts], kinds: list[str]
+) -> None:
+    refusals = recover.quorum_not_lost(run, reachable(*facts))
+    assert [refusal.kind for refusal in refusals] == kinds
+
+
+@pytest.mark.parametrize(
+    ("facts", "kinds"),
+    [
+        ([fresh("etcd01")], ["no-data"]),
+        ([damaged("etcd01")], []),
+        ([with_token("etcd01", "a"), with_token("etcd02", "a")], []),
+        ([with_token("etcd01", "a"), with_token("etcd02", "b")], ["mixed-tokens"]),
+    ],
+)
+def test_recovery_needs_data_from_a_single_cluster(
+    facts: list[HostFacts], kinds: list[str]
+) -> None:
+    refusals = recover.no_data_to_recover(reachable(*facts))
+    assert [refusal.kind for refusal in refusals] == kinds
+
+
+SWAPPED = RestoreState(swapped=(ID,))
+BLOCKED = RestoreState(swapped=(ID,), blocked_by=ID)
+UNDONE = [(name, "undo", ID) for name in NAMES]
+
+
+@pytest.mark.parametrize(
+    ("make", "third", "dry_run", "expected", "continues"),
+    [
+        (cut_short, BLOCKED, False, UNDONE, True),
+        (cut_short, BLOCKED, True, [], False),
+        (cut_short, SWAPPED, False, ["kept"], True),
+        (serving, SWAPPED, False, ["kept"], False),
+    ],
+)
+def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
+    run: Run,
+    monkeypatch: pytest.MonkeyPatch,
+    make: Callable[[str], HostFacts],
+    third: RestoreState,
+    dry_run: bool,
+    expected: list[object],
+    continues: bool,
+) -> None:
+    hosts = reachable(*map(make, NAMES), etcd01=SWAPPED, etcd02=SWAPPED, etcd03=third)
+    done: list[object] = []
+    reachable_run = Mock()
+    reachable_run.fleet.all = lambda work: [*map(work, NAMES)]
+
+    def confirm(question: str, facts: object, answer: str) -> None:
+        assert (facts, answer) == (hosts.facts, "etcd-cluster")
+        done.append("confirmed")
+
+    def keep(*args: object) -> None:
+        assert args == (run, reachable_run, hosts)
+        done.append("kept")
+
+    run.dry_run = dry_run
+    monkeypatch.setattr(run, "confirm", confirm)
+    monkeypatch.setattr(recover, "_keep_restored_data", keep)
+    monkeypatch.setattr(recover.host_steps, "step", lambda *args: done.append(args))
+    assert recover._resolve_interrupted_swap(run, reachable_run, hosts) == continues
+    assert done == ([] if dry_run else ["confirmed", *expected])
+
+
+def test_interrupted_swap_is_not_undone_under_a_quorum(run: Run) -> None:
+    hosts = reachable(serving("etcd01"), cut_short("etcd02"), etcd02=BLOCKED)
+    with pytest.raises(Refused) as caught:
+        recover._resolve_interrupted_swap(run, run, hosts)
+    assert caught.value.kind == "restore-cut-short"
+
+
+def test_lost_hosts_are_retried_before_the_swap() -> None:
+    run = Mock(fleet=FakeFleet())
+    host = run.fleet.host = Mock()
+    with pytest.raises(Refused) as caught:
+        recover._refuse_if_any_reachable(run, ["etcd03"])
+    assert caught.value.kind == "lost-host-is-back"
+    assert host.mock_calls == [call("etcd03"), call().retry_open()]
+
+
+class Survivors:
+    """Stopped members, where etcd02 has the newest WAL and etcd01 the longest."""
+
+    def __init__(self, work: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.positions = dict(
+            zip(NAMES, [Position(2, 90), Position(3, 80), Position(3, 70)], strict=True)
+        )
+        self.revisions = dict(zip(NAMES, [45, 40, 35], strict=True))
+        self.truncated: list[str] = []
+        self.errors: dict[str, OpsError] = {}
+        self.halted: list[str] = []
+        self.rescued: list[str] = []
+        self.run = Run(work / "config.yaml")
+        self.run.config = config()
+        self.run._fleet = FakeFleet()
+        self.backups = Mock(work=work, repository=Mock(add_rescue=self.add_rescue))
+        monkeypatch.setattr(recover.host_steps, "step", self.step)
+        monkeypatch.setattr(recover, "_read_wal", self.read_wal)
+        monkeypatch.setattr(recover, "save_stopped_member", self.save)
+        monkeypatch.setattr(
+            recover,
+            "verify_snapshot",
+            lambda path: SimpleNamespace(revision=self.revisions[path.stem]),
+        )
+
+    def step(self, host: Any, *args: str) -> None:
+        assert args == ("halt", "recover")
+        self.halted.append(host.name)
+
+    def read_wal(self, host: Any, path: Path, progress: Any) -> tuple[Wal, int]:
+        assert host.name in self.halted
+        assert path.name == f"{host.name}.wal" and callable(progress)
+        return Wal(self.positions[host.name], 0, 0, 0, 0, 0, 0), 64
+
+    def save(self, host: Any, cluster: str, binaries: str, path: Path, *rest: Any):
+        log, end, progress = rest
+        assert (cluster, binaries) == ("etcd-cluster", "/opt/etcd/current")
+        assert (path.stem, end) == (host.name, 64) and callable(progress)
+        assert log.position == self.positions[host.name]
+        if host.name in self.errors:
+            raise self.errors[host.name]
+        return manifest(member=host.name), host.name in self.truncated
+
+    def add_rescue(self, path: Path, saved: Any) -> Any:
+        assert path.stem == saved.member
+        self.rescued.append(saved.member)
+        return saved
+
+    def newest(self, names: Sequence[str] = NAMES, **options: bool) -> str:
+        name, snapshot, position = recover.save_stopped(
+            self.run, names, self.backups, **options
+        )
+        assert snapshot.path.stem == snapshot.manifest.member == name
+        assert snapshot.name == snapshot.manifest.name
+        assert position == self.positions[name]
+        return name
+
+
+@pytest.fixture
+def survivors(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Survivors:
+    return Survivors(tmp_path, monkeypatch)
+
+
+def test_survivor_with_the_highest_term_and_index_wins(survivors: Survivors) -> None:
+    assert survivors.newest() == "etcd02"
+    assert survivors.rescued == ["etcd02", "etcd03", "etcd01"]
+
+
+def test_survivor_with_a_truncated_wal_can_win(survivors: Survivors) -> None:
+    survivors.truncated = ["etcd01"]
+    assert survivors.newest() == "etcd01"
+
+
+def test_only_the_given_survivors_are_stopped(survivors: Survivors) -> None:
+    assert survivors.newest(["etcd03"], stores_rescues=False) == "etcd03"
+    assert (survivors.halted, survivors.rescued) == (["etcd03"], [])
+
+
+@pytest.mark.parametrize("error", [HostError("damaged"), DiskFull("full")])
+def test_older_survivor_that_cannot_be_saved_is_skipped(
+    survivors: Survivors, error: OpsError
+) -> None:
+    survivors.errors["etcd03"] = error
+    assert survivors.newest() == "etcd02"
+    assert survivors.rescued == ["etcd02", "etcd01"]
+
+
+@pytest.mark.parametrize("error", [HostError("damaged"), DiskFull("full")])
+def test_older_survivor_never_stands_in_for_the_newest(
+    survivors: Survivors, error: OpsError
+) -> None:
+    survivors.errors["etcd02"] = error
+    with pytest.raises(OpsError) as caught:
+        survivors.newest()
+    assert [*caught.value.failures] == [error]
+    assert survivors.rescued == []
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_largest_cluster_wins_after_a_split_brain(
+    survivors: Survivors, is_full: bool
+) -> None:
+    survivors.positions["etcd01"] = Position(9, 900)
+    if is_full:
+        survivors.errors["etcd01"] = DiskFull("full")
+    run = survivors.run
+    recovery = recover.Recovery(run, run, reachable(*SPLIT), survivors.backups)
+    assert recovery._newest_data().path.stem == "etcd02"
+    assert survivors.rescued == ["etcd01", "etcd02", "etcd03"][is_full:]
+    assert ["etcd01" in todo.message for todo in run.left_to_do] == [True] * is_full
+
+
+@pytest.mark.parametrize("source", ["survivor", "later writes", "no survivor"])
+def test_data_from_a_wal_wins_and_is_stored_as_a_rescue_backup(
+    survivors: Survivors, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    replayed = Mock(path=Path("wal.db"), manifest=manifest(member="wal"))
+    hosts = reachable(damaged("etcd01"), cut_short("etcd03"))
+
+    def later_writes(backups: Any, saved: Any, position: Any, damaged: Any) -> Any:
+        assert (backups, saved.path.stem) == (survivors.backups, "etcd03")
+        assert (position, [*damaged]) == (Position(3, 70), ["etcd01"])
+        return replayed if source == "later writes" else None
+
+    monkeypatch.setattr(recover_from_wal, "recover_later_writes", later_writes)
+    recovery = recover.Recovery(survivors.run, survivors.run, hosts, survivors.backups)
+    if source == "no survivor":
+        recovery.from_wals = replayed
+    expected = {
+        "survivor": ["etcd03"],
+        "later writes": ["etcd03", "wal"],
+        "no survivor": ["wal"],
+    }[source]
+    assert recovery._newest_data().path.stem == expected[-1]
+    assert survivors.rescued == expected

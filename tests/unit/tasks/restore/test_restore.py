@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -614,3 +614,91 @@ def test_failed_post_restore_backup_reports_its_cause(
     afterwards.run_steps([back_up])
     assert output == ["etcd01: etcd does not tell its status"]
     assert run.left_to_do == [afterwards.NO_BACKUP]
+
+
+def test_final_snapshot_is_saved_for_each_separate_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = Run(tmp_path / "config.yaml")
+    rescues = []
+
+    def take(*args: Any) -> list[str]:
+        given, views, path = args
+        assert given is run and not path.exists()
+        path.touch()
+        return list(views)
+
+    def add_rescue(path: Path, names: list[str]) -> None:
+        assert path.exists()
+        rescues.append(names)
+
+    own = view(
+        "etcd03",
+        status=status("etcd03", leader="etcd03", cluster_id=0xC2),
+        members=view().members[2:],
+    )
+    monkeypatch.setattr(restore.create, "snapshot_best_effort", take)
+    backups = Mock(run=run, work=tmp_path, repository=Mock(add_rescue=add_rescue))
+    old = OldCluster(three(serving, serving("etcd03", view=own)))
+    restore.save_last_snapshot(backups, old)
+    assert sorted(rescues) == [["etcd01", "etcd02"], ["etcd03"]]
+
+
+def test_undo_before_a_restore_saves_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = Mock(**{"undo.return_value": ([], None)})
+    monkeypatch.setattr(restore, "save_last_snapshot", steps.save)
+    monkeypatch.setattr(restore, "_undo", steps.undo)
+    backups = Mock()
+    old = OldCluster(with_restores(three(serving), SUCCEEDED["recorded"]))
+    restore._undo_before_restore(backups, old)
+    assert steps.mock_calls == [call.save(backups, old), call.undo(backups.run, ID)]
+
+
+@pytest.mark.parametrize(
+    ("state", "is_sealed"),
+    [
+        (SWAPPED, False),
+        (SEALED, True),
+        (RestoreState(set_aside=(ID,)), True),
+        (RestoreState(swapped=(ID,), set_aside=("earlier",)), False),
+    ],
+)
+def test_one_sealed_host_rules_out_an_undo(
+    state: RestoreState, is_sealed: bool
+) -> None:
+    restores = {**SUCCEEDED["recorded"], "etcd02": state}
+    old = OldCluster(with_restores(three(serving), restores))
+    assert restore._is_sealed(old) == is_sealed
+
+
+@pytest.mark.parametrize(
+    ("continuous", "source", "cluster_id", "is_accepted"),
+    [
+        (True, Latest(), "c1", True),
+        (True, Latest(), "c0", False),
+        (True, Backup("name"), "c1", False),
+        (False, Latest(), "c1", False),
+    ],
+)
+def test_latest_archive_of_the_restored_cluster_counts_as_restored(
+    continuous: bool, source: Any, cluster_id: str, is_accepted: bool
+) -> None:
+    cutover = Mock(old=OldCluster(with_restores(three(serving), SUCCEEDED["sealed"])))
+    cutover.run.config.backup.continuous = continuous
+    cutover.snapshot = Mock(fingerprint="ff", manifest=Mock(cluster_id=cluster_id))
+    if is_accepted:
+        restore._require_restored(cutover, source)
+        return
+    with pytest.raises(Refused) as caught:
+        restore._require_restored(cutover, source)
+    assert caught.value.kind == "other-snapshot"
+
+
+@pytest.mark.parametrize(
+    ("state", "typed"), [(BLOCKED, "2026-11-28 14:31"), (RestoreState(), "10m")]
+)
+def test_time_is_accepted_if_its_meaning_has_not_changed(
+    state: RestoreState, typed: str
+) -> None:
+    old = OldCluster(with_restores(three(serving), {"etcd01": state}))
+    restore._refuse_relative_time(old, Mock(spec=restore.AtTime, typed=typed))

@@ -460,3 +460,32 @@ def test_directory_error_suggests_the_file_in_it(
     with pytest.raises(UsageError, match="is a directory") as caught:
         call(run, "/", str(tmp_path))
     assert caught.value.hint == f"pass a file in it, such as {path}"
+
+
+@pytest.mark.parametrize(
+    ("history", "is_used"), [("ab", True), ("abc", True), ("ac", False)]
+)
+def test_revision_before_the_deletion_must_have_every_missing_key(
+    monkeypatch: pytest.MonkeyPatch, history: str, is_used: bool
+) -> None:
+    client: Any = Cluster(before=[at(f"/{name}", "1") for name in history])
+
+    def last_revision(*args: object) -> int:
+        assert args == (client, [b"/a", b"/b"], 5)
+        return 7
+
+    monkeypatch.setattr(restore_keys, "last_revision_with", last_revision)
+    missing = [at("/a", "1", 3), at("/b", "1", 5)]
+    revision, keys = restore_keys._read_before_deletion(client, b"/", missing)
+    assert (revision, keys is not None) == (7, is_used)
+
+
+def test_empty_prefix_is_compared_with_every_key(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """An empty key is not a valid start of a range."""
+    cluster = Cluster()
+    ranges: list[object] = []
+    monkeypatch.setattr(cluster, "read", lambda *args: ranges.append(args) or [])
+    restore(monkeypatch, cluster, [at("/a", "1")], prefix="", snapshot="latest")
+    assert ranges == [(b"\0", b"\0")]

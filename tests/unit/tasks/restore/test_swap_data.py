@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -184,3 +184,46 @@ def test_restore_command_has_the_member_and_revision_flags(swap: DataSwap) -> No
         "--bump-revision=5",
         "--mark-compacted",
     ]
+
+
+def test_timeline_is_recorded_between_the_seals_and_the_commits(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    done: list[object] = []
+    monkeypatch.setattr(
+        host_steps, "step", lambda host, *args: done.append((host.name, *args))
+    )
+    swap_data.set_old_data_aside(swap.run, ID, ["etcd02"], lambda: done.append("hook"))
+    assert done == [("etcd02", "seal", ID), "hook", ("etcd02", "commit", ID)]
+    done.clear()
+    swap_data.roll_back_data(swap.run, ID)
+    assert done == [(name, "undo", ID) for name in NAMES]
+
+
+@pytest.mark.parametrize("bump", [0, 5])
+def test_restored_data_is_compared_with_the_manifest(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch, bump: int
+) -> None:
+    manifest = snapshots.manifest()
+    swap = replace(swap, bump=bump, snapshot=replace(swap.snapshot, manifest=manifest))
+    checks = Mock()
+    monkeypatch.setattr(swap_data.health_gate, "wait_healthy", checks.health)
+    monkeypatch.setattr(swap_data, "check_restored_data", checks.data)
+    monkeypatch.setattr(
+        swap_data.compare_data,
+        "query_member_data",
+        lambda host, *args: SimpleNamespace(hash=(host.name, *args)),
+    )
+    swap.start_new_cluster()
+    (run,), options = checks.health.call_args
+    assert run.names == [*NAMES]
+    assert options == {"poll": swap_data.health_gate.query_ignoring_alarms}
+    (by_member, *expected), options = checks.data.call_args
+    assert (expected, options) == ([manifest, swap.revision], {"bumped": bump > 0})
+    assert [data.hash for data in by_member.values()] == [
+        (name, swap.revision, swap.snapshot.info.size) for name in NAMES
+    ]
+
+
+def test_newest_revision_is_zero_without_any_data(swap: DataSwap) -> None:
+    assert swap_data.newest_revision(swap.run, [], {}) == 0

@@ -5,13 +5,15 @@ from __future__ import annotations
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, call
 
 import pytest
 
+from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.tasks.space import compact
-from tests.unit.build import NAMES
-from tests.unit.fleet import Answering
+from tests.unit.build import NAMES, status, view
+from tests.unit.fleet import Answering, run_of
 
 
 def test_compact_does_not_wait_for_unresponsive_members(
@@ -25,3 +27,50 @@ def test_compact_does_not_wait_for_unresponsive_members(
     )
     compact._wait_until_compacted(run, [*NAMES], 600)
     assert len(waits) == 1
+
+
+@pytest.mark.parametrize(
+    ("keep", "has_history", "dry_run", "probed", "compacted"),
+    [
+        (0, True, False, [50], [50]),
+        (10, True, False, [40], [40]),
+        (48, True, False, [2], [2]),
+        (49, True, False, [], []),
+        (10, False, False, [40], []),
+        (10, True, True, [40], []),
+    ],
+)
+def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
+    monkeypatch: pytest.MonkeyPatch,
+    keep: int,
+    has_history: bool,
+    dry_run: bool,
+    probed: list[int],
+    compacted: list[int],
+) -> None:
+    revisions = dict(zip(NAMES, [41, 50, 45], strict=True))
+    views = {n: view(n, status=status(n, revision=revisions[n])) for n in NAMES}
+    run = run_of(Answering(views))
+    run.dry_run = dry_run
+    scripts, wait, announce = Mock(return_value=has_history), Mock(), Mock()
+    monkeypatch.setattr(compact, "_run_unless_compacted", scripts)
+    monkeypatch.setattr(compact, "_wait_until_compacted", wait)
+    monkeypatch.setattr(run, "announce", announce)
+    compact.compact(run, keep)
+    seconds = compact.COMPACT_TIMEOUT + compact.timeout_for_size(status().db_size)
+    assert scripts.mock_calls == [
+        *(call(run, "etcd02", compact.READ_OLD_REVISION, one) for one in probed),
+        *(call(run, "etcd02", compact.COMPACT, one, seconds) for one in compacted),
+    ]
+    assert wait.mock_calls == [call(run, [*NAMES], seconds) for _ in compacted]
+    assert announce.called == bool(probed and has_history)
+
+
+def test_negative_keep_is_a_usage_error() -> None:
+    with pytest.raises(UsageError):
+        compact.compact(run_of(Answering({})), -1)
+
+
+def test_nothing_is_compacted_without_a_quorum() -> None:
+    with pytest.raises(OpsError, match="no member can commit"):
+        compact.compact(run_of(Answering(dict.fromkeys(NAMES, View()))), 0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -333,3 +334,32 @@ def test_certificates_to_copy_manually_are_reported_on_every_run() -> None:
         due_jobs.clients_due(state)
     with pytest.raises(Unhealthy, match="`inv monitoring`; then copy"):
         due_jobs.prometheus_due(state)
+
+
+@pytest.mark.parametrize(
+    ("upkeep", "dropped"), [({}, []), ({"delete_old_data": "7d"}, ["older"])]
+)
+def test_set_aside_data_is_deleted_only_past_the_configured_age(
+    monkeypatch: pytest.MonkeyPatch, upkeep: dict[str, str], dropped: list[str]
+) -> None:
+    limit = NOW - timedelta(days=7)
+    state = look({"upkeep": upkeep}, old_data={"at": limit, "older": limit - HOUR})
+    done: list[object] = []
+    run = run_of(FakeFleet())
+    monkeypatch.setattr(due_jobs, "datetime", Mock(now={UTC: NOW}.get))
+    monkeypatch.setattr(run.sync, "require_current", lambda: done.append("current"))
+    monkeypatch.setattr(
+        due_jobs.set_aside, "drop", lambda run, name: done.append((name, run.yes))
+    )
+    due_jobs._delete_old_data(run, state)
+    assert done == ["current", *((name, True) for name in dropped)]
+
+
+@pytest.mark.parametrize("doubt", ["is_corrupt", "needs_timeline_choice"])
+def test_backups_are_not_pruned_while_the_current_data_is_in_doubt(
+    monkeypatch: pytest.MonkeyPatch, doubt: str
+) -> None:
+    state = look(KEEP_TWO, backups=[at(1), at(2), at(3)])
+    owner = due_jobs if doubt == "is_corrupt" else UpkeepState
+    monkeypatch.setattr(owner, doubt, lambda views: True)
+    assert due_jobs.prune_due(state) == ""
