@@ -15,7 +15,7 @@ import pytest
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
 from etcdops.formats.etcd_files.protobuf import message
-from etcdops.formats.kubernetes import restore_order
+from etcdops.formats.kubernetes import conflicts, restore_order
 from etcdops.formats.kubernetes.object_selector import parse_selector
 from etcdops.formats.kubernetes.restore_order import ObjectGraph
 from etcdops.output.markup import plain
@@ -628,6 +628,7 @@ def test_plan_is_checked_again_after_the_prompt(
         restorer.carry_out(plan, [])
     assert cluster.written == ([] if kind else [old.key])
     assert not kind or caught.value.kind == kind
+    assert kind != "summary" or caught.value.reasons[0].kind == "object-in-use"
 
 
 def test_plan_has_plain_keys_first_and_omits_conflicting_objects(
@@ -707,3 +708,36 @@ def test_terminating_object_is_an_error_unless_it_is_routine() -> None:
     dying = registry.relations([made_up("secrets/a/key", dying=True)])
     with pytest.raises(OpsError):
         write_objects.require_none_terminating(dying.objects.values(), "backup")
+
+
+def test_overwrite_check_gets_the_create_revision_and_the_other_objects(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = made_up("jobs/a/job")._replace(changed=700)
+    new = made_up("jobs/a/job", uid="new")._replace(changed=700)
+    cluster.keys = {new.key: new}
+    check = Mock(return_value={})
+    monkeypatch.setattr(conflicts, "harmful_overwrites", check)
+    cluster.plan(old, NAMESPACE)
+    (overwrite,), _, to_restore, _ = check.call_args.args
+    assert (overwrite.created, names(to_restore)) == (700, "job a")
+
+
+def test_readable_objects_need_no_default_namespace(cluster: Cluster) -> None:
+    cluster.keys = {}
+    assert objects_among(cluster, [made_up("jobs/a/job")])
+
+
+def test_skipped_object_is_no_refusal_if_its_containers_exist() -> None:
+    old = registry.relations([made_up("x.io/dbs/a/db")])
+    present = registry.relations([NAMESPACE]).objects
+    skipped = dict.fromkeys(old.objects.values(), "why")
+    plan = WritePlan([], {}, present, skipped, {}, {}, False)
+    write_objects.refuse_without_namespace(old, plan)
+
+
+def test_family_has_a_shared_dependent_once() -> None:
+    owned = [made_up("bs/a/child", "root"), made_up("cs/a/both", "root", "child")]
+    old = registry.relations([made_up("as/a/root"), *owned])
+    root, *_ = old.objects.values()
+    assert names(old.family(root)) == "root child both"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
@@ -94,8 +95,9 @@ def test_empty_cluster_is_backed_up_only_after_it_is_chosen(desk):
     confirm_empty_cluster(desk)
     desk.begin("c2", "deploy")
     assert ["inv restore latest" in line for line in desk.said] == [True, True]
-    with pytest.raises(TimelineNotChosen, match="this cluster is new"):
+    with pytest.raises(TimelineNotChosen, match="this cluster is new") as caught:
         require_chosen(desk.catalog, "c2")
+    assert caught.value.kind == "timeline-not-chosen"
     choose_timeline(Repository(desk), "c2")
     require_chosen(desk.catalog, "c2")
     assert desk.said[-1].endswith("`inv restore latest --timeline=c1`")
@@ -192,3 +194,43 @@ def test_only_partial_files_of_the_sent_records_are_deleted(desk):
         (desk.directory / "timelines" / file).touch()
     desk.begin("c2", "restore", NEW)
     assert {*desk.store.files("timelines")} == {name, *others}
+
+
+def test_record_notes_a_takeover_and_that_it_replaced_nothing(tmp_path, monkeypatch):
+    desk = Desk(tmp_path, monkeypatch)
+    desk.takes_over = True
+    desk.begin("c2", "restore")
+    (queued,) = UnsentRecords.of(desk.config)
+    assert (queued.takes_over, queued.replaced_revision) == (True, 0)
+
+
+def test_only_the_last_record_counts_as_a_repetition(tmp_path, monkeypatch):
+    desk = Desk(tmp_path, monkeypatch)
+    steps = [(id_, "restore") for id_ in ("c4", "c2", "c3", "c2")]
+    for number, step in enumerate([*steps, ("c2", "backup"), ("c2", "backup")]):
+        desk.now = lambda number=number: NOW + timedelta(minutes=number)
+        desk.begin(*step)
+    assert len(UnsentRecords.of(desk.config)) == 6
+
+
+def test_queue_keeps_records_that_differ_in_id_cause_or_time(desk):
+    changes = [{}, {"cluster_id": "c3"}, {"cause": "backup"}, {"began": NOW}]
+    records = tuple(RESTORE.model_copy(update=change) for change in changes)
+    for one in (*records, RESTORE):
+        timeline_switch._queue(desk, one)
+    assert UnsentRecords.of(desk.config) == records
+
+
+def test_new_timeline_and_its_parent_count_as_this_clusters_own(desk):
+    own = []
+    catalog = Repository.catalog
+
+    def spy(self, *ids):
+        own.append(ids)
+        return catalog(self, *ids)
+
+    desk.patch(Repository, "catalog", spy)
+    for _ in range(2):
+        desk.begin("c2", "restore", NEW)
+    assert own[0] == ("c2", ID)
+    assert all("c2" in ids for ids in own if ids)

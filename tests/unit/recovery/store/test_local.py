@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -469,3 +470,22 @@ def test_snapshot_with_a_final_manifest_survives_a_leftover_part(
         (directory / name).touch()
     store._delete_unfinished()
     assert sorted(os.listdir(directory)) == [*SNAPSHOTS, f"{NAME}.json"]
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_unfinished_manifest_condemns_the_file_that_it_names(
+    store: LocalStore,
+    directory: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    has_snapshot: bool,
+) -> None:
+    directory.mkdir(exist_ok=True)
+    parts = [directory / name for name in (".a.part", f".{NAME}.json.part")]
+    for path in (*parts, *[directory / f"{NAME}.db.gz"] * has_snapshot):
+        path.touch()
+    named = Mock(document=f"{NAME}.json", file=f"{NAME}.db.gz")
+    vanished = directory / f".{NAME}.db.part"
+    monkeypatch.setattr(stores, "Manifest", Mock(read={parts[1]: named}.get))
+    monkeypatch.setattr(Path, "glob", lambda *_: [*parts, vanished])
+    store._delete_unfinished()
+    assert os.listdir(directory) == [".a.part"]

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -648,3 +649,34 @@ def test_survivor_waiting_for_its_peers_is_reported_as_no_quorum(
     fake_hosts["etcd02"].is_reachable = fake_hosts["etcd03"].is_reachable = False
     with pytest.raises(OpsError, match=r"no quorum: .* etcd02, etcd03 could not be"):
         key_tasks.get(fake_hosts.run(), "/a")
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+@pytest.mark.parametrize("matches", [0, 1])
+@pytest.mark.parametrize("prefix", [False, True])
+def test_delete_sends_and_reports_exactly_the_given_key(
+    monkeypatch: pytest.MonkeyPatch, prefix: bool, matches: int, dry_run: bool
+) -> None:
+    """etcd omits a count of zero from its response."""
+    run = Mock(dry_run=dry_run)
+    client = Mock()
+    client.send.return_value = {"count": 1, "deleted": 1} if matches else {}
+    monkeypatch.setattr(key_tasks, "KeyClient", {run: client}.get)
+    key_tasks.delete(run, "2f61", prefix=prefix, in_hex=True)
+    flag = " --prefix" * prefix
+    assert client.send.mock_calls == [
+        *[call(f"get --keys-only --limit=1{flag}", b"/a")] * (prefix or dry_run),
+        *[call(f"del{flag}", b"/a")] * (not dry_run),
+    ]
+    run.announce.assert_called_once_with(key_tasks.KeyEdit(b"/a", is_prefix=prefix))
+    assert run.confirm.called == bool(prefix and matches and not dry_run)
+    document, show = run.emit.call_args.args
+    assert (document["key"], document["deleted"]) == ("2f61", 0 if dry_run else matches)
+    warnings = [one.args[0] for one in run.ui.warn.call_args_list]
+    assert [("2f61" in text, "inv keys" in text) for text in warnings] == (
+        [] if matches or dry_run else [(True, not prefix)]
+    )
+    if dry_run:
+        assert document["plan"][0].startswith(f"delete {matches} key")
+        show()
+        run.ui.data.assert_called_once_with(*document["plan"])

@@ -14,7 +14,7 @@ import pytest
 from etcdops import paths
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member, PkiSection
-from etcdops.errors import OpsError, Refused, Unreachable
+from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
@@ -540,6 +540,8 @@ def test_failed_join_removes_its_learner_and_then_cleans_its_host(
     monkeypatch.setattr(f"{module}.member_list.removal", done.removal)
     monkeypatch.setattr(f"{module}.clean_host.remove_member", done.clean)
     monkeypatch.setattr(f"{module}.ports", done.ports)
+    unsafe = done.ports.plan_rules.return_value.without_unsafe_removals.return_value
+    unsafe.remove.do.side_effect = HostsFailed([Unreachable("no route")])
     assert join._remove() == ""
     remaining, others = done.ports.plan_rules.call_args.args
     assert remaining.names == others == [*NAMES]
@@ -592,4 +594,5 @@ def test_keys_for_another_address_belong_to_a_former_member(
     monkeypatch.setattr("etcdops.tasks.members.join.revoke_member", keys)
     join = Join(run, NEW, survey_of(), JoinState(listed=listed), "", EDIT)
     assert join.has_keys_of_former_member == expected
-    assert all(one.kwargs["dry_run"] for one in run.keystore.update.call_args_list)
+    check = call(run.now(), run.keystore.requests(), dry_run=True)
+    assert run.keystore.update.call_args_list in ([], [check])

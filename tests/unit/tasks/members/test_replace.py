@@ -60,6 +60,7 @@ def test_older_releases_refuse_if_a_second_member_is_down(
         " `inv add-member etcd05 --address=192.0.2.15`"
     )
     assert caught.value.hint.endswith(order)
+    assert caught.value.kind == "other-member-down"
 
 
 @pytest.mark.parametrize(
@@ -186,3 +187,31 @@ def test_replacement_is_done_once_both_members_have_changed(
 ) -> None:
     plan = replace.Replacement(Mock(), Mock(), listed, None, Mock(is_done=has_joined))
     assert plan.is_done == (has_joined and not listed)
+
+
+@pytest.mark.parametrize(
+    ("old_host", "expected"),
+    [
+        (None, ["warn_unreachable"]),
+        (fresh("etcd03"), ["skip_reason", "clean"]),
+        (fresh("etcd03", identity={"member_id": "1a"}), []),
+    ],
+    ids=["unreachable", "without an identity", "another member's"],
+)
+def test_old_host_is_inspected_again_before_it_is_cleaned(
+    monkeypatch: pytest.MonkeyPatch, old_host: HostFacts | None, expected: list[str]
+) -> None:
+    survey = Mock(facts={"etcd04": fresh("etcd04")}, members=[member("etcd26")])
+    join, run = Mock(survey=survey), Mock()
+    join.name = "etcd04"
+    run.fleet.try_all.return_value = {"etcd03": old_host}
+    clean_host = Mock(**{"skip_reason.return_value": ""})
+    monkeypatch.setattr(replace, "clean_host", clean_host)
+    replace.Replacement(run, config().member("etcd03"), None, None, join).clean()
+    run.fleet.try_all.assert_called_once_with(replace.read_facts, ["etcd03"])
+    args = {
+        "warn_unreachable": (run, "etcd03 at 192.0.2.13"),
+        "skip_reason": (join.run.config, old_host),
+        "clean": (run, "etcd03", old_host),
+    }
+    assert clean_host.mock_calls == [(name, args[name], {}) for name in expected]

@@ -533,6 +533,8 @@ def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
 
     def confirm(question: str, facts: object, answer: str) -> None:
         assert (facts, answer) == (hosts.facts, "etcd-cluster")
+        assert ("put back" in question) == (third == BLOCKED)
+        assert ("later writes" in question) == (third == BLOCKED)
         done.append("confirmed")
 
     def keep(*args: object) -> None:
@@ -698,3 +700,21 @@ def test_data_from_a_wal_wins_and_is_stored_as_a_rescue_backup(
     }[source]
     assert recovery._newest_data().path.stem == expected[-1]
     assert survivors.rescued == expected
+
+
+def test_members_of_different_clusters_take_precedence_over_a_quorum(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other = Mock()
+    monkeypatch.setattr(
+        recover.preflight.data, "members_in_different_clusters", lambda facts: [other]
+    )
+    assert [*recover.quorum_not_lost(run, reachable(serving("etcd01")))] == [other]
+
+
+def test_survivor_is_saved_with_the_binaries_of_its_runtime(
+    survivors: Survivors,
+) -> None:
+    runtime = Mock(bin_dir={"3.6.16": "/opt/etcd/current"}.get)
+    recover.save_stopped(survivors.run, ["etcd01"], survivors.backups, runtime)
+    assert survivors.rescued == ["etcd01"]

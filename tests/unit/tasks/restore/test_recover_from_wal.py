@@ -100,3 +100,11 @@ def test_replay_wins_only_if_it_has_later_committed_writes(
     assert [call.args for call in replay.call_args_list] == [
         ((backups, "c1"), "c1", base) for base in bases
     ]
+
+
+@pytest.mark.parametrize("entries", [[], OpsError("damaged")])
+@pytest.mark.parametrize("end", [None, Mock()])
+def test_missing_or_unreadable_archive_ends_at_zero(end: Any, entries: Any) -> None:
+    executor = Mock()
+    executor.archive_of().entries_from.side_effect = [entries]
+    assert recover_from_wal._archive_end(executor, Mock(archive_end=end)) == (0, 0)

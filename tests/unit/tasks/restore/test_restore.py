@@ -600,7 +600,8 @@ def test_final_snapshot_is_skipped_only_on_a_permanent_failure(
     monkeypatch.setattr(restore.create, "snapshot_best_effort", failing)
     with pytest.raises(HostsFailed) if stops else nullcontext():
         restore.save_last_snapshot(backups, OldCluster(HostResults(three(serving))))
-    assert bool(run.left_to_do) != stops
+    unsaved = [", ".join(NAMES) in todo.message for todo in run.left_to_do]
+    assert unsaved == ([] if stops else [True])
 
 
 def test_failed_post_restore_backup_reports_its_cause(

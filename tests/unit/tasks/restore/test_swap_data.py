@@ -161,7 +161,7 @@ def test_newest_revision_comes_from_a_backup_or_stopped_member(
     monkeypatch.setattr(
         host_steps,
         "stored_revision",
-        lambda host, size: {"etcd02": 90}.get(host.name, 0),
+        lambda host, size: size + {"etcd02": 90}.get(host.name, 0),
     )
     stored = [
         snapshots.manifest(cluster=name, revision=revision)
@@ -214,7 +214,9 @@ def test_restored_data_is_compared_with_the_manifest(
         "query_member_data",
         lambda host, *args: SimpleNamespace(hash=(host.name, *args)),
     )
+    monkeypatch.setattr(swap.run.ui, "warn", checks.warn)
     swap.start_new_cluster()
+    checks.warn.assert_not_called()
     (run,), options = checks.health.call_args
     assert run.names == [*NAMES]
     assert options == {"poll": swap_data.health_gate.query_ignoring_alarms}

@@ -9,7 +9,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from etcdops.errors import OpsError, UsageError
+from etcdops.errors import HostsFailed, OpsError, Unreachable, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.tasks.space import compact
 from tests.unit.build import NAMES, status, view
@@ -49,7 +49,10 @@ def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
     compacted: list[int],
 ) -> None:
     revisions = dict(zip(NAMES, [41, 50, 45], strict=True))
-    views = {n: view(n, status=status(n, revision=revisions[n])) for n in NAMES}
+    views = {
+        n: view(n, status=status(n, revision=revisions[n], db_size=8 << 30))
+        for n in NAMES
+    }
     run = run_of(Answering(views))
     run.dry_run = dry_run
     scripts, wait, announce = Mock(return_value=has_history), Mock(), Mock()
@@ -57,7 +60,7 @@ def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
     monkeypatch.setattr(compact, "_wait_until_compacted", wait)
     monkeypatch.setattr(run, "announce", announce)
     compact.compact(run, keep)
-    seconds = compact.COMPACT_TIMEOUT + compact.timeout_for_size(status().db_size)
+    seconds = compact.COMPACT_TIMEOUT + compact.timeout_for_size(8 << 30)
     assert scripts.mock_calls == [
         *(call(run, "etcd02", compact.READ_OLD_REVISION, one) for one in probed),
         *(call(run, "etcd02", compact.COMPACT, one, seconds) for one in compacted),
@@ -74,3 +77,8 @@ def test_negative_keep_is_a_usage_error() -> None:
 def test_nothing_is_compacted_without_a_quorum() -> None:
     with pytest.raises(OpsError, match="no member can commit"):
         compact.compact(run_of(Answering(dict.fromkeys(NAMES, View()))), 0)
+
+
+def test_compact_reports_the_hosts_if_none_is_reachable() -> None:
+    with pytest.raises(HostsFailed):
+        compact.compact(run_of(Answering(dict.fromkeys(NAMES, Unreachable("")))), 0)

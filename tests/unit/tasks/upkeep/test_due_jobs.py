@@ -363,3 +363,10 @@ def test_backups_are_not_pruned_while_the_current_data_is_in_doubt(
     owner = due_jobs if doubt == "is_corrupt" else UpkeepState
     monkeypatch.setattr(owner, doubt, lambda views: True)
     assert due_jobs.prune_due(state) == ""
+
+
+def test_prune_is_not_due_for_backups_that_the_policy_keeps() -> None:
+    backups = [at(1), at(2), at(3)]
+    assert not due_jobs.prune_due(
+        look({"backup": {"keep": {"last": 3}}}, backups=backups)
+    )
