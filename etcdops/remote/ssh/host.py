@@ -40,8 +40,10 @@ class CommandKilled(HostError):
     The message is ``why``, followed by the last lines of ``stderr``.
     """
 
-    def __init__(self, why: str, stderr: str, *, hint: str) -> None:
-        super().__init__(f"{why}{output_suffix(stderr)}", hint=hint)
+    def __init__(
+        self, why: str, stderr: str = "", *, hint: str = "", host: str = ""
+    ) -> None:
+        super().__init__(f"{why}{output_suffix(stderr)}", hint=hint, host=host)
         self.why = why
         self.stderr = stderr
 
