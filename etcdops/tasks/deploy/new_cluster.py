@@ -14,15 +14,20 @@ from etcdops.remote.runs.run import Run
 def confirm_empty_cluster(run: Run) -> None:
     """Warn if the operator may have meant to restore instead of deploy.
 
-    If the store has backups, also ask for confirmation when running in a terminal.
+    If the store has backups or cannot be read, also ask for confirmation when running
+    in a terminal.
     """
+    creates = "deploy creates a new, empty cluster"
     try:
         with open_repository(run) as repository:
             catalog = repository.catalog()
-    except OpsError:
-        return  # ``start_timeline`` reports an unreachable store later
+    except OpsError as error:
+        run.ui.warn(
+            f"{creates}, but could not check the store for backups: {error.message}"
+        )
+        _confirm_at_terminal(run)
+        return
     where = catalog.listing.where
-    creates = "deploy creates a new, empty cluster"
     if catalog.listing.is_missing:
         run.ui.warn(
             f"{creates}, and {where} does not exist; {MISSING_STORE_HINT}, then"
@@ -34,8 +39,12 @@ def confirm_empty_cluster(run: Run) -> None:
             " that data instead, without any writes that are missing from the store:"
             " `inv restore latest`"
         )
-        if sys.stdin.isatty():
-            run.confirm("Clients will find none of their keys in the new cluster")
+        _confirm_at_terminal(run)
+
+
+def _confirm_at_terminal(run: Run) -> None:
+    if sys.stdin.isatty():
+        run.confirm("Clients will find none of their keys in the new cluster")
 
 
 def record_timeline(run: Run) -> None:

@@ -667,6 +667,16 @@ def test_deploy_asks_at_a_terminal_if_the_store_has_data(
         confirm_empty_cluster(run)
 
 
+def test_deploy_asks_at_a_terminal_if_the_store_is_unreadable(run, monkeypatch, capsys):
+    down = Mock(side_effect=OpsError("connection refused"))
+    monkeypatch.setattr("etcdops.tasks.deploy.new_cluster.open_repository", down)
+    monkeypatch.setattr("sys.stdin", Mock(isatty=lambda: True))
+    monkeypatch.setattr(run.ui, "ask", lambda _: "no")
+    with pytest.raises(Refused, match="not confirmed"):
+        confirm_empty_cluster(run)
+    assert "could not check the store" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("which", ["", "/", "."])
 def test_empty_backup_name_is_rejected(run: Run, which: str) -> None:
     """A script with an unset variable can produce such a name."""
