@@ -154,7 +154,7 @@ def commands(project: Project, *flags: str) -> tuple[list[str], list[str]]:
     """Return the output of `snapshot.changes` and the two commands it suggests."""
     project.inv("backup").ok()
     shown = project.inv("snapshot.changes", *flags).ok().lines
-    return shown, [line.partition("inv ")[2] for line in shown[-2:]]
+    return shown, [line.partition("inv ")[2] for line in (shown[-3], shown[-1])]
 
 
 @pytest.mark.slow

@@ -62,7 +62,11 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
             _require_last_backup(executor, None)
             hint = f"{why.hint}; {newer_on_hosts_hint(run)}"
             if run.config.copy_of and executor.backups.repository.is_own:
-                hint = f"`inv restore latest --of-cluster={run.config.copy_of.cluster}`"
+                source = run.config.copy_of.cluster
+                hint += (
+                    f"; to replace all data in this copy with the data of {source}:"
+                    f" `inv restore latest --of-cluster={source}`"
+                )
             raise OpsError(why.message, hint=hint) from None
         if executor.damage.files:
             raise OpsError(why.message, hint=why.hint) from None
@@ -87,8 +91,8 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         if plan and plan.timeline.id:
             furthest = AtRevision(plan.end.revision, timeline=plan.timeline.id)
             hint = (
-                f"restore as much as the store has: {restore_command_for(furthest)}; or"
-                f" {hint}"
+                "restore as much as the store has, without that backup's later writes:"
+                f" {restore_command_for(furthest)}; or {hint}"
             )
         denial = executor.backups.store.denied.get(last.manifest.document)
         raise denial or OpsError(why, hint=f"mount the store's disk; or {hint}")

@@ -188,8 +188,9 @@ class PlanReplay:
         restore_command = restore_command_for(AtRevision(last_good, timeline=timeline))
         if run.task in ("restore", "recover"):
             return (
-                f"to go back to that point: {restore_command}; to accept the replayed"
-                f" data even though it may be wrong: `{run.command} --trust-wal`"
+                "to go back to that point, losing all later writes:"
+                f" {restore_command}; to accept the replayed data"
+                f" even though it may be wrong: `{run.command} --trust-wal`"
             )
         return (
             "while the cluster runs, compare its members and take a new backup:"

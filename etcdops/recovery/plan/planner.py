@@ -485,7 +485,7 @@ def _no_backup_refusal(catalog: Catalog, timeline: Timeline) -> PlanRefused:
         message += f", only of {', '.join(names)}"
         name = "NAME" if names[1:] else names[0]
         hint = (
-            "for a separate copy of that cluster:"
+            "to replace any data on these hosts with a copy of that cluster:"
             f" `inv restore latest --of-cluster={name}`; if that cluster is lost and"
             " these hosts replace it: `etcdops init --from=STORE`"
         )

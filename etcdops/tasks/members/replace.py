@@ -317,7 +317,8 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
             raise Refused(
                 f"etcd {version} cannot add a member while another is down: {name}",
                 hint=(
-                    "if it still has its data: `inv start`; if it is lost:"
+                    "if it still has its data: `inv start`; if it is lost, remove it,"
+                    " which leaves one less copy of the data:"
                     f" `inv remove-member {name}`;"
                     " then run the same command again, then"
                     f" `inv add-member {name} --address={address}`"

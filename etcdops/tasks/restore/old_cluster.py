@@ -236,8 +236,8 @@ def lost_hosts_hint(config: Config, old: OldCluster) -> str:
     if len(old.facts.errors) >= needed and old.survivors:
         return (
             "bring them back online, and they will serve the old data again; if they"
-            " are permanently lost, recover from the remaining members, whose data is"
-            " newer than any backup: `inv recover`"
+            " are permanently lost, recover from the remaining members, losing any"
+            " writes that only the lost members had: `inv recover`"
         )
     return (
         f"if they are permanently lost, remove them from {config.path.name}, then run"

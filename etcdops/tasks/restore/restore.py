@@ -465,7 +465,10 @@ def _undo_hint(run: Run, old: OldCluster) -> str:
     with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
         here = repository.local_rescues()
         if command := undo_command(repository.catalog(), old.recorded_id, here):
-            return f"to return to the data from before the last restore: {command}"
+            return (
+                "to return to the data from before the last restore, losing all writes"
+                f" since then: {command}"
+            )
     return ""
 
 

@@ -7,7 +7,7 @@ most likely did the damage, and the suggested commands restore the state before 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from operator import attrgetter
 from typing import Any
@@ -163,11 +163,7 @@ def changes(
                 f"its previous value: `inv get {key} --revision={suspect.first - 1}`"
             )
         if suspect:
-            before = _revision_before(suspect)
-            begin = f"revision {before + 1}" if before else "that"
-            run.ui.result(f"to go back to before {begin}:")
-            for command in undo_commands(suspect, which or change_log.stored):
-                run.ui.command(command)
+            _show_undo_commands(run, suspect, which or change_log.stored)
         elif any(group.kind == "deleted" and not group.leased for group in largest):
             run.ui.line(
                 "at least as many keys have been written there since, so nothing seems"
@@ -361,12 +357,25 @@ def describe(group: ChangeGroup, in_hex: bool) -> str:
     return f"{group.kind} {what}{times}"
 
 
-def undo_commands(suspect: ChangeGroup, backup: str) -> Iterator[str]:
-    """Yield commands that undo ``suspect``: for its keys, then for the cluster."""
+def _show_undo_commands(run: Run, suspect: ChangeGroup, backup: str) -> None:
+    """Show how to undo ``suspect``: for its keys, or else for the whole cluster."""
+    before = _revision_before(suspect)
+    begin = f"revision {before + 1}" if before else "that"
+    run.ui.result(f"to go back to before {begin}:")
+    for command in restore_keys_commands(suspect, backup):
+        run.ui.command(command)
+    if command := cluster_restore_command(suspect, backup):
+        run.ui.result("or, to roll back the entire cluster, losing all later writes:")
+        run.ui.command(command)
+
+
+def cluster_restore_command(suspect: ChangeGroup, backup: str) -> str:
+    """Return the restore to just before ``suspect``, or '' if that point is unknown."""
+    before = _revision_before(suspect)
+    if before is None:
+        return ""
     name = f"{shlex.quote(backup)} " if backup else ""
-    yield from restore_keys_commands(suspect, backup)
-    if (before := _revision_before(suspect)) is not None:
-        yield f"{with_typed_name('inv restore ')}{name}--revision={before}"
+    return f"{with_typed_name('inv restore ')}{name}--revision={before}"
 
 
 def restore_keys_commands(suspect: ChangeGroup, backup: str) -> list[str]:

@@ -7,10 +7,11 @@ from collections.abc import Iterable
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.change_groups import ChangeGroup
 from etcdops.tasks.keys.history.changes import (
+    cluster_restore_command,
     describe,
     find_suspect_change,
     largest_changes,
-    undo_commands,
+    restore_keys_commands,
 )
 from etcdops.tasks.keys.history.collect_changes import KeyFilter, classify_changes
 from tests.unit import registry
@@ -30,7 +31,9 @@ def lines(groups: Iterable[ChangeGroup]) -> list[str]:
 
 
 def commands(groups: list[ChangeGroup]) -> list[str]:
-    return list(undo_commands(find_suspect_change(groups), ""))
+    suspect = find_suspect_change(groups)
+    whole = cluster_restore_command(suspect, "")
+    return [*restore_keys_commands(suspect, ""), *([whole] if whole else [])]
 
 
 def until(revision: int) -> list[KeyValue]:

@@ -174,7 +174,7 @@ class TestLatest:
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
                 ", only of dev, test",
                 (
-                    "for a separate copy of that cluster:"
+                    "to replace any data on these hosts with a copy of that cluster:"
                     " `inv restore latest --of-cluster=NAME`;"
                     f" {IF_LOST}"
                 ),
@@ -183,7 +183,7 @@ class TestLatest:
                 [base(5, 1, cluster="dev")],
                 ", only of dev",
                 (
-                    "for a separate copy of that cluster:"
+                    "to replace any data on these hosts with a copy of that cluster:"
                     " `inv restore latest --of-cluster=dev`;"
                     f" {IF_LOST}"
                 ),

@@ -1616,6 +1616,27 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             "warning -: notify.url: the variable UNSET has no value; docs/upkeep.md#notifications"
         ],
     ),
+    "host without curl or wget": (
+        "backup",
+        cluster(
+            host(
+                healthy(
+                    "etcd02",
+                    paths={**CURRENT, paths.BACKUP: path(mode=0o755, sha256=SCRIPT)},
+                ),
+                has_http_client=False,
+            ),
+            config=USUAL.model_copy(
+                update={"notify": NotifySection(url="https://h.example/ping")}
+            ),
+        ),
+        [
+            "warning etcd02: its scheduled backups cannot call notify.url; install curl"
+            " or GNU wget on that host",
+            "warning etcd02: its scheduled backups do not use the current 'notify'"
+            " settings in config.yaml yet; inv snapshot.schedule",
+        ],
+    ),
     "upkeep that failed, and stopped": (
         "upkeep",
         cluster(

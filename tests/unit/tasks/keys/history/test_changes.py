@@ -65,6 +65,7 @@ def test_output_ends_with_the_commands_that_undo_the_change(
             "    inv restore-keys /registry/pods/default/pod-29 --snapshot=a.db"
             " --revision=35 --exact"
         ),
+        "or, to roll back the entire cluster, losing all later writes:",
         "    inv restore a.db --revision=35",
     ]
 
