@@ -16,7 +16,7 @@ class KnownBug:
     """A bug in an etcd release.
 
     Attributes:
-        what: A description that completes the sentence "etcd VERSION ...".
+        what: The bug's key in ``BUGS`` or ``MINOR_BUGS``. Messages use ``describe``.
         fixed_in: The first release without the bug.
     """
 
@@ -27,6 +27,14 @@ class KnownBug:
     def affects_adding_members(self) -> bool:
         """Whether the bug appears only after a learner has been promoted."""
         return self.what in {PROMOTION_IS_LOST, STOPS_AFTER_PROMOTION}
+
+    def describe(self, release: str) -> str:
+        """Return a clause that states what the bug does in ``release``."""
+        return f"{release} {self.what}"
+
+    def describe_with_fix(self, release: str) -> str:
+        """Describe the bug in ``release``, and name the release that fixes it."""
+        return f"{self.describe(release)}; this is fixed in {self.fixed_in}"
 
 
 PROMOTION_IS_LOST = (
@@ -88,6 +96,9 @@ MINOR_BUGS = {
     "treats a request for one key with an empty range_end as a request for all keys"
     " from that one on": _UNTIL_DECEMBER_2026,
 }
+LOSES_DATA = (
+    "loses data when a member is killed under load (etcd issue 13766, fixed in 3.5.3)"
+)
 END_OF_LIFE = {"3.4": "3.4 gets no more bug fixes (its support ended in June 2026)"}
 
 
@@ -122,8 +133,5 @@ def _bugs_in_release(
 def data_loss_bug(version: str) -> str:
     """Describe the data loss bug that makes a release unusable, or return ''."""
     if (3, 5, 0) <= parse_version(version) <= (3, 5, 2):
-        return (
-            "loses data when a member is killed under load (etcd issue 13766, fixed in"
-            " 3.5.3)"
-        )
+        return f"etcd {version} {LOSES_DATA}"
     return ""

@@ -140,7 +140,7 @@ def _steps(stops: Sequence[str]) -> list[VersionStep]:
 def _refuse_data_loss_bug(version: str) -> None:
     if bug := data_loss_bug(version):
         raise Refused(
-            f"etcd {version} {bug}",
+            bug,
             hint=f"--to={LATEST_PATCHES[minor(version)]}",
             kind="bad-release",
         )

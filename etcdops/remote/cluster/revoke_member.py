@@ -263,8 +263,9 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     version = run.config.cluster.version
     for bug in known_bugs(version, run.config.cluster.settings):
         if bug.what == ACCEPTS_REVOKED:
+            problem = bug.describe(f"etcd {version}")
             run.ui.warn(
-                f"etcd {version} {bug.what}, so the certificates of {name} still grant"
+                f"{problem}, so the certificates of {name} still grant"
                 " access; to fix that, upgrade to this release or later:"
                 f" `inv upgrade --to={bug.fixed_in}`"
             )

@@ -20,7 +20,7 @@ from etcdops.config.settings import (
 from etcdops.config.types import ANY_ADDRESS, HostPort
 from etcdops.formats.etcd import api_v2, flag_values
 from etcdops.formats.etcd.default_settings import default_settings
-from etcdops.formats.etcd.known_bugs import data_loss_bug
+from etcdops.formats.etcd.known_bugs import LOSES_DATA, data_loss_bug
 from etcdops.remote.hosts.effective_settings import NOT_SETTINGS, as_flag
 from etcdops.remote.hosts.unit_file import unit_lines
 from etcdops.tasks.adopt.imported_settings import (
@@ -221,11 +221,11 @@ def _warnings(
 ) -> Iterator[Pair]:
     """Yield anything else that the operator should know before the first deploy."""
     cluster = config.cluster
-    if bug := data_loss_bug(cluster.version):
+    if data_loss_bug(cluster.version):
         yield (
             f"etcd {cluster.version}",
-            f"{bug}: set cluster.version to a newer {cluster.minor} release, which you"
-            " can do before the first deploy",
+            f"{LOSES_DATA}: set cluster.version to a newer {cluster.minor} release,"
+            " which you can do before the first deploy",
         )
     if v2 := api_v2.v2_backup_warning(cluster.settings):
         yield v2.message, v2.hint

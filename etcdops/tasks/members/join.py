@@ -284,7 +284,7 @@ class Join:
         version = self.run.config.cluster.version
         for bug in known_bugs(version):
             if bug.affects_adding_members:
-                self.run.ui.warn(f"etcd {version} {bug.what}; {bug.fixed_in} does not")
+                self.run.ui.warn(bug.describe_with_fix(f"etcd {version}"))
 
     def _find(self, members: Members) -> ClusterMember | None:
         """Find the new member by peer URL, since it has no name until it starts."""

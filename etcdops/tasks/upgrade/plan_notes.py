@@ -64,5 +64,5 @@ def _notes(config: Config, step: VersionStep) -> Iterator[str]:
         yield f"etcdctl downgrade enable {minor(step.end)}"
     yield from translate_settings(config, step.end).lines
     for bug in known_bugs(step.end, config.cluster.settings):
-        yield f"{step.end} {bug.what}; {bug.fixed_in} does not"
+        yield bug.describe_with_fix(step.end)
     yield f"rollback once all members run it: {step.rollback_hint}"

@@ -17,10 +17,9 @@ def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
     Hosts that already run that release are exempt.
     """
     version = config.cluster.version
-    bug = data_loss_bug(version)
-    if not bug:
+    message = data_loss_bug(version)
+    if not message:
         return
-    message = f"etcd {version} {bug}"
     hint = "set cluster.version to a newer release"
     existing = [fact for fact in facts.values() if fact.is_running or fact.has_data]
     if not existing:

@@ -85,7 +85,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
                 advice = f"to upgrade to the newest release of {minor(etcd_version)}"
                 yield Finding(
                     "error",
-                    f"etcd {etcd_version} {data_loss}",
+                    data_loss,
                     hint=f"{advice}: `inv upgrade --to=RELEASE`",
                 )
         # Recommend a single release that fixes all of these bugs.
@@ -100,7 +100,7 @@ def release(cluster: Inspection) -> FindingsAndSummary:
         for bug in (*bugs, *less_serious):
             yield Finding(
                 "note" if bug in less_serious else "warning",
-                f"etcd {etcd_version} {bug.what}",
+                bug.describe(f"etcd {etcd_version}"),
                 hint=hint,
             )
         if ended := END_OF_LIFE.get(minor(etcd_version)):
