@@ -385,7 +385,7 @@ class CA:
                 return "its key does not match the certificate"
             info = inspect(pair.certificate_pem)
         except PemError as error:
-            return f"its {error.part} {error.message}"
+            return error.describe(f"its {error.part}")
         except PARSE_ERRORS:
             return "it cannot be read as a certificate"
         signers = [issuer for issuer in self.issuers if signed_by(certificate, issuer)]

@@ -39,6 +39,10 @@ class PemError(UsageError):
         super().__init__(message, hint=hint)
         self.part = part
 
+    def describe(self, subject: str) -> str:
+        """Return a clause that states what is wrong with ``subject``."""
+        return f"{subject} {self.message}"
+
 
 @dataclass(frozen=True)
 class CertInfo:

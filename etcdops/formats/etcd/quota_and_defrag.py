@@ -98,6 +98,12 @@ def members_near_quota(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
     }
 
 
+def describe_members_near_quota(databases: Mapping[str, DatabaseSize]) -> str:
+    """Return one clause for each member that has nearly reached its quota, or ''."""
+    full = members_near_quota(databases)
+    return "; ".join(f"{name} {usage}" for name, usage in full.items())
+
+
 def full_keyspace_hint(databases: Mapping[str, DatabaseSize]) -> str:
     """Return a warning with advice if the keys nearly fill the quota, otherwise ''.
 

@@ -61,6 +61,11 @@ class Suspect(NamedTuple):
     evidence: str
     is_damaged: bool
 
+    def describe(self, key: str) -> str:
+        """Return a clause that states why the value of ``key`` is suspect."""
+        revision = int.from_bytes(self.revision_key[:8])
+        return f"the value of {key} at revision {revision} {self.evidence}"
+
 
 class DamagedDatabase(Database):
     """A database reader that skips unreadable parts instead of raising an error.

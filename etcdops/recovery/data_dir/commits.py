@@ -122,8 +122,7 @@ def describe(suspects: list[tuple[bytes, Suspect]]) -> tuple[str, bool]:
         suspects,
         key=lambda pair: (pair[1].is_damaged, pair[1].evidence != REWRITTEN),
     )
-    revision = int.from_bytes(worst.revision_key[:8])
-    text = f"the value of {as_argument(key)} at revision {revision} {worst.evidence}"
+    text = worst.describe(as_argument(key))
     if others := sum(suspect.evidence == worst.evidence for _, suspect in suspects) - 1:
         text += f" (the same applies to {count(others, 'other value')})"
     return text, worst.is_damaged

@@ -51,6 +51,12 @@ class DangerousSetting:
     source: str
     line: str = ""
 
+    @property
+    def consequence(self) -> str:
+        """A clause that states what the member would do if it started."""
+        effect = DANGEROUS_EFFECTS[self.name]
+        return f"with {self.name} in {self.source}, it would {effect}"
+
 
 @dataclass(frozen=True)
 class RestartState:

@@ -339,7 +339,7 @@ def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Ref
     try:
         ca = CA.load(member.files[ca_path], None)
     except PemError as error:
-        yield Refused(f"{ca_path} {error.message}", hint=error.hint, kind="unusable-ca")
+        yield Refused(error.describe(ca_path), hint=error.hint, kind="unusable-ca")
         return
     if not ca.has_signed(member.files[cert_path]):
         yield Refused(

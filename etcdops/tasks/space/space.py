@@ -12,8 +12,8 @@ from etcdops.formats.etcd.etcdctl_output import CORRUPT, Alarm
 from etcdops.formats.etcd.quota_and_defrag import (
     NEARLY_FULL,
     DatabaseSize,
+    describe_members_near_quota,
     full_keyspace_hint,
-    members_near_quota,
 )
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate
@@ -102,9 +102,8 @@ def _compact(run: Run) -> None:
 def _clear_alarm(run: Run) -> None:
     """Clear the alarm, if any, and verify that every member accepts writes."""
     databases, raised = _inspect_databases(run)
-    if full := members_near_quota(databases):
+    if sizes := describe_members_near_quota(databases):
         stays = ", so the NOSPACE alarm remains" if raised else ""
-        sizes = "; ".join(f"{name} {text}" for name, text in full.items())
         raise Unhealthy(
             f"{STILL_FULL}{stays}: {sizes}",
             hint=(

@@ -20,7 +20,10 @@ from etcdops.formats.etcd.quorum_and_leader import (
     cluster_ids_of,
     is_corrupt,
 )
-from etcdops.formats.etcd.quota_and_defrag import NEARLY_FULL, members_near_quota
+from etcdops.formats.etcd.quota_and_defrag import (
+    NEARLY_FULL,
+    describe_members_near_quota,
+)
 from etcdops.output import count, format_duration
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
@@ -282,9 +285,8 @@ def space_due(state: UpkeepState) -> str:
         last = state.last_upkeep
         last_error = last.failed.get("space", "") if last else ""
         alarm = f"active alarm: {' and '.join(sorted(kinds))}"
-        full = members_near_quota(sizes)
-        if was_tried and STILL_FULL in last_error and full and not defrag_due(state):
-            usage = "; ".join(f"{name} {text}" for name, text in full.items())
+        usage = describe_members_near_quota(sizes)
+        if was_tried and STILL_FULL in last_error and usage and not defrag_due(state):
             raise Unhealthy(f"{STILL_FULL}: {usage}; {alarm}", hint=DELETE_KEYS_HINT)
         return alarm
     if was_tried:

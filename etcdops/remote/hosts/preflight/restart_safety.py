@@ -29,7 +29,6 @@ from etcdops.output.markup import first_remedy
 from etcdops.remote.hosts import restart_state
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.restart_state import (
-    DANGEROUS_EFFECTS,
     DangerousSetting,
     RestartState,
 )
@@ -136,8 +135,7 @@ def _dangerous_settings(name: str, state: RestartState) -> Iterator[Risk]:
     for setting in state.dangerous:
         source = setting.source
         refusal = Refused(
-            f"do not start or restart it: with {setting.name} in {source}, it would"
-            f" {DANGEROUS_EFFECTS[setting.name]}",
+            f"do not start or restart it: {setting.consequence}",
             host=name,
             hint=_removal_hint(setting),
             kind="dangerous-setting",
