@@ -92,9 +92,11 @@ def as_argument(key: bytes) -> str:
     )
 
 
-def prefix_clause(prefix: bytes, in_hex: bool) -> str:
-    """Return the clause that follows "key" in a message, or '' for an empty prefix."""
-    return f" that starts with {to_single_line(prefix, in_hex)}" if prefix else ""
+def with_prefix(noun: str, prefix: bytes, in_hex: bool) -> str:
+    """Qualify a noun such as "no key" with ``prefix``, unless the prefix is empty."""
+    if not prefix:
+        return noun
+    return f"{noun} that starts with {to_single_line(prefix, in_hex)}"
 
 
 def to_single_line(name: bytes, in_hex: bool) -> str:

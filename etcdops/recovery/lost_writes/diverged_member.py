@@ -33,7 +33,7 @@ WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable
 READS = (" get", " list")
 MAX_FILES_SEARCHED = 3  # how many WAL files to search for a member's newest writes
 DISCARD_DATA_HINT = (
-    "or, if nobody needs these writes, on that host: `systemctl stop etcd`;"
+    "if nobody needs these writes, on that host: `systemctl stop etcd`;"
     f" `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
 
@@ -99,7 +99,7 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
         f" its WAL contains at least {count(missing, 'acknowledged write')} that the"
         " cluster does not have",
         "to back up the cluster's data and then continue with this member's data:"
-        f" `inv restore {name}`; {DISCARD_DATA_HINT}",
+        f" `inv restore {name}`; or, {DISCARD_DATA_HINT}",
         name,
     )
 

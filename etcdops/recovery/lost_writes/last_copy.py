@@ -60,8 +60,8 @@ def _after_rollback(repository: Repository, name: str) -> Reason | None:
     reason = missing.reason
     return Reason(
         f"this member's data may be the only copy of some writes: {reason.message}",
-        f"{reason.hint}; {diverged_member.DISCARD_DATA_HINT}; then run the same command"
-        " again",
+        f"{reason.hint}; or, {diverged_member.DISCARD_DATA_HINT}; then run the same"
+        " command again",
         name,
     )
 

@@ -144,7 +144,7 @@ def skipped_backup_warnings(catalog: Catalog, latest: Manifest) -> Iterator[str]
         if backup.cluster != catalog.cluster or backup.taken < latest.taken:
             continue
         if backup.cluster_id not in catalog.timelines:
-            reason = f"is newer, but is {describe_other_cluster(backup)}; ignored"
+            reason = f"is newer, but is from {describe_other_cluster(backup)}; ignored"
         elif backup.purpose == "rescue" and backup.revision > latest.revision:
             reason = (
                 f"has later writes than {latest.name}: it contains the data from before"

@@ -226,9 +226,10 @@ def describe_age(age: timedelta) -> str:
 
 
 def describe_other_cluster(manifest: Manifest) -> str:
+    """Return a noun phrase that identifies the cluster of a foreign backup."""
     where = ", ".join(sorted(manifest.addresses))
     return (
-        "from a different cluster with the same name (ID"
+        "a different cluster with the same name (ID"
         f" {manifest.cluster_id or 'unknown'}, at {where or 'unknown'})"
     )
 

@@ -48,7 +48,7 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
 
 def _keep_reason(backup: Manifest, catalog: Catalog, retention: Retention) -> str:
     if backup.cluster_id not in catalog.timelines or not catalog.history.is_ours:
-        return describe_other_cluster(backup)
+        return f"from {describe_other_cluster(backup)}"
     if retention.blocker or backup in retention.expired_backups:
         return "a restore might still need it"
     return retention.kept.get(backup.name, "it is not on the chosen timeline")

@@ -9,9 +9,9 @@ from itertools import islice
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import (
     parse_key,
-    prefix_clause,
     to_single_line,
     to_text,
+    with_prefix,
 )
 from etcdops.formats.etcd_files.key_table import Usage, key_table
 from etcdops.formats.etcd_files.read_keys import read_changes
@@ -56,7 +56,7 @@ def sizes(
                 run.ui.warn(NO_KUBERNETES)
         common = table.common_prefix()
         if common is None:
-            message = f"{snapshot.name} has no key{prefix_clause(start, in_hex)}"
+            message = f"{snapshot.name} has {with_prefix('no key', start, in_hex)}"
             raise OpsError(message, hint="to list the current keys: `inv keys`")
         if by:
             groups = table.usage(partial(_kubernetes_group, by))

@@ -29,10 +29,10 @@ from etcdops.formats.etcd.key_format import (
     KeyValue,
     as_argument,
     parse_key,
-    prefix_clause,
     range_end,
     to_single_line,
     to_text,
+    with_prefix,
 )
 from etcdops.formats.kubernetes.encodings import BINARY
 from etcdops.formats.kubernetes.objects import describe, read_object
@@ -355,7 +355,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     deleted = _write(run, f"del{flag}", name).get("deleted", 0)
     run.emit({"key": key, "deleted": deleted}, f"{deleted} deleted")
     if not deleted and prefix:
-        run.ui.warn(f"there is no key{prefix_clause(name, in_hex)}")
+        run.ui.warn(f"there is {with_prefix('no key', name, in_hex)}")
     elif not deleted:
         shown = to_single_line(name, in_hex)
         run.ui.warn(

@@ -10,9 +10,9 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import (
     KeyValue,
     parse_key,
-    prefix_clause,
     range_end,
     to_single_line,
+    with_prefix,
 )
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, parse_point_target
@@ -61,11 +61,11 @@ class Selection:
             " --exact" if self.exact else ""
         )
 
-    def __str__(self) -> str:
-        """Return the text that follows 'no key' in a message."""
+    def describe_missing(self, source: str) -> str:
+        """Return the message for a ``source`` that has none of the selected keys."""
         if self.exact:
-            return f" {to_single_line(self.start, self.in_hex)}"
-        return prefix_clause(self.start, self.in_hex)
+            return f"{source} has no key {to_single_line(self.start, self.in_hex)}"
+        return f"{source} has {with_prefix('no key', self.start, self.in_hex)}"
 
 
 def restore_keys(
@@ -178,7 +178,7 @@ def _compare_with_cluster(
     if selection.exact:
         old = {key: entry for key, entry in old.items() if key == start}
     if not old:
-        raise OpsError(f"{source} has no key{selection}", hint=source_hint)
+        raise OpsError(selection.describe_missing(source), hint=source_hint)
     renamed = [
         entry._replace(key=target + key.removeprefix(start))
         for key, entry in old.items()

@@ -22,9 +22,9 @@ from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.key_format import (
     parse_key,
-    prefix_clause,
     to_single_line,
     to_text,
+    with_prefix,
 )
 from etcdops.formats.etcd.why_unhealthy import no_member_error
 from etcdops.host_results import HostResults
@@ -103,7 +103,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
                 time_args.show(datetime.fromisoformat(reached)) if reached else ""
             )
             where = f"since {start_time}" if start_time else f"in the WAL of {reader}"
-            key = f"a key{prefix_clause(start, in_hex)}"
+            key = with_prefix("a key", start, in_hex)
             run.ui.data(f"no client has written {key} {where}")
             return
         columns = ("client", "writes", "size", "slow", "via", "top prefixes")

@@ -16,9 +16,9 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import (
     as_argument,
     parse_key,
-    prefix_clause,
     to_single_line,
     to_text,
+    with_prefix,
 )
 from etcdops.formats.etcd_files.change_groups import (
     ChangeGroup,
@@ -140,7 +140,7 @@ def changes(
             older_hint = _longer_span_hint(change_log, run.now())
         run.ui.line(describe_span(change_log, since_target, older_hint))
         if not largest:
-            what = f"no key{prefix_clause(start, in_hex)}"
+            what = with_prefix("no key", start, in_hex)
             run.ui.result(f"{what} was changed after revision {after}")
         run.ui.rows(_rows(largest, known, in_hex))
         if omitted:
