@@ -173,17 +173,14 @@ def locked(directory: Path, seconds: float | None = None) -> Iterator[None]:
 
 
 @contextmanager
-def file_lock(path: Path, seconds: float, holder: str) -> Iterator[None]:
+def file_lock(path: Path, seconds: float, busy_message: str) -> Iterator[None]:
     """Hold an exclusive lock on the file ``path`` during the block.
 
-    Raise ``OpsError`` if another process still holds the lock after ``seconds``.
-
-    Args:
-        holder: What the other process is doing, such as "another run has been
-            downloading X". The error message appends the duration.
+    Raise ``OpsError`` with ``busy_message`` if another process still holds the lock
+    after ``seconds``.
     """
     busy_error = OpsError(
-        f"{holder} for {seconds:.0f} s",
+        busy_message,
         hint=f"stop that run; 'fuser {path}' shows its process ID",
     )
     with path.open("a") as file:

@@ -41,7 +41,7 @@ def build() -> None:
         file_lock(
             PROGRAM.parent / "lock",
             go_modules.BUILD_TIMEOUT,
-            "another run has been building it",
+            f"another run has been building it for {go_modules.BUILD_TIMEOUT:.0f} s",
         ),
     ):
         if not PROGRAM.exists():

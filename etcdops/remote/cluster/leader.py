@@ -42,7 +42,7 @@ def _request_transfer(
     A transfer can fail silently: the leader sends the target a single message and gives
     up after an election timeout, while etcdctl keeps waiting.
     """
-    failed = f"could not transfer the leadership to {target}: "
+    failed = f"could not transfer the leadership to {target}"
     for attempts_left in reversed(range(MAX_REQUESTS)):
         responses = run.fleet.try_all(
             lambda host: etcdctl(

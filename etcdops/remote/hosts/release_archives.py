@@ -154,7 +154,8 @@ class ReleaseArchives:
             with file_lock(
                 path.with_name("lock"),
                 LOCK_TIMEOUT,
-                f"another run has been downloading {path.name}",
+                f"another run has been downloading {path.name} for"
+                f" {LOCK_TIMEOUT:.0f} s",
             ):
                 if not self._in_cache(url, known):
                     self._fetch(url, path, sha256)

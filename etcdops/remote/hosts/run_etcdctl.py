@@ -16,11 +16,11 @@ GRACE = 60  # seconds added to etcdctl's own timeout for the host command
 class EtcdctlFailed(HostError):
     """A failed etcdctl command.
 
-    The message is the prefix ``failed`` followed by ``why``, which is etcd's own error.
+    ``failed`` optionally states what was attempted, and ``why`` is etcd's own error.
     """
 
     def __init__(self, failed: str, why: str) -> None:
-        super().__init__(f"{failed}{why}", hint="`inv status`")
+        super().__init__(f"{failed}: {why}" if failed else why, hint="`inv status`")
         self.why = why
 
 
@@ -34,7 +34,7 @@ def etcdctl(
         *args,
         stdin=stdin,
         timeout=seconds + GRACE,
-        failed=failed or f"etcdctl {' '.join(args[:2])}: ",
+        failed=failed or f"etcdctl {' '.join(args[:2])}",
     )
 
 
@@ -49,7 +49,7 @@ def run_client(
     """Run a shell script that calls ``client``, and return its output.
 
     Raise ``Denied`` if etcd rejects our credentials. For any other failure, raise
-    ``EtcdctlFailed`` with ``failed`` as the prefix of its message.
+    ``EtcdctlFailed`` with ``failed`` as the first clause of its message.
     """
     result = host.run_with_credentials(
         script, *args, stdin=stdin, timeout=timeout, check=False

@@ -72,7 +72,8 @@ def _ensure_conf() -> Path:
     with file_lock(
         APT_DIR / "lock",
         UPDATE_TIMEOUT,
-        "another run has been updating the lab's package lists",
+        "another run has been updating the lab's package lists for"
+        f" {UPDATE_TIMEOUT:.0f} s",
     ):
         if not stamp.exists() or time.time() - stamp.stat().st_mtime > DAY:
             _update(conf)

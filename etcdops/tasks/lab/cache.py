@@ -24,15 +24,15 @@ CACHE = _cache_dir()
 
 
 @contextmanager
-def locked_dir(directory: Path, timeout: float, holder: str) -> Iterator[None]:
+def locked_dir(directory: Path, timeout: float, busy_message: str) -> Iterator[None]:
     """Create ``directory`` with mode 0700 and lock it.
 
-    ``timeout`` and ``holder`` are passed to ``file_lock``.
+    ``timeout`` and ``busy_message`` are passed to ``file_lock``.
     """
     directory.mkdir(parents=True, exist_ok=True)
     # Keep other local users from running the setuid binaries in an image or a host.
     directory.chmod(0o700)
-    with file_lock(directory / "lock", timeout, holder):
+    with file_lock(directory / "lock", timeout, busy_message):
         yield
 
 
@@ -52,7 +52,8 @@ def create_once(
     if path.exists():
         return path
     directory = path.parent
-    with locked_dir(directory, timeout, f"another run has been creating {what}"):
+    busy_message = f"another run has been creating {what} for {timeout:.0f} s"
+    with locked_dir(directory, timeout, busy_message):
         if path.exists():
             return path
         for unfinished in directory.glob("making-*"):  # left by a killed run

@@ -207,8 +207,8 @@ class Lab:
 
     def _lock(self) -> contextlib.AbstractContextManager[None]:
         """Return the lock that keeps concurrent runs from changing the lab."""
-        holder = "another run has been changing the lab"
-        return locked_dir(self.engine.directory, LOCK_TIMEOUT, holder)
+        busy_message = f"another run has been changing the lab for {LOCK_TIMEOUT:.0f} s"
+        return locked_dir(self.engine.directory, LOCK_TIMEOUT, busy_message)
 
 
 def config_text(hosts: Iterable[LabHost], version: str, archive: Path) -> str:

@@ -267,7 +267,7 @@ def _rejected_connections(
     }
     names = {*run.keystore.peer_names(member, run.now()), *by_name, old.address}
     yield from preflight.tls.source_address_not_in_certificate(
-        member.name, sources, names, "run the same command again"
+        member.name, sources, names, needs_deploy=False
     )
 
 

@@ -82,7 +82,7 @@ def _run_unless_compacted(
     """
 
     def work(host: Host) -> bool:
-        failed = f"could not compact to revision {target}: "
+        failed = f"could not compact to revision {target}"
         try:
             run_client(
                 host,

@@ -184,7 +184,7 @@ def _defragment(host: Host, used: int) -> bool:
     """Run `etcdctl defrag`, and return False if etcdctl timed out."""
     seconds = round(60 + 20 * used / (1 << 30))
     try:
-        etcdctl(host, "defrag", seconds=seconds, failed="could not defragment: ")
+        etcdctl(host, "defrag", seconds=seconds, failed="could not defragment")
     except EtcdctlFailed as error:
         if messages.TIMED_OUT not in error.why:
             raise

@@ -152,7 +152,7 @@ def _disarm_nospace(host: Host) -> None:
 
     If there is still no space, the next write raises it again.
     """
-    if CORRUPT in run_client(host, DISARM, failed="could not clear the alarm: "):
+    if CORRUPT in run_client(host, DISARM, failed="could not clear the alarm"):
         raise HostError(
             "the CORRUPT alarm was raised at the same moment, and was cleared together"
             " with NOSPACE",

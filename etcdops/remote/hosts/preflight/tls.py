@@ -79,7 +79,7 @@ def unfinished_tls_change(facts: HostFacts) -> Iterator[Refused]:
 
 
 def source_address_not_in_certificate(
-    name: str, sources: Mapping[str, str], names: Collection[str], then: str
+    name: str, sources: Mapping[str, str], names: Collection[str], *, needs_deploy: bool
 ) -> Iterator[Refused]:
     """Refuse if a member connects from an address that is not in its certificate.
 
@@ -89,8 +89,10 @@ def source_address_not_in_certificate(
         name: The connecting member.
         sources: The source address that it uses to reach each other member.
         names: The names and addresses in its certificate.
-        then: The end of the hint: what to run once the address is in config.yaml.
+        needs_deploy: Whether a new address in config.yaml takes effect through
+            deploy, rather than by repeating the current command.
     """
+    then = "`inv deploy`" if needs_deploy else "run the same command again"
     others: dict[str, list[str]] = {}
     for other, source in sources.items():
         if source not in names:

@@ -199,6 +199,6 @@ def _uncertified_sources(
     }
     yield from findings(
         preflight.tls.source_address_not_in_certificate(
-            host.name, sources, known, "`inv deploy`"
+            host.name, sources, known, needs_deploy=True
         )
     )

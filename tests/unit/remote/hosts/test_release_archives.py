@@ -330,7 +330,7 @@ def test_two_runs_at_once_download_once(site: Site, cache: Path) -> None:
 def test_file_lock_times_out(tmp_path: Path) -> None:
     with (
         file_lock(tmp_path / "lock", 5, "nobody"),
-        pytest.raises(OpsError, match="another run has been downloading for 0 s"),
+        pytest.raises(OpsError, match="another run has been downloading"),
         file_lock(tmp_path / "lock", 0, "another run has been downloading"),
     ):
         pytest.fail("locked twice")
