@@ -19,6 +19,7 @@ from etcdops.remote.cluster import compare_data, health_gate, host_changes, lead
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.hosts import apply
 from etcdops.remote.runs.client_impact import ClientImpact
+from etcdops.remote.runs.interrupts import RESTARTED, Outcome
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 
@@ -48,13 +49,13 @@ class Rollback:
 
 
 def one_by_one(
-    run: Run, names: Sequence[str], done: str = "restarted"
+    run: Run, names: Sequence[str], outcome: Outcome = RESTARTED
 ) -> Iterator[tuple[str, Sequence[str]]]:
     """Yield each member together with the members that remain, the leader last.
 
     First check that the cluster is healthy and that all members hold the same data,
     because a restart can make any of them the leader, and a leader spreads its corrupt
-    data. See ``Interrupts.one_by_one`` for ``done``.
+    data.
     """
     if not names:
         return
@@ -62,7 +63,7 @@ def one_by_one(
     compare_data.require_same_data(run, views)
     run.announce(ClientImpact.RESTARTS)
     order = quorum_and_leader.leader_last(names, views)
-    for index, name in enumerate(run.interrupts.one_by_one(order, done)):
+    for index, name in enumerate(run.interrupts.one_by_one(order, outcome)):
         yield name, order[index + 1 :]
 
 
@@ -70,7 +71,7 @@ def rolling_step(
     run: Run,
     names: Sequence[str],
     steps_for: Callable[[str, Sequence[str]], Sequence[Step]],
-    done: str,
+    outcome: Outcome,
 ) -> Step:
     """Return a step that runs each member's steps in turn, using ``one_by_one``.
 
@@ -79,7 +80,7 @@ def rolling_step(
     """
 
     def do() -> None:
-        for name, remaining in one_by_one(run, names, done):
+        for name, remaining in one_by_one(run, names, outcome):
             run_steps(steps_for(name, remaining))
 
     return Step(plan_lines(step for name in names for step in steps_for(name, ())), do)

@@ -16,6 +16,7 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from types import FrameType
 from typing import Self
 
@@ -29,6 +30,30 @@ STOPPING_MESSAGE = (
 
 class Interrupted(KeyboardInterrupt):
     """Raised at a safe point to stop the run."""
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """What a rolling operation does to each member, as reported in its progress."""
+
+    participle: str
+
+    @classmethod
+    def changed_to(cls, target: str) -> Self:
+        """Return the outcome of a change to a release or a TLS stage."""
+        return cls(f"changed to {target}")
+
+    def progress(self, finished: Sequence[str], remaining: Sequence[str]) -> str:
+        """Describe which members are finished and which remain."""
+        if not finished:
+            return f"{', '.join(remaining)} not {self.participle} yet"
+        done = f"{', '.join(finished)} {self.participle}"
+        return f"{done}, {', '.join(remaining)} not yet" if remaining else done
+
+
+RESTARTED = Outcome("restarted")
+REBOOTED = Outcome("rebooted")
+DEFRAGMENTED = Outcome("defragmented")
 
 
 class Interrupts:
@@ -75,24 +100,15 @@ class Interrupts:
             self._stopped = True
             raise Interrupted
 
-    def one_by_one(self, names: Sequence[str], done: str) -> Iterator[str]:
-        """Yield each member, deferring the first Ctrl-C until between two members.
-
-        ``done`` describes the finished members in the error message, such as
-        "restarted".
-        """
+    def one_by_one(self, names: Sequence[str], outcome: Outcome) -> Iterator[str]:
+        """Yield each member, deferring the first Ctrl-C until between two members."""
         for index, name in enumerate(names):
-            finished = ", ".join(names[:index])
-            remaining = ", ".join(names[index:])
-            if finished:
-                self.progress = f"{finished} {done}, {remaining} not yet"
-            else:
-                self.progress = f"{remaining} not {done} yet"
+            self.progress = outcome.progress(names[:index], names[index:])
             self.stop_if_interrupted()
             with self.defer():
                 yield name
         if names:
-            self.progress = f"{', '.join(names)} {done}"
+            self.progress = outcome.progress(names, ())
 
     @contextlib.contextmanager
     def defer(self, activity: str = "") -> Iterator[None]:

@@ -35,6 +35,7 @@ from etcdops.remote.firewall import closed_ports, ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
+from etcdops.remote.runs.interrupts import REBOOTED
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.remote.ssh import Host
@@ -139,7 +140,7 @@ class RebootPlan:
         run = self.run
         marked = [] if self.if_needed else names
         reboots = [
-            rolling_step(run, names, self._host_steps, "rebooted"),
+            rolling_step(run, names, self._host_steps, REBOOTED),
             Step([], lambda: health_gate.wait_healthy(run)),
         ]
         return [
