@@ -157,8 +157,9 @@ class _Explainer:
 
     def _with_argument(self, suggestion: str, words: list[str]) -> str:
         """Carry the typed argument over to a suggestion, if its task takes one."""
-        name = suggestion.strip("`").removeprefix("inv ")
-        task = self._collection[name] if name in self._collection.task_names else None
+        names = {f"`inv {name}`": name for name in self._collection.task_names}
+        name = names.get(suggestion)
+        task = self._collection[name] if name else None
         takes_argument = isinstance(task, OpsTask) and task.optional_positional
         if takes_argument and words and not words[0].startswith("-"):
             return f"`inv {name} {shlex.quote(words[0])}`"
