@@ -34,8 +34,12 @@ from tests.phrases import phrase
 
 MOVED = "198.18.40.112"
 MEMBERS = (*NAMES, "etcd05")
-STARTS_OR_STOPS = r"systemctl ((re)?start|stop|\w+ --now) etcd\b|reboot|" + phrase(
-    ", and start it"
+STARTS_OR_STOPS = "|".join(
+    [
+        r"systemctl ((re)?start|stop|\w+ --now) etcd\b|reboot",
+        phrase(", and start it"),
+        phrase("stop and disable etcd"),
+    ]
 )
 TEXTFILES = "/var/lib/prometheus"
 
