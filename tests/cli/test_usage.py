@@ -52,7 +52,7 @@ BROKEN = (
         (["upgrade"], "--to is missing; use --to=MAJOR."),
         (["upgrade", "--to="], "the version is empty"),
         (["upgrade", ""], "the version is empty"),
-        (["upgrade", "--to=3.5"], "all three parts of an etcd release, such as 3.5."),
+        (["upgrade", "--to=3.5"], "expected a full etcd version, such as 3.5."),
         (
             ["replace-member", "m1", "m2", "10.0.0.9", "--with=m3"],
             "both --with=m3 and m2 were given; pass only one new name",

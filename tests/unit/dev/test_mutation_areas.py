@@ -18,7 +18,10 @@ def test_area_names_existing_functions_and_tests(name: str) -> None:
     for path, names in area.sources.items():
         module = importlib.import_module(".".join(path.with_suffix("").parts))
         assert all(attrgetter(function)(module) for function in names)
-    assert [test for test in area.tests if not (ROOT / test).exists()] == []
+    for test in area.tests:
+        file, _, function = test.partition("::")
+        assert (ROOT / file).exists()
+        assert not function or f"def {function}(" in (ROOT / file).read_text()
 
 
 @pytest.mark.parametrize(
