@@ -85,7 +85,8 @@ def _handle_help_command(program: Program) -> None:
     """Handle the ``help`` command, unless the project has a task of that name.
 
     ``help`` lists the pages of the manual, ``help PAGE.md`` prints one, and
-    ``help TASK`` is the same as ``--help TASK``.
+    ``help TASK`` is the same as ``--help TASK``. The ``.md`` is optional unless a task
+    has the same name.
     """
     command, *topic = program.core.unparsed or [""]
     if command != "help" or "help" in program.collection:
@@ -94,6 +95,8 @@ def _handle_help_command(program: Program) -> None:
         width = TerminalInfo.of(sys.stdout).width
         pages = help_text.format_page_list(manual.titles(), program_name.NAME, width)
         _print_and_exit(pages)
+    if topic[0] not in program.collection and f"{topic[0]}.md" in manual.titles():
+        topic[0] += ".md"
     if manual.is_link(topic[0]):
         _print_and_exit(manual.read(topic[0]))
     # Set directly: the task parser rejects a task name after --help as ambiguous.

@@ -22,6 +22,11 @@ def test_help_lists_every_page_with_its_title(inv: Inv, tmp_path: Path) -> None:
     assert "`" not in done.stdout
 
 
+def test_page_needs_no_suffix_unless_a_task_has_its_name(inv: Inv) -> None:
+    assert inv("help", "night").stdout == inv("help", "night.md").stdout
+    assert inv("help", "restore").stdout == inv("--help", "restore").stdout
+
+
 def test_page_list_and_task_list_refer_to_each_other(inv: Inv) -> None:
     assert "inv --list lists the tasks" in inv("help").stdout
     assert "inv help lists the pages" in inv("--list").stdout
