@@ -75,9 +75,18 @@ def mutants(run: Run, area: str, only: str, again: bool) -> None:
     )
     pytest = [sys.executable, "-m", "pytest", "-q", "-p", "tests.mutants.plugin"]
     options = [f"--only={only}", *(["--again"] if again else [])]
+    failed = []
     for name in areas:
         run.ui.step(f"Test the mutants of the area {name}")
-        call([*pytest, f"--area={name}", *options], stdout=None)
+        try:
+            call([*pytest, f"--area={name}", *options], stdout=None)
+        except OpsError:
+            failed.append(name)
+    if failed:
+        raise OpsError(
+            f"the mutation tests failed for {', '.join(failed)}",
+            hint="see their output above",
+        )
 
 
 def _mutation_areas(area: str, only: str) -> list[str]:

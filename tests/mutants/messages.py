@@ -7,7 +7,8 @@ import re
 import textwrap
 
 PROSE = re.compile(r"[A-Za-z]{2} [a-z]{2}")
-REPORTER_CALL = re.compile(r"(?:.*\._?|_?)ui\.\w+")
+# The reporter's other methods, such as json() and data(), print results.
+REPORTER_CALL = re.compile(r"(?:.*\._?|_?)ui\.(?:heading|step|line|warn|result)")
 
 
 def changes_only_a_message(before: str, after: str) -> bool:
@@ -20,6 +21,12 @@ def _without_messages(source: str) -> str:
 
 class _MessageRemover(ast.NodeTransformer):
     """Replace prose with None, and drop hints and the arguments of ``ui`` calls."""
+
+    def visit_Assign(self, node: ast.Assign) -> ast.AST:
+        # Code may test whether a variable has a message, so None is not a rewording.
+        if isinstance(node.value, ast.Constant) and node.value.value is None:
+            return ast.Delete(node.targets)
+        return self.generic_visit(node)
 
     def visit_Constant(self, node: ast.Constant) -> ast.AST:
         is_prose = isinstance(node.value, str) and PROSE.search(node.value)

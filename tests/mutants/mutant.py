@@ -1,4 +1,4 @@
-"""The mutants that mutmut makes of a file, and how one gets into this process."""
+"""Generate mutants with mutmut, and apply them to the running process."""
 
 from __future__ import annotations
 
@@ -20,18 +20,24 @@ DECORATOR = re.compile(r"^ *@[\w.]+$", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Mutant:
-    """``name`` has the function and the changed lines, but no line numbers, so it
-    outlasts other changes of the file."""
+    """A function with one small change.
+
+    Attributes:
+        name: The function's name and the changed lines. It has no line numbers, so it
+            stays valid when other parts of the file change.
+        lines: The line numbers of the changed expression.
+        source: The code of the changed function.
+    """
 
     name: str
     function: FunctionType
-    line: int
+    lines: range
     source: str
 
     def plant(self) -> None:
-        """It changes the function itself, which other modules have imported."""
+        """Modify the function in place, because other modules have imported it."""
         names = dict(self.function.__globals__)
-        # in a class, for the sake of super()
+        # Define it in a class, so that super() compiles.
         exec(f"class Holder:\n{textwrap.indent(self.source, ' ')}", names)
         mutated = getattr(names["Holder"], self.function.__name__)
         self.function.__code__ = mutated.__code__
@@ -62,7 +68,8 @@ def mutants_of(path: Path, names: Sequence[str]) -> Iterator[Mutant]:
         change = _change(original, source)
         name = f"{path.stem}.{function.__qualname__}: {change}"
         span = mutation.source_span
-        yield Mutant(name, function, span.start_line if span else 0, source)
+        lines = range(span.start_line, span.end_line + 1) if span else range(0)
+        yield Mutant(name, function, lines, source)
 
 
 def _functions(owner, nodes) -> Iterator[tuple[libcst.FunctionDef, FunctionType]]:
@@ -77,7 +84,7 @@ def _functions(owner, nodes) -> Iterator[tuple[libcst.FunctionDef, FunctionType]
 
 
 def _change(before: str, after: str) -> str:
-    """The lines that are new, or else those that are gone."""
+    """Return the changed lines, or the removed lines if none was added."""
     old = [line.strip() for line in before.splitlines()]
     new = [line.strip() for line in after.splitlines()]
     for end in (0, -1):

@@ -1,7 +1,7 @@
-"""Makes pytest run the quick tests against each mutant, for dev.mutants.
+"""A pytest plugin that runs an area's tests against each mutant, for dev.mutants.
 
-`mutmut run` lets pytest collect the tests anew for each mutant, which takes far longer
-than these tests do. Here pytest collects once, and forks for each mutant.
+`mutmut run` collects the tests again for each mutant, which takes far longer than
+running them. This plugin collects once, and forks for each mutant.
 """
 
 from __future__ import annotations
@@ -9,7 +9,9 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import time
 from collections import defaultdict
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -18,11 +20,38 @@ from tests.mutants.area import Area
 from tests.mutants.mutant import Mutant, mutants_of
 from tests.mutants.verdict import complaints
 
-LONGEST = 5  # seconds of the processor; then a mutant counts as an endless loop
+# A mutant counts as an endless loop if a test needs this much more CPU time than it did
+# without the mutant.
+SLOWDOWN = 3
+MARGIN_SECONDS = 2
 SURVIVED, BROKEN, CAUGHT = range(3)  # exit codes of a forked process
 
-# The tests that run each line of a file. A function's first line stands for its calls.
-Reach = dict[tuple[str, int], dict[pytest.Item, None]]
+
+@dataclass
+class Baseline:
+    """What the tests do without a mutant.
+
+    Attributes:
+        reach: The tests that run each line of a file. A function's first line stands
+            for its calls.
+        seconds: The CPU time of each test, in the order in which they ran.
+    """
+
+    reach: dict[tuple[str, int], set[pytest.Item]] = field(
+        default_factory=lambda: defaultdict(set)
+    )
+    seconds: dict[pytest.Item, float] = field(default_factory=dict)
+
+    def tests_of(self, mutant: Mutant) -> list[pytest.Item]:
+        """Return the tests that run the changed lines, those of its module first."""
+        code = mutant.function.__code__
+        file = code.co_filename
+        tests = set().union(*(self.reach[file, line] for line in mutant.lines))
+        tests = tests or self.reach[file, code.co_firstlineno]
+        return sorted(
+            (test for test in self.seconds if test in tests),
+            key=lambda test: test.path.name != f"test_{Path(file).name}",
+        )
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -39,10 +68,10 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_runtestloop(session: pytest.Session) -> bool:
     config = session.config
     area = Area.load(config.option.area)
-    reach = _run_unchanged(session.items, area)
+    baseline = _run_unchanged(session.items, area)
     if session.testsfailed:
         return True
-    if not _pass_in_fork(session.items):
+    if not _pass_in_fork(baseline):
         pytest.exit("in a forked process, the tests fail even without a mutant")
     only = config.option.only
     mutants = [
@@ -56,7 +85,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
     caught = set(config.cache.get(cache_key, []))
     due = [one for one in mutants if not (config.option.again and one.name in caught)]
     print(f"\n{len(due)} mutants to try", flush=True)
-    survivors = [one.name for one in due if _pass_in_fork(_tests_of(one, reach), one)]
+    survivors = [one.name for one in due if _pass_in_fork(baseline, one)]
     caught = caught.union(one.name for one in due).difference(survivors)
     config.cache.set(cache_key, sorted(caught))
     for complaint in complaints(len(mutants), survivors, area.explained, only):
@@ -66,40 +95,37 @@ def pytest_runtestloop(session: pytest.Session) -> bool:
     return True
 
 
-def _run_unchanged(tests: list[pytest.Item], area: Area) -> Reach:
+def _run_unchanged(tests: list[pytest.Item], area: Area) -> Baseline:
     files = {str(path.resolve()) for path in area.sources}
-    reach: Reach = defaultdict(dict)
+    baseline = Baseline()
 
     def trace(frame, *_):
         if frame.f_code.co_filename not in files:
             return None
-        reach[frame.f_code.co_filename, frame.f_lineno][test] = None
+        baseline.reach[frame.f_code.co_filename, frame.f_lineno].add(test)
         return trace
 
     for test in tests:
+        start = time.process_time()
         sys.settrace(trace)
         test.ihook.pytest_runtest_protocol(item=test, nextitem=None)
         sys.settrace(None)
-    return reach
+        baseline.seconds[test] = time.process_time() - start
+    return baseline
 
 
-def _tests_of(mutant: Mutant, reach: Reach) -> list[pytest.Item]:
-    """Those that run the changed line. The module's own tests come first."""
-    code = mutant.function.__code__
-    file = code.co_filename
-    tests = reach[file, mutant.line] or reach[file, code.co_firstlineno]
-    return sorted(tests, key=lambda test: test.path.name != f"test_{Path(file).name}")
-
-
-def _pass_in_fork(tests: list[pytest.Item], mutant: Mutant | None = None) -> bool:
+def _pass_in_fork(baseline: Baseline, mutant: Mutant | None = None) -> bool:
+    """Return whether the tests that reach ``mutant`` pass, or all tests without one."""
+    tests = baseline.tests_of(mutant) if mutant else list(baseline.seconds)
     child = os.fork()
     if not child:
         code = BROKEN
         try:
-            signal.setitimer(signal.ITIMER_PROF, LONGEST)
+            _discard_output()
             if mutant:
                 mutant.plant()
-            code = SURVIVED if all(map(_passes, tests)) else CAUGHT
+            passed = all(_passes(test, baseline.seconds[test]) for test in tests)
+            code = SURVIVED if passed else CAUGHT
         finally:
             os._exit(code)
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
@@ -108,9 +134,18 @@ def _pass_in_fork(tests: list[pytest.Item], mutant: Mutant | None = None) -> boo
     return code == SURVIVED
 
 
-def _passes(test: pytest.Function) -> bool:
-    """Without pytest's reports, which take longer than the test. An error of a fixture
-    is raised, so that it cannot count as a catch."""
+def _discard_output() -> None:
+    null = os.open(os.devnull, os.O_WRONLY)
+    for descriptor in (1, 2):
+        os.dup2(null, descriptor)
+
+
+def _passes(test: pytest.Function, usual_seconds: float) -> bool:
+    """Run a test without pytest's reports, which take longer than the test itself.
+
+    An error in a fixture propagates, so that it does not count as a catch.
+    """
+    signal.setitimer(signal.ITIMER_PROF, SLOWDOWN * usual_seconds + MARGIN_SECONDS)
     test._initrequest()
     test.session._setupstate.setup(test)
     try:

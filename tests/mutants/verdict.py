@@ -1,4 +1,4 @@
-"""Decides whether dev.mutants passes."""
+"""Decide whether dev.mutants passes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ GOAL = 90  # percent of all mutants; one with a reason does not count as caught
 def complaints(
     mutants: int, survivors: Sequence[str], explained: Sequence[str], only: str = ""
 ) -> Iterator[str]:
-    """``only``: how the names of the mutants begin that were tried."""
+    """Yield the failures of a run. The mutants' names start with ``only``."""
     if not mutants:
         yield f"no function has a name that begins with '{only}'"
     for name in survivors:
