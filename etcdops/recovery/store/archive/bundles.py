@@ -140,7 +140,7 @@ def _split_by_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile
 
 def read_archive_file(store: Store, file: ArchiveFile) -> bytes:
     if file.size > MAX_SIZE:
-        raise OpsError(f"{file.name}: is damaged: it is too large for a segment")
+        raise OpsError(f"{file.name}: is damaged: it is too large for the WAL archive")
     return b"".join(store.read(file.path))
 
 

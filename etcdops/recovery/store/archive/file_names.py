@@ -1,7 +1,7 @@
 """The file names in the WAL archive, and the ranges of WAL that they describe.
 
-The names alone show where the WAL ends and where it has gaps, so finding that out needs
-neither a download nor the decryption key.
+The names and sizes show where the WAL ends and where it has gaps, so finding that out
+needs neither a download nor the decryption key.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class WalPosition:
 
 
 def mark_of(entry: WalEntry) -> str:
-    """Return a hash of ``entry`` that is too short to reveal its content."""
+    """Return a 32-bit hash of the entry's term and data."""
     return hashlib.sha256(entry.term.to_bytes(8) + entry.data).hexdigest()[:8]
 
 
@@ -150,7 +150,7 @@ class WalRange:
 
     @property
     def start(self) -> WalPosition | None:
-        """The earliest position in this range, or None if it has no base backup.
+        """The earliest restorable position, or None if the range has no base backup.
 
         That is the first backup, unless the archive shows that its date is too late.
         """
@@ -161,7 +161,7 @@ class WalRange:
         return min(base, next(later, base), key=attrgetter("time"))
 
     def size_until(self, backup: Manifest) -> int:
-        """Return the total size of the files that start before ``backup``."""
+        """Return the size of the files that start at or before the backup's index."""
         return self._cumulative_sizes[
             bisect(self.files, entry_of(backup), key=attrgetter("first"))
         ]
@@ -198,7 +198,7 @@ def ranges_of(
 ) -> list[WalRange]:
     """Return the gapless ranges of one timeline's files, in WAL order.
 
-    An empty file counts as a gap.
+    A zero-byte file is ignored, which may leave a gap.
     """
     by_entry = sorted(backups, key=lambda backup: (entry_of(backup), backup.taken))
     ranges = []

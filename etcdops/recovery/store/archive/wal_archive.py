@@ -50,7 +50,7 @@ class ArchiveReader:
     """A reader for the archive files of one timeline.
 
     As it reads, it adds the contents of the segment headers to ``times``, ``witnesses``
-    and ``releases``, and appends any failure to read a file to ``errors``.
+    and ``releases``, and records in ``errors`` the failures that leave a gap.
     """
 
     config: Config
@@ -62,7 +62,7 @@ class ArchiveReader:
     releases: dict[int, str] = field(default_factory=dict)  # by first index
 
     def read_times_around(self, time: datetime) -> None:
-        """Read the last file before ``time`` and the first one after it."""
+        """Read the last file that ends at or before ``time``, and the next one."""
         by_time = attrgetter("end.time")
         before = [file for file in self.files if file.end.time <= time]
         after = [file for file in self.files if file.end.time > time]
@@ -97,7 +97,7 @@ class ArchiveReader:
                     unread = deque(files)  # it was bundled in the meantime
                     index = file.first
                 elif isinstance(error, HostError | UsageError):
-                    raise  # an unreachable store or a missing key is not a gap
+                    raise  # an unreachable store or unusable identity is not a gap
                 else:
                     self.errors.append(error)
 
