@@ -6,20 +6,16 @@ The *source* is the cluster whose backups are restored, and this cluster becomes
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, UsageError
 from etcdops.output import Reporter
-from etcdops.output.markup import clauses
+from etcdops.output.markup import SEPARATOR, Clause, clauses
 from etcdops.recovery.plan.catalog import Catalog, catalog_of
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
-
-RESTORE = re.compile(r"\binv restore (?!.*--of-cluster)")
-OTHER_TASK = re.compile(r"\binv (?!restore )")
 
 
 class SourceRepository(Repository):
@@ -64,16 +60,20 @@ def rewrite_hint_for_copy(text: str, cluster: str) -> str:
 
     Hints assume the project directory of the source, ``cluster``. In the copy's
     directory, ``restore`` needs --of-cluster, and any other task would act on the copy,
-    so it must be run in the source's directory. Only commands are matched, so the
-    wording of a hint does not matter.
+    so it must be run in the source's directory.
     """
-    parts = []
-    for part in map(str, clauses(text)):
-        if OTHER_TASK.search(part):
-            parts.append(f"in the project directory of {cluster}: {part}")
-        else:
-            parts.append(RESTORE.sub(f"inv restore --of-cluster={cluster} ", part))
-    return "; ".join(parts)
+    return SEPARATOR.join(str(_for_copy(clause, cluster)) for clause in clauses(text))
+
+
+def _for_copy(clause: Clause, cluster: str) -> Clause:
+    match clause.command.split(" "):
+        case ["inv", "restore", *arguments] if "--of-cluster" not in clause.command:
+            argv = ["inv", "restore", f"--of-cluster={cluster}", *arguments]
+            return Clause(clause.text, " ".join(argv))
+        case ["inv", task, *_] if task != "restore":
+            label = f"in the project directory of {cluster}: {clause.text}"
+            return Clause(label, clause.command)
+    return clause
 
 
 def source_config(config: Config, cluster: str) -> Config:
