@@ -92,7 +92,7 @@ class Draft:
     @cached_property
     def problems(self) -> list[Problem]:
         try:
-            check_values(self.values, self.path)
+            _ = self.valid_config
         except ConfigError as error:
             return error.problems
         return []
@@ -153,6 +153,18 @@ class Draft:
             return Draft.parse(file_encoding.encode(text, self.content), self.path)
         except (ConfigError, LookupError, ValueError, YAMLError):
             raise edit_error(self.path, action, UNSUPPORTED_SYNTAX) from None
+
+    def with_sections(self, action: str, sections: Values) -> Draft:
+        """Write whole top-level sections, without validating the result.
+
+        Raise ``UsageError`` if that is impossible without changing other settings.
+        """
+        new = self.with_text_edit(
+            action, lambda text: yaml_edit.set_sections(text, self.values, sections)
+        )
+        if new.values != self.values | sections:
+            raise edit_error(self.path, action, SIDE_EFFECT)
+        return new
 
     def render(self, action: str) -> bytes:
         """Return ``content``, edited to match ``values``.

@@ -42,7 +42,7 @@ def entries(values: Values, prefix: str = "") -> Iterator[tuple[str, Any]]:
         yield key, value
         if isinstance(value, dict):
             yield from entries(value, f"{key}.")
-        elif _has_mappings(value):
+        elif has_mappings(value):
             items = {f"[{index}]": item for index, item in enumerate(value)}
             yield from entries(items, key)
 
@@ -52,11 +52,11 @@ def leaves(values: Values) -> Values:
     return {
         key: value
         for key, value in entries(values)
-        if not isinstance(value, dict) and not _has_mappings(value)
+        if not isinstance(value, dict) and not has_mappings(value)
     }
 
 
-def _has_mappings(value: object) -> bool:
+def has_mappings(value: object) -> bool:
     return isinstance(value, list) and any(isinstance(item, dict) for item in value)
 
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from etcdops.config.settings import Member
-from etcdops.config.values import Values, differences
+from etcdops.config.values import Values, differences, has_mappings
 from etcdops.config.yaml_reader import new_reader
 
 # A ruamel.yaml node. ``value`` is the text of a scalar, the nodes of a list, or the
@@ -26,6 +26,8 @@ Node = Any
 # Matches strings that need no quotes.
 PLAIN = re.compile(r"(?!(?i:true|false|null)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}")
 NEEDS_NO_ESCAPE = re.compile(r"[^'\"\\\n]*$")
+# Everything up to and including the `---` line must stay before the first section.
+DOCUMENT_START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")
 
 
 def add_member(text: str, member: Member) -> str:
@@ -108,10 +110,21 @@ def remove_value(text: str, path: Sequence[str]) -> str:
     return remaining[:line] + comments + remaining[line:]
 
 
-def replace_section(text: str, name: str, new: str) -> str:
-    """Replace a top-level section, keeping the comments after it."""
-    root = _find(text)
-    return _replace(text, root, _index(root, name), new)
+def set_sections(text: str, old: Values, sections: Values) -> str:
+    """Write whole top-level sections into ``text``, whose values are ``old``.
+
+    An existing section is replaced, apart from the comments after it. New sections go
+    to the top.
+    """
+    added = ""
+    for name, value in sections.items():
+        block = "\n".join(_block_lines({name: value}))
+        if name in old:
+            root = _find(text)
+            text = _replace(text, root, _index(root, name), block)
+        else:
+            added += f"{block}\n"
+    return DOCUMENT_START.sub(lambda start: start[0] + added, text, count=1)
 
 
 def _replace_setting(text: str, name: str, new: Sequence[tuple[str, object]]) -> str:
@@ -258,6 +271,20 @@ def _format_pair(name: str, value: object, sibling_key: Node) -> str:
     )
 
 
+def _block_lines(values: Values, indent: str = "") -> Iterator[str]:
+    """Format ``values`` as block-style YAML, with each member on one line."""
+    for name, value in values.items():
+        key = f"{indent}{format_yaml(name)}:"
+        if value and isinstance(value, dict):
+            yield key
+            yield from _block_lines(value, f"{indent}  ")
+        elif has_mappings(value):
+            yield key
+            yield from (f"{indent}  - {format_yaml(item)}" for item in value)
+        else:
+            yield f"{key} {format_yaml(value)}"
+
+
 def format_yaml(value: object, quote: str | None = None) -> str:
     """Format ``value`` as flow-style YAML.
 
@@ -272,4 +299,8 @@ def format_yaml(value: object, quote: str | None = None) -> str:
             for k, v in value.items()
         )
         return "{" + ", ".join(pairs) + "}"
+    if isinstance(value, list):
+        return "[" + ", ".join(format_yaml(item, quote) for item in value) + "]"
+    if isinstance(value, float) and value.is_integer():
+        return str(int(value))
     return json.dumps(value, ensure_ascii=False, default=str)  # dates become strings

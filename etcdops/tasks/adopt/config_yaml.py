@@ -5,9 +5,8 @@ adopt generates the ``cluster`` and ``members`` sections, and keeps all others.
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -15,10 +14,11 @@ from typing import Any
 
 from ruamel.yaml.error import YAMLError
 
-from etcdops.config import yaml_edit
+from etcdops import file_encoding
+from etcdops.config.edit_config import Draft
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import ClusterSection, Config, Member, MemberDefaults
-from etcdops.config.yaml_edit import PLAIN
+from etcdops.config.values import Values, plain
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import minor, parse_version
@@ -29,6 +29,7 @@ from etcdops.tasks.adopt.imported_settings import (
     translate_for_release,
 )
 from etcdops.tasks.adopt.running_etcd import RunningMember
+from etcdops.tasks.init.new_config import is_sample_config
 
 HEADER = (
     "# Written by `inv adopt` from the cluster that runs on these hosts. Every key:"
@@ -38,29 +39,32 @@ PLACEHOLDERS = {
     "cluster": "cluster: {name: adopted, version: 3.5.0}\n",
     "members": "members: [{name: adopted, address: 192.0.2.1}]\n",
 }
-# Everything up to and including the `---` line must stay before the first section.
-DOCUMENT_START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")
 FLOW_STYLE = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # a brace, after any comments
-RESERVED_WORDS = {
-    "true",
-    "false",
-    "yes",
-    "no",
-    "on",
-    "off",
-    "null",
-    "y",
-    "n",
-    "default",
-}
 
 
 @dataclass(frozen=True)
 class ExistingConfig:
-    """The config.yaml that adopt starts from. ``text`` is '' if there is none."""
+    """The config.yaml that adopt starts from.
+
+    Attributes:
+        text: The decoded file, or '' if it is missing or is the unedited sample.
+        content: The file's bytes, or None if it is missing.
+    """
 
     path: Path
     text: str
+    content: bytes | None = None
+
+    @classmethod
+    def read(cls, path: Path) -> ExistingConfig:
+        try:
+            content = path.read_bytes()
+        except FileNotFoundError:
+            return cls(path, "")
+        except OSError as error:
+            raise UsageError(f"{path}: cannot be read: {error}") from None
+        text = "" if is_sample_config(content) else file_encoding.decode(content)
+        return cls(path, text, content)
 
     @cached_property
     def _data(self) -> Any:
@@ -92,19 +96,14 @@ class ExistingConfig:
                 hint="write each top-level key on a line of its own",
             )
 
-    def replace(self, sections: Mapping[str, str]) -> str:
-        """Return the text with ``sections`` replaced, adding new ones at the top."""
-        text = self.text
-        new = ""
-        for name, section in sections.items():
-            if self.has(name):
-                self._require_block_style()
-                text = yaml_edit.replace_section(text, name, section)
-            else:
-                new += f"{section}\n"
-        if not text.strip():
-            return HEADER + new
-        return DOCUMENT_START.sub(lambda start: start[0] + new, text, count=1)
+    def with_sections(self, sections: Values) -> str:
+        """Return the text with ``sections`` replaced or added."""
+        if not sections:
+            return self.text
+        self._require_block_style()
+        draft = Draft(self.path, plain(self._data or {}), self.text.encode())
+        new = draft.with_sections("describe the running cluster", sections)
+        return ("" if self.text.strip() else HEADER) + new.content.decode()
 
 
 def describe(
@@ -150,16 +149,16 @@ def describe(
         "unit": unit,
         **common,
     }
-    sections = {}
+    sections: Values = {}
     new_cluster = cluster.model_copy(update=updates)
     if not old.has("cluster") or new_cluster != cluster:
-        sections["cluster"] = _render_cluster(new_cluster)
-    new_members = _render_members(members, common)
-    if not old.has("members") or new_members != _render_members(before.members, common):
+        sections["cluster"] = _cluster_values(new_cluster)
+    new_members = _member_values(members, common)
+    if not old.has("members") or new_members != _member_values(before.members, common):
         sections["members"] = new_members
-    text = old.replace(sections)
     if ssh_user and not old.text.strip():
-        text += f"ssh:\n  user: {scalar(ssh_user)}\n"
+        sections["ssh"] = {"user": ssh_user}
+    text = old.with_sections(sections)
     try:
         return text, parse_config(text, old.path)
     except ConfigError as error:
@@ -174,45 +173,19 @@ def describe(
         raise Refused("nothing was changed", reasons=reasons, kind="summary") from None
 
 
-def _render_cluster(cluster: ClusterSection) -> str:
+def _cluster_values(cluster: ClusterSection) -> Values:
+    """Return the name, version and TLS mode, and whatever differs from its default."""
     first = {"name": cluster.name, "version": cluster.version, "tls": cluster.tls}
-    values = {**first, **cluster.model_dump(exclude_defaults=True)}
-    return "\n".join(_yaml_lines({"cluster": values}))
+    return {**first, **plain(cluster.model_dump(exclude_defaults=True))}
 
 
-def _yaml_lines(values: Mapping[str, Any], indent: str = "") -> list[str]:
-    """Format ``values`` as block-style YAML, omitting empty mappings."""
-    lines = []
-    for key, value in values.items():
-        if not isinstance(value, dict):
-            lines.append(f"{indent}{key}: {scalar(value)}")
-        elif inner := _yaml_lines(value, f"{indent}  "):
-            lines += [f"{indent}{key}:", *inner]
-    return lines
-
-
-def _render_members(members: Sequence[Member], common: Mapping[str, object]) -> str:
-    """Format one line per member, omitting the values that match ``common``."""
-    lines = ["members:"]
-    for member in members:
-        pairs = [
-            f"{key}: {scalar(value)}"
+def _member_values(members: Sequence[Member], common: Values) -> list[Values]:
+    """Return the members' entries, omitting the values that match ``common``."""
+    return [
+        {
+            key: value
             for key, value in member.model_dump(exclude_defaults=True).items()
             if value != common.get(key)
-        ]
-        lines.append(f"  - {{{', '.join(pairs)}}}")
-    return "\n".join(lines)
-
-
-def scalar(value: object) -> str:
-    """Format a value as YAML, quoting strings that YAML might misread."""
-    if isinstance(value, list):
-        return f"[{', '.join(map(scalar, value))}]"
-    if (
-        isinstance(value, str)
-        and PLAIN.fullmatch(value)
-        and value.lower() not in RESERVED_WORDS
-    ):
-        return value
-    # Write 600.0 seconds as 600.
-    return json.dumps(value, ensure_ascii=False).removesuffix(".0")
+        }
+        for member in members
+    ]

@@ -33,6 +33,7 @@ from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_scripts import HostScript
+from etcdops.output import Reporter
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import desired
@@ -759,6 +760,11 @@ def test_only_a_section_that_differs_is_replaced() -> None:
     assert new.endswith("\n\n# all\n" + NEW[NEW.index("members") :])
 
 
+def test_a_replaced_section_keeps_its_timeout_in_whole_seconds() -> None:
+    old = NEW.replace("  tls: true\n", "  start_timeout: 10m\n")
+    assert "  start_timeout: 600\n" in described(three(log_level="warn"), old)
+
+
 def test_sections_may_be_in_any_order() -> None:
     cluster, members_ = (
         NEW[NEW.index("cluster:") : NEW.index("members")],
@@ -865,9 +871,9 @@ def test_a_cluster_that_config_yaml_cannot_describe_is_refused() -> None:
         "~",
     ],
 )
-def test_scalar_survives_a_yaml_round_trip(value: str) -> None:
-    old = NEW.replace("ssh", "") + f"ssh: {{key: {config_yaml.scalar(value)}}}\n"
-    assert parse_config(old, FILE).ssh.key == value
+def test_written_value_survives_a_yaml_round_trip(value: str) -> None:
+    text = ExistingConfig(FILE, NEW).with_sections({"ssh": {"key": value}})
+    assert parse_config(text, FILE).ssh.key == value
 
 
 def test_a_file_in_flow_style_cannot_be_changed() -> None:
@@ -1125,9 +1131,20 @@ def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
             Any,
             SimpleNamespace(config=config, files={}, records={}, text=new, script=()),
         )
-        adopt._write_adoption(run, ExistingConfig(path, path.read_text()), changes)
+        adopt._write_adoption(run, ExistingConfig.read(path), changes)
         assert path.read_text() == new
         assert (tmp_path / "config.yaml.before-adopt").read_text() == "mine"
+
+
+def test_config_yaml_that_was_edited_during_adopt_is_kept(tmp_path: Path) -> None:
+    path = tmp_path / "config.yaml"
+    path.write_text("ssh: {user: ops}\n")
+    old = ExistingConfig.read(path)
+    path.write_text("ssh: {user: root}\n")
+    with pytest.raises(Refused) as caught:
+        adopt._write_config(cast(Any, SimpleNamespace(ui=Reporter())), old, NEW)
+    assert caught.value.kind == "config-changed"
+    assert path.read_text() == "ssh: {user: root}\n"
 
 
 # --- The complete task ---
