@@ -19,7 +19,6 @@ from etcdops.remote.cluster import compare_data, health_gate, host_changes, lead
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.hosts import apply
 from etcdops.remote.runs.client_impact import ClientImpact
-from etcdops.remote.runs.interrupts import RESTARTED, Outcome
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 
@@ -49,7 +48,7 @@ class Rollback:
 
 
 def one_by_one(
-    run: Run, names: Sequence[str], outcome: Outcome = RESTARTED
+    run: Run, names: Sequence[str], outcome: str = "restarted"
 ) -> Iterator[tuple[str, Sequence[str]]]:
     """Yield each member together with the members that remain, the leader last.
 
@@ -71,7 +70,7 @@ def rolling_step(
     run: Run,
     names: Sequence[str],
     steps_for: Callable[[str, Sequence[str]], Sequence[Step]],
-    outcome: Outcome,
+    outcome: str,
 ) -> Step:
     """Return a step that runs each member's steps in turn, using ``one_by_one``.
 

@@ -16,7 +16,6 @@ import signal
 import sys
 import threading
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from types import FrameType
 from typing import Self
 
@@ -30,30 +29,6 @@ STOPPING_MESSAGE = (
 
 class Interrupted(KeyboardInterrupt):
     """Raised at a safe point to stop the run."""
-
-
-@dataclass(frozen=True)
-class Outcome:
-    """What a rolling operation does to each member, as reported in its progress."""
-
-    participle: str
-
-    @classmethod
-    def changed_to(cls, target: str) -> Self:
-        """Return the outcome of a change to a release or a TLS stage."""
-        return cls(f"changed to {target}")
-
-    def progress(self, finished: Sequence[str], remaining: Sequence[str]) -> str:
-        """Describe which members are finished and which remain."""
-        if not finished:
-            return f"{', '.join(remaining)} not {self.participle} yet"
-        done = f"{', '.join(finished)} {self.participle}"
-        return f"{done}, {', '.join(remaining)} not yet" if remaining else done
-
-
-RESTARTED = Outcome("restarted")
-REBOOTED = Outcome("rebooted")
-DEFRAGMENTED = Outcome("defragmented")
 
 
 class Interrupts:
@@ -100,15 +75,19 @@ class Interrupts:
             self._stopped = True
             raise Interrupted
 
-    def one_by_one(self, names: Sequence[str], outcome: Outcome) -> Iterator[str]:
-        """Yield each member, deferring the first Ctrl-C until between two members."""
+    def one_by_one(self, names: Sequence[str], outcome: str) -> Iterator[str]:
+        """Yield each member, deferring the first Ctrl-C until between two members.
+
+        ``outcome`` is what happens to each member, as a past participle such as
+        "restarted".
+        """
         for index, name in enumerate(names):
-            self.progress = outcome.progress(names[:index], names[index:])
+            self.progress = _describe_progress(outcome, names[:index], names[index:])
             self.stop_if_interrupted()
             with self.defer():
                 yield name
         if names:
-            self.progress = outcome.progress(names, ())
+            self.progress = _describe_progress(outcome, names, ())
 
     @contextlib.contextmanager
     def defer(self, activity: str = "") -> Iterator[None]:
@@ -187,6 +166,15 @@ class Interrupts:
         with contextlib.suppress(OSError), spinner.paused():
             # The signal may have interrupted print(), which is not reentrant.
             os.write(2, STOPPING_MESSAGE)
+
+
+def _describe_progress(
+    outcome: str, finished: Sequence[str], remaining: Sequence[str]
+) -> str:
+    if not finished:
+        return f"{', '.join(remaining)} not {outcome} yet"
+    done = f"{', '.join(finished)} {outcome}"
+    return f"{done}, {', '.join(remaining)} not yet" if remaining else done
 
 
 def _detach_from_terminal() -> None:

@@ -42,7 +42,6 @@ from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change, diff
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.remote.runs.client_impact import ClientImpact
-from etcdops.remote.runs.interrupts import Outcome
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import (
     Step,
@@ -394,7 +393,7 @@ class TlsChange:
         """Restart the members that are due, one at a time, and test the ports."""
         self._refresh_facts()
         order = self.due(stage)
-        for name, rest in one_by_one(self.run, order, Outcome.changed_to(f"{stage}")):
+        for name, rest in one_by_one(self.run, order, f"changed to {stage}"):
             self._restart(name, stage, rest)
         if order or stage is self.goal:
             self._refresh_facts()

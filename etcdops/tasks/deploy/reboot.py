@@ -35,7 +35,6 @@ from etcdops.remote.firewall import closed_ports, ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
-from etcdops.remote.runs.interrupts import REBOOTED
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.remote.ssh import Host
@@ -140,7 +139,7 @@ class RebootPlan:
         run = self.run
         marked = [] if self.if_needed else names
         reboots = [
-            rolling_step(run, names, self._host_steps, REBOOTED),
+            rolling_step(run, names, self._host_steps, "rebooted"),
             Step([], lambda: health_gate.wait_healthy(run)),
         ]
         return [

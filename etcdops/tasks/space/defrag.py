@@ -27,7 +27,6 @@ from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.hosts.facts import HostFacts, read_facts
 from etcdops.remote.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.remote.runs.client_impact import ClientImpact
-from etcdops.remote.runs.interrupts import DEFRAGMENTED
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host, timeout_for_size
@@ -143,7 +142,7 @@ def _defragment_in_turn(run: Run, names: Sequence[str]) -> None:
             " quorum without it"
         )
     views = _wait_healthy(run)
-    for name in run.interrupts.one_by_one(leader_last(names, views), DEFRAGMENTED):
+    for name in run.interrupts.one_by_one(leader_last(names, views), "defragmented"):
         run.ui.step(f"Defragment {name}")
         run.ui.result(f"{name}: {_defragment_member(run, name)}")
 

@@ -33,7 +33,6 @@ from etcdops.remote.cluster.rolling_restart import (
 from etcdops.remote.hosts import apply, desired, preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change
-from etcdops.remote.runs.interrupts import Outcome
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.tasks.deploy.start_stop_restart import require_running
@@ -149,7 +148,7 @@ class RollingUpgrade:
         """Return the steps that change every member's release and then config.yaml."""
         run = self.run
         step = self.step
-        outcome = Outcome.changed_to(step.end)
+        outcome = f"changed to {step.end}"
         restarts = [rolling_step(run, self.pending, self._member_steps, outcome)]
         has_started = any(map(self._has_new_minor, self.before))
         if step.is_downgrade and step.changes_minor and not has_started:

@@ -12,7 +12,7 @@ import pytest
 from etcdops.errors import Refused
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.host_results import HostResults
-from etcdops.remote.runs.interrupts import REBOOTED, Interrupted, Interrupts
+from etcdops.remote.runs.interrupts import Interrupted, Interrupts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import restore
 from etcdops.tasks.restore.old_cluster import OldCluster
@@ -72,7 +72,7 @@ def test_wait_during_a_member_restart_can_allow_interrupts(
 ) -> None:
     interrupts.planned = interrupts.has_touched_hosts = True
     with pytest.raises(Interrupted) as caught:
-        for name in interrupts.one_by_one(["etcd01", "etcd02"], REBOOTED):
+        for name in interrupts.one_by_one(["etcd01", "etcd02"], "rebooted"):
             with interrupts.allow(f"{name} is still booting"):
                 if name == "etcd02":
                     ctrl_c()
