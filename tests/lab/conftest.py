@@ -40,6 +40,12 @@ def project(hosts: Hosts, tmp_path: Path) -> NewProject:
     return partial(Project, hosts, tmp_path)
 
 
+@pytest.fixture
+def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory for the store and the key, outside the project."""
+    return tmp_path_factory.mktemp("safe")
+
+
 @pytest.fixture(scope="module")
 def five(hosts: Hosts) -> Iterator[Hosts]:
     """The hosts, with etcd04 and etcd05 added."""

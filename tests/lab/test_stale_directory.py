@@ -100,12 +100,6 @@ SPLIT = [*TASKS].index("backup")
 HALVES = {"setup": [*TASKS][:SPLIT], "operation": [*TASKS][SPLIT:]}
 
 
-@pytest.fixture
-def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a directory for the store and the key, outside the project."""
-    return tmp_path_factory.mktemp("safe")
-
-
 def foreign_ca(project: Project, safe: Path, name: str) -> Path:
     """Create a foreign CA, and put the files of its client ``name`` on the host."""
     other = Keystore(safe / name, PkiSection())

@@ -37,12 +37,6 @@ LOCKED_OUT = phrase("is locked out")
 CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
 
 
-@pytest.fixture
-def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a directory for the store and the key, outside the project."""
-    return tmp_path_factory.mktemp("safe")
-
-
 def test_init_and_restore_recover_from_a_total_loss(
     project: NewProject, safe: Path
 ) -> None:

@@ -30,12 +30,6 @@ QUOTA = "cluster.settings.quota-backend-bytes"
 ACCEPT = {phrase("[yes/no]"): "yes"}
 
 
-@pytest.fixture
-def safe(tmp_path_factory):
-    """Return a directory for the store and the key, outside the project."""
-    return tmp_path_factory.mktemp("safe")
-
-
 def init_from(safe):
     return "init", f"--from={safe}/store", f"--identity={safe}/age.txt"
 

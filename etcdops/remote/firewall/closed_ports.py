@@ -21,6 +21,7 @@ from etcdops.remote.firewall.rules import (
 )
 
 Hosts = Mapping[str, HostPorts]  # reachable hosts only
+THAT_HOST = "that host"
 
 
 @dataclass(frozen=True)
@@ -160,7 +161,7 @@ def open_port_hint(
     host: HostPorts,
     target: Target,
     sources: Collection[str],
-    where: str = "that host",
+    where: str = THAT_HOST,
 ) -> str:
     """Return a hint on how to open this port of ``host`` to the members ``sources``.
 
@@ -183,7 +184,7 @@ def open_port_hint(
 
 
 def _firewall_hint(
-    config: Config, host: HostPorts, target: Target, where: str = "that host"
+    config: Config, host: HostPorts, target: Target, where: str = THAT_HOST
 ) -> str:
     assert host.firewall
     name, port = target
