@@ -40,6 +40,10 @@ client --command-timeout=10s alarm disarm
 
 # upkeep looks for this text in the stored error of its previous run.
 STILL_FULL = "there is still not enough space"
+DELETE_KEYS_HINT = (
+    "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
+    " repeat: `inv space`; see docs/upkeep.md#free-space-in-a-full-database"
+)
 
 
 def space(run: Run, *, ask: bool = False) -> None:
@@ -104,14 +108,7 @@ def _clear_alarm(run: Run) -> None:
     databases, raised = _inspect_databases(run)
     if sizes := describe_members_near_quota(databases):
         stays = ", so the NOSPACE alarm remains" if raised else ""
-        raise Unhealthy(
-            f"{STILL_FULL}{stays}: {sizes}",
-            hint=(
-                "to see which keys use the space: `inv snapshot.sizes latest`; delete"
-                " some, then repeat: `inv space`; see"
-                " docs/upkeep.md#free-space-in-a-full-database"
-            ),
-        )
+        raise Unhealthy(f"{STILL_FULL}{stays}: {sizes}", hint=DELETE_KEYS_HINT)
     if raised:
         run.ui.step("Clear the alarm")
         run.fleet.on(run.names[0], _disarm_nospace)

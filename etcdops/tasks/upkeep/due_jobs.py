@@ -61,7 +61,7 @@ from etcdops.tasks.doctor.rules import certificates, rejected
 from etcdops.tasks.doctor.rules.rule import summarize_first
 from etcdops.tasks.restore import set_aside
 from etcdops.tasks.space.defrag import databases, defrag
-from etcdops.tasks.space.space import STILL_FULL, space
+from etcdops.tasks.space.space import DELETE_KEYS_HINT, STILL_FULL, space
 from etcdops.tasks.upkeep.schedule import needs_archiver
 
 # How long to wait before repeating the space job if live keys fill the quota.
@@ -72,10 +72,6 @@ ROUTINE = "read and check the stored files"
 MANUAL_RENEWAL_HINT = (
     "to replace a CA, after which every client needs new files: `inv rotate-ca`;"
     " otherwise see docs/upkeep.md#jobs"
-)
-DELETE_KEYS_HINT = (
-    "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
-    " run: `inv space`; see docs/upkeep.md#free-space-in-a-full-database"
 )
 
 
