@@ -191,9 +191,8 @@ def config(cluster: Inspection) -> FindingsAndSummary:
     yield from findings(unmanaged_files.reasons(unmanaged), level="warning")
     for name, host_state in cluster.desired.items():
         explained = {file.path for file in unmanaged if file.reason.host == name}
-        # A semicolon would start a new clause in the message, so use commas.
         changes = [
-            str(change).replace("; ", ", ")
+            str(change)
             for change in diff(desired.resources(host_state), host_state.facts)
             if change.resource != Enabled() and change.resource.path not in explained
         ]
