@@ -17,7 +17,7 @@ import pytest
 
 from etcdops.paths import ROOT
 from tests.hosts import NAMES, VERSION, Hosts, Project
-from tests.lab import guide, kubernetes_cluster
+from tests.lab import guide, kubernetes_cluster, single_file
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.conftest import NewProject
 from tests.lab.kubernetes_cluster import ADMIN, BUSYBOX, CONFIG, Kubernetes
@@ -30,12 +30,14 @@ from tests.lab.kubernetes_objects import (
     serves,
     wait_for_garbage_collector,
 )
+from tests.lab.single_file import Node
 from tests.phrases import phrase
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 
 FIRST, SECOND, THIRD = NAMES
 STAY_SECONDS = 120
+PODS = "pgrep -x 'etcd|kube-apiserver'"
 # Damages the database as a power cut might.
 DAMAGE_DATABASE = """
 etcd=$(pgrep -x etcd)
@@ -322,3 +324,36 @@ def test_documented_steps_restore_a_lost_control_plane(
     hosts.eventually(lambda: serves(cluster, "shop"))
     assert containers < set(hosts.sh(SECOND, tasks).split())  # the old ones still run
     ours.inv("status").ok()
+
+
+def test_documented_steps_rebuild_a_dead_data_directory(
+    one_host: Kubernetes, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    cluster = one_host
+    node = Node(hosts, FIRST)
+    dist = single_file.build(tmp_path_factory.getbasetemp())
+    node.copy(dist / single_file.NAME, "/usr/local/bin/etcdops")
+    node.copy(hosts.archive(VERSION), "/root/etcd.tar.gz")
+    open_shop(cluster, "shop")
+    shop = contents(cluster, "shop")
+    hosts.sh(FIRST, DAMAGE_DATABASE)
+    hosts.eventually(lambda: "invalid database" in cluster.project.inv("status").stderr)
+
+    page = (ROOT / "docs/rebuild.md").read_text()
+    section = page.partition("### kubeadm\n")[2].partition("\n### ")[0]
+    values = {"NAME": FIRST, "URL": f"https://{guide.ADDRESS[FIRST]}:2380"}
+    for step in re.findall(r"^    ((?:.*\\\n)*.*)", section, re.MULTILINE):
+        command = re.sub(r"\b(NAME|URL|ETCDUTL)\b", lambda word: values[word[0]], step)
+        if command.startswith("# wait"):
+            hosts.eventually(lambda: not hosts.sh(FIRST, PODS, check=False), 120)
+        elif command.startswith("etcdops"):
+            done = node.types(f"{command} --etcd=etcd.tar.gz").ok()
+            print(done.stderr, done.stdout)
+            values["ETCDUTL"] = done.lines[-1].split()[0]
+        else:
+            node.types(command).ok()
+
+    cluster.wait_until_ready()
+    assert contents(cluster, "shop") == shop
+    hosts.eventually(lambda: serves(cluster, "shop"), 120)
+    open_shop(cluster, "blog")  # the controllers and the kubelet work
