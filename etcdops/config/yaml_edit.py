@@ -23,8 +23,10 @@ from etcdops.config.yaml_reader import new_reader
 # (key, value) node pairs of a mapping. ``flow_style`` is true for a flow collection,
 # and ``style`` is a scalar's quote character.
 Node = Any
-# Matches strings that need no quotes.
-PLAIN = re.compile(r"(?!(?i:true|false|null)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}")
+# Matches strings that need no quotes. YAML 1.1 also has Booleans such as "on" and "no".
+PLAIN = re.compile(
+    r"(?!(?i:true|false|null|yes|no|on|off|y|n)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}"
+)
 NEEDS_NO_ESCAPE = re.compile(r"[^'\"\\\n]*$")
 # Everything up to and including the `---` line must stay before the first section.
 DOCUMENT_START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")

@@ -17,7 +17,6 @@ from typing import Any
 
 from etcdops import atomic_file, file_encoding, host_scripts, output, paths
 from etcdops.atomic_file import NewFile
-from etcdops.config.edit_config import replace_file
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import OpsError, Refused, UsageError
@@ -49,6 +48,7 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_member,
 )
 from etcdops.tasks.deploy import deploy
+from etcdops.tasks.init.new_config import is_sample_config
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
 OTHER_CONFIG_HINT = (
@@ -67,7 +67,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         hosts: Some or all of the cluster's hosts, separated by commas.
         name: The cluster's name, used if config.yaml does not have one.
     """
-    old = ExistingConfig.read(run.path)
+    old = ExistingConfig(run.path, _read_config_text(run))
     config, ssh_user = _initial_config(old, hosts)
     run.config = config
     run.is_cluster_named = old.has("cluster")
@@ -240,6 +240,15 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
     head = f"# Written by `inv adopt`: how it runs{until}. Delete it to give that up.\n"
     lines = "".join(f"{name}={value}\n" for name, value in values.items() if value)
     return (head + lines).encode()
+
+
+def _read_config_text(run: Run) -> str:
+    """Return the text of config.yaml, or '' if it is missing or is the sample."""
+    try:
+        content = run.path.read_bytes() if run.path.exists() else b""
+        return "" if is_sample_config(content) else file_encoding.decode(content)
+    except OSError as error:
+        raise UsageError(f"{run.path}: cannot be read: {error}") from None
 
 
 def _initial_config(old: ExistingConfig, hosts: str) -> tuple[Config, str]:
@@ -537,18 +546,16 @@ def _write_adoption(run: Run, old: ExistingConfig, plan: Adoption) -> None:
 def _write_config(run: Run, old: ExistingConfig, text: str) -> None:
     run.ui.step(f"Write {old.path}")
     path = old.path.resolve()
-    if old.content is None:
-        with atomic_file.locked(path.parent):
-            atomic_file.write([NewFile(path, text.encode(), 0o644)])
-        return
+    mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
+    before = path.read_bytes() if path.exists() else b""
+    new = [NewFile(path, file_encoding.encode(text, before), mode)]
     copy = path.with_name(f"{path.name}.before-adopt")
     # A second run must not overwrite the saved original with a file that adopt wrote.
     if old.text.strip() and not copy.exists():
         run.ui.line(f"original file: {copy}")
-        mode = stat.S_IMODE(path.stat().st_mode)
-        with atomic_file.locked(path.parent):
-            atomic_file.write([NewFile(copy, old.content, mode)])
-    replace_file(path, old.content, file_encoding.encode(text, old.content))
+        new.insert(0, NewFile(copy, before, mode))
+    with atomic_file.locked(path.parent):
+        atomic_file.write(new)
 
 
 def _write_record(host: Host, content: bytes) -> None:

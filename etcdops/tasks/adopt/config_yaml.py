@@ -14,7 +14,6 @@ from typing import Any
 
 from ruamel.yaml.error import YAMLError
 
-from etcdops import file_encoding
 from etcdops.config.edit_config import Draft
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import ClusterSection, Config, Member, MemberDefaults
@@ -29,7 +28,6 @@ from etcdops.tasks.adopt.imported_settings import (
     translate_for_release,
 )
 from etcdops.tasks.adopt.running_etcd import RunningMember
-from etcdops.tasks.init.new_config import is_sample_config
 
 HEADER = (
     "# Written by `inv adopt` from the cluster that runs on these hosts. Every key:"
@@ -44,27 +42,10 @@ FLOW_STYLE = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # a brace, after any comment
 
 @dataclass(frozen=True)
 class ExistingConfig:
-    """The config.yaml that adopt starts from.
-
-    Attributes:
-        text: The decoded file, or '' if it is missing or is the unedited sample.
-        content: The file's bytes, or None if it is missing.
-    """
+    """The config.yaml that adopt starts from. ``text`` is '' if there is none."""
 
     path: Path
     text: str
-    content: bytes | None = None
-
-    @classmethod
-    def read(cls, path: Path) -> ExistingConfig:
-        try:
-            content = path.read_bytes()
-        except FileNotFoundError:
-            return cls(path, "")
-        except OSError as error:
-            raise UsageError(f"{path}: cannot be read: {error}") from None
-        text = "" if is_sample_config(content) else file_encoding.decode(content)
-        return cls(path, text, content)
 
     @cached_property
     def _data(self) -> Any:

@@ -42,7 +42,7 @@ client --command-timeout=10s alarm disarm
 STILL_FULL = "there is still not enough space"
 DELETE_KEYS_HINT = (
     "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
-    " repeat: `inv space`; see docs/upkeep.md#free-space-in-a-full-database"
+    " run: `inv space`; see docs/upkeep.md#free-space-in-a-full-database"
 )
 
 

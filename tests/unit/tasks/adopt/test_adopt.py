@@ -33,7 +33,6 @@ from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_scripts import HostScript
-from etcdops.output import Reporter
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import desired
@@ -765,6 +764,12 @@ def test_a_replaced_section_keeps_its_timeout_in_whole_seconds() -> None:
     assert "  start_timeout: 600\n" in described(three(log_level="warn"), old)
 
 
+def test_words_that_are_booleans_in_yaml_1_1_stay_strings() -> None:
+    new = described(three(log_level="on"), "%YAML 1.1\n---\nssh: {}\n", name="no")
+    cluster = parse_config(new, FILE).cluster
+    assert (cluster.name, cluster.settings) == ("no", {"log-level": "on"})
+
+
 def test_sections_may_be_in_any_order() -> None:
     cluster, members_ = (
         NEW[NEW.index("cluster:") : NEW.index("members")],
@@ -1131,20 +1136,9 @@ def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
             Any,
             SimpleNamespace(config=config, files={}, records={}, text=new, script=()),
         )
-        adopt._write_adoption(run, ExistingConfig.read(path), changes)
+        adopt._write_adoption(run, ExistingConfig(path, path.read_text()), changes)
         assert path.read_text() == new
         assert (tmp_path / "config.yaml.before-adopt").read_text() == "mine"
-
-
-def test_config_yaml_that_was_edited_during_adopt_is_kept(tmp_path: Path) -> None:
-    path = tmp_path / "config.yaml"
-    path.write_text("ssh: {user: ops}\n")
-    old = ExistingConfig.read(path)
-    path.write_text("ssh: {user: root}\n")
-    with pytest.raises(Refused) as caught:
-        adopt._write_config(cast(Any, SimpleNamespace(ui=Reporter())), old, NEW)
-    assert caught.value.kind == "config-changed"
-    assert path.read_text() == "ssh: {user: root}\n"
 
 
 # --- The complete task ---
