@@ -163,6 +163,7 @@ def test_crl_that_would_undo_a_revocation_is_refused(
     assert ["lists revoked certificates" in str(reason) for reason in reasons] == [
         True
     ] * refused
+    assert all(reason.kind == "revocation-list-lost" for reason in reasons)
 
 
 def test_interrupted_renewal_still_records_the_new_serial(

@@ -784,3 +784,16 @@ def test_guard_for_a_symlinked_wal_does_not_cause_a_restart() -> None:
     """The fingerprint matches earlier releases, in which systemd followed the link."""
     conf = desired.etcd_conf(want(config(wal_dir="/data/log")))
     assert parse_conf(conf.decode())["ETCDOPS_STARTED_WITH"] == "08a0915f84ea428d"
+
+
+def test_trust_file_lists_every_ca_of_each_port() -> None:
+    assert desired._trust_env(PKI) == TRUST
+    both = desired._trust_env(replace(PKI, peer_ca=ca("client") + ca("peer")))
+    assert both == TRUST.replace(
+        b"2ffc1d06387ef8bb", b"2ffc1d06387ef8bb,948fe603f61dc036"
+    )
+
+
+@pytest.mark.parametrize("missing", ["client_ca", "peer_ca"])
+def test_trust_file_is_unknown_until_both_cas_exist(missing: str) -> None:
+    assert desired._trust_env(replace(PKI, **{missing: None})) is None

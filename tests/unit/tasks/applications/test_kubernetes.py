@@ -81,3 +81,9 @@ def test_rotation_stage_is_refused_until_the_api_server_is_ready(
         bool(list(ca_rotation_refusals({"etcd01": server}, NEW.issuers[0], stage)))
         for stage in (ClientImpact.NEW_CA_SIGNS, ClientImpact.OLD_CA_ENDS)
     ]
+
+
+def test_api_server_with_damaged_files_trusts_no_ca():
+    server = ApiServer("own.crt", b"damaged", "ca.crt", b"damaged")
+    assert not server.trusts(NEW.issuers[0])
+    assert not server.is_signed_by(NEW.issuers[0])

@@ -6,16 +6,20 @@ import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from etcdops import paths
+from etcdops.formats.etcd.credentials import Credentials
 from etcdops.pki.keystore import Keystore
+from etcdops.remote.cluster.auth_state import AuthState
 from etcdops.remote.ssh import Clock, CommandResult
 from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.lockout_checks import ClusterUsage
 from etcdops.tasks.clients.users_and_roles import Access, Permission
-from tests.unit.build import config
+from tests.unit.build import config, fresh, path
 
 pytestmark = pytest.mark.linux
 
@@ -133,3 +137,75 @@ def test_usage_includes_known_keys_and_all_applications(tmp_path: Path) -> None:
     used = lockout_checks.read_usage(run, {})
     assert used.keys == KUBERNETES
     assert [client.name for client in used.applications] == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "is_covered"),
+    [
+        (b"/service/b", b"", True),
+        (b"/service/", b"", False),
+        (b"/service/b", b"\0", True),
+        (b"/", b"\0", True),
+        (b"/service/c", b"\0", False),
+        (b"/service/b", b"/service/c", True),
+        (b"/service/a", b"/service/b", False),
+        (b"/service/c", b"/service/d", False),
+    ],
+)
+def test_program_needs_a_permission_that_covers_its_key(
+    start: bytes, end: bytes, is_covered: bool
+) -> None:
+    access = Access(
+        users={"db": ["gone", "a"]}, roles={"a": [Permission(0, start, end)]}
+    )
+    refusals = lockout_checks.program_lockouts(ClusterUsage([], ["/service/b"]), access)
+    assert [refusal.kind for refusal in refusals] == (
+        [] if is_covered else ["keys-without-role"]
+    )
+
+
+@pytest.mark.parametrize(
+    ("users", "kinds"), [({}, ["client-without-user"]), ({"shop": []}, [])]
+)
+def test_registered_application_needs_a_user(users: dict, kinds: list[str]) -> None:
+    usage = ClusterUsage(applications=[SHOP])
+    refusals = lockout_checks.program_lockouts(usage, Access(users=users))
+    assert [refusal.kind for refusal in refusals] == kinds
+
+
+READY = AuthState(False, True, "root")
+NO_CERTIFICATES = AuthState(False, False, "")
+
+
+@pytest.mark.parametrize(
+    ("tls", "password", "state", "schedule", "kinds"),
+    [
+        (True, "", READY, "", []),
+        (True, "", NO_CERTIFICATES, "", ["no-client-cert-auth"]),
+        (True, "", AuthState(False, True, "etcd01"), "", ["certificate-not-root"]),
+        (True, "secret", NO_CERTIFICATES, "", []),
+        (True, "two words", READY, "", ["space-in-password"]),
+        (True, "", READY, "current", []),
+        (True, "secret", READY, "outdated", ["schedule-outdated"]),
+        (False, "", NO_CERTIFICATES, "", ["password-needed"]),
+        (False, "secret", NO_CERTIFICATES, "", []),
+        (False, "secret", NO_CERTIFICATES, "outdated", ["schedule-needs-password"]),
+    ],
+)
+def test_login_that_would_fail_is_refused(
+    monkeypatch, tls: bool, password: str, state: AuthState, schedule: str, kinds: list
+) -> None:
+    user = "ops" if password else ""
+    run = Mock(credentials=Credentials(user, password))
+    run.config.cluster.tls = tls
+    run.config.auth.user = user
+    fact = fresh(paths={paths.BACKUP_SERVICE: path()} if schedule else {})
+
+    def diff(*args: object) -> bool:
+        assert args == ((run.config, fact), fact)
+        return schedule != "current"
+
+    monkeypatch.setattr(lockout_checks.backup_units, "resources", lambda *args: args)
+    monkeypatch.setattr(lockout_checks, "diff", diff)
+    refusals = lockout_checks.task_lockouts(run, {"etcd01": fact}, {"etcd01": state})
+    assert [refusal.kind for refusal in refusals] == kinds

@@ -235,3 +235,38 @@ def test_etcdctl_output_is_parsed() -> None:
     assert (
         users_and_roles.parse("users\t{}\nroles\t{}\nuser x\t\nrole x\t\n") == Access()
     )
+
+
+@pytest.mark.parametrize(
+    ("wanted", "current", "kinds"),
+    [
+        (SHOP, GOOD, []),
+        (SHOP, Access(users={"shop": ["mail"]}), ["user-exists"]),
+        (SHOP, Access(roles={"shop": [SERVICE]}), ["role-exists"]),
+        (SHOP, Access(users={"mail": ["root"]}, roles={"mail": [SERVICE]}), []),
+        (KUBERNETES, Access(users={"kubernetes": ["root"]}), []),
+        (KUBERNETES, Access(roles={"kubernetes": [SERVICE]}), []),
+    ],
+)
+def test_name_is_refused_only_if_permissions_would_be_inherited(
+    wanted: Application, current: Access, kinds: list[str]
+) -> None:
+    refusals = users_and_roles.conflict_refusals(wanted, current)
+    assert [refusal.kind for refusal in refusals] == kinds
+
+
+def test_downgrade_to_read_only_does_not_revoke_the_new_permission() -> None:
+    """etcd keeps one permission per range, so the grant replaces the old one."""
+    reader = Application(name="shop", prefix="/shop/", read_only=True)
+    grant = tuple(arg.replace("readwrite", "read") for arg in GRANT)
+    assert users_and_roles.plan(reader, GOOD, SHOP) == [grant]
+
+
+def test_manually_added_roles_and_permissions_are_kept() -> None:
+    current = Access(users={"shop": ["shop", "root"]}, roles={"shop": [OWN, SERVICE]})
+    assert users_and_roles.plan(SHOP, current, SHOP) == []
+
+
+def test_role_that_the_user_does_not_have_is_not_revoked() -> None:
+    old = Application(name="shop", prefix="/registry/", program="kubernetes")
+    assert users_and_roles.plan(SHOP, GOOD, old) == []

@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import count, cycle
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock, call
+from unittest.mock import ANY, Mock, call
 
 import pytest
 
 from etcdops import paths
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member, PkiSection
-from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
+from etcdops.errors import HostError, HostsFailed, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import plan_lines
+from etcdops.remote.runs.steps import Step, plan_lines
 from etcdops.tasks.members import add
 from etcdops.tasks.members.join import Join, Learner
 from etcdops.tasks.members.join_state import JoinState
@@ -596,3 +597,167 @@ def test_keys_for_another_address_belong_to_a_former_member(
     assert join.has_keys_of_former_member == expected
     check = call(run.now(), run.keystore.requests(), dry_run=True)
     assert run.keystore.update.call_args_list in ([], [check])
+
+
+JOIN = "etcdops.tasks.members.join"
+
+
+def join_from(entry: JoinState, edit: Edit | None = EDIT) -> Join:
+    survey = survey_of(*map(runs, NAMES), fresh("etcd04"))
+    return Join(run_of(), NEW, survey, entry, "token", edit)
+
+
+def recorded(monkeypatch: pytest.MonkeyPatch, *names: str) -> Mock:
+    """Replace these functions of join.py with mocks named for their last component."""
+    done = Mock()
+    for name in names:
+        mock = getattr(done, name.rpartition(".")[2].lstrip("_"))
+        monkeypatch.setattr(f"{JOIN}.{name}", mock)
+    return done
+
+
+def test_join_is_checked_against_the_members_that_stay(monkeypatch) -> None:
+    done = recorded(
+        monkeypatch,
+        "host_changes.find_token",
+        "preflight.for_new_member",
+        "member_list.pki_mismatches",
+        "find_join_state",
+    )
+    done.for_new_member.return_value = done.pki_mismatches.return_value = []
+    expected = join_from(done.find_join_state.return_value)
+    run, survey = expected.run, expected.survey
+    done.find_token.return_value = "token"
+    assert Join.plan(run, NEW, survey, survey.members[:2], EDIT) == expected
+    assert done.mock_calls == [
+        call.find_token(run.config, survey.facts.without(["etcd04"])),
+        call.for_new_member(run.config, "etcd04", survey.facts, {1, 2}, "token"),
+        call.pki_mismatches(run, NEW, survey.facts),
+        call.find_join_state(run.config, survey.members[:2], NEW, fresh("etcd04")),
+    ]
+
+
+@pytest.mark.parametrize("pending", ["", "promotion", "host", "others", "config"])
+def test_join_is_done_only_if_nothing_is_pending(monkeypatch, pending: str) -> None:
+    listed = LEARNER if pending == "promotion" else plain("etcd04")
+    join = join_from(JoinState(listed), EDIT if pending == "config" else None)
+    done = recorded(monkeypatch, "Join.changes", "member_list.initial_cluster_changes")
+    done.changes.return_value = ["change"] * (pending == "host")
+    others = done.initial_cluster_changes
+    others.return_value = ["change"] * (pending == "others")
+    assert join.is_done is (not pending)
+    assert others.call_args in (None, call(join.run, join.other_hosts))
+
+
+@pytest.mark.parametrize("replaces_keys", [False, True])
+def test_certificates_are_issued_only_for_the_new_member(
+    monkeypatch: pytest.MonkeyPatch, replaces_keys: bool
+) -> None:
+    step = recorded(monkeypatch, "certificates.step").step
+    join = join_from(JoinState())
+    assert join.certificates(replaces_keys=replaces_keys) is step.return_value
+    step.assert_called_once_with(
+        ANY, join.survey.facts, without=["etcd04"] * replaces_keys
+    )
+    assert step.call_args.args[0].names == ["etcd04"]
+
+
+@pytest.mark.parametrize(
+    ("entry", "expected"),
+    [
+        (JoinState(), "prepare start"),
+        (JoinState(LEARNER), "prepare start"),
+        (JoinState(plain("etcd04")), "prepare"),
+        (JoinState(clean_first="its data"), "clean prepare start"),
+        (JoinState(remove_first=LEARNER), "remove prepare start"),
+        (JoinState(None, LEARNER, "", "its data"), "remove clean prepare start"),
+    ],
+)
+def test_host_is_cleaned_and_learner_removed_only_if_planned(
+    monkeypatch: pytest.MonkeyPatch, entry: JoinState, expected: str
+) -> None:
+    join = join_from(entry)
+    run, done = join.run, Mock()
+
+    def change_hosts(run: Run, title: str, changes, facts) -> Step:
+        return Step([], lambda: done.prepare(run, changes(), facts))
+
+    monkeypatch.setattr(f"{JOIN}.member_list.change_hosts", change_hosts)
+    monkeypatch.setattr(
+        f"{JOIN}.member_list.removal",
+        lambda *args: Step([], lambda: done.remove(*args)),
+    )
+    monkeypatch.setattr(f"{JOIN}.clean_host.remove_member", done.clean)
+    monkeypatch.setattr(Join, "changes", lambda join: ["change"])
+    monkeypatch.setattr(Join, "_start_and_promote", done.start)
+    join._run_or_roll_back(join._join_steps(), "")
+    calls = {
+        "remove": call.remove(run, [*NAMES], LEARNER, "etcd04"),
+        "clean": call.clean(run, "etcd04"),
+        "prepare": call.prepare(run, {"etcd04": ["change"]}, join.survey.facts),
+        "start": call.start(),
+    }
+    assert done.mock_calls == [calls[name] for name in expected.split()]
+    adds = any("member add" in line for line in plan_lines(join._join_steps()))
+    assert adds is (entry.listed is None)
+
+
+@pytest.mark.parametrize(
+    ("removal", "edit", "hint"),
+    [
+        ("", EDIT, "rolled back"),
+        ("already a voter", EDIT, "already a voter"),
+        (OpsError("no quorum"), EDIT, "`inv remove-member 192.0.2.14`"),
+        (OpsError("no quorum"), None, "`inv remove-member etcd04`"),
+    ],
+)
+def test_failed_join_reports_the_outcome_of_its_rollback(
+    monkeypatch: pytest.MonkeyPatch, removal, edit: Edit | None, hint: str
+) -> None:
+    monkeypatch.setattr(Join, "_remove", Mock(side_effect=[removal]))
+    error = Unreachable("no route")
+    step = Step([], Mock(side_effect=HostsFailed([error])))
+    with pytest.raises(Unreachable):
+        join_from(JoinState(), edit)._run_or_roll_back([step], "rolled back")
+    assert hint in error.hint
+
+
+def test_interrupted_join_reconnects_and_rolls_back(monkeypatch) -> None:
+    done = recorded(monkeypatch, "Run.reconnect", "Join._remove")
+    step = Step([], Mock(side_effect=KeyboardInterrupt))
+    done.remove.return_value = ""
+    with pytest.raises(KeyboardInterrupt):
+        join_from(JoinState())._run_or_roll_back([step], "rolled back")
+    assert done.mock_calls == [call.reconnect(), call.remove()]
+
+
+@pytest.mark.parametrize(
+    ("is_learner", "error", "expected"),
+    [
+        (False, "", True),
+        (True, "", True),
+        (True, "can only promote a learner member which is in sync with leader", False),
+        (True, "member not found", None),
+    ],
+)
+def test_identity_file_is_written_before_the_promotion(
+    monkeypatch: pytest.MonkeyPatch, is_learner: bool, error: str, expected: bool | None
+) -> None:
+    done = recorded(
+        monkeypatch,
+        "Join._identity_changes",
+        "host_changes.push",
+        "Join._require_reachable",
+        "member_list.change",
+    )
+    done.change.side_effect = HostError(error) if error else None
+    join = join_from(JoinState())
+    learner = Mock(listed=replace(LEARNER, id=0xAB, learner=is_learner))
+    with pytest.raises(HostError) if expected is None else nullcontext():
+        assert join._promote(learner) is expected
+    promotion = call.change(join.run, [*NAMES], ("promote", "ab"), join._is_voter, ANY)
+    assert done.mock_calls == [
+        call.identity_changes(learner.fact_with_status),
+        call.push(join.run, {"etcd04": done.identity_changes.return_value}),
+        *[call.require_reachable(), promotion] * is_learner,
+    ]

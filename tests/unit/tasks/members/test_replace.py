@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import ANY, Mock, call
 
 import pytest
 
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
+from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.tasks.members import add, replace
 from tests.unit.build import config, fresh, member, serving, unstarted, view
 
@@ -215,3 +217,79 @@ def test_old_host_is_inspected_again_before_it_is_cleaned(
         "clean": (run, "etcd03", old_host),
     }
     assert clean_host.mock_calls == [(name, args[name], {}) for name in expected]
+
+
+REPLACEMENTS = {
+    "same name and host": (
+        {},
+        "open record download leave close revoke reissue join",
+    ),
+    "keys are kept": (
+        {"keeps_keys": True},
+        "open issue download leave close join",
+    ),
+    "already removed": (
+        {"listed": None},
+        "open record download close revoke reissue join",
+    ),
+    "new name and host": (
+        {"name": "etcd04", "address": "192.0.2.14"},
+        "open record issue download leave close revoke close_all clean join",
+    ),
+    "old host is unreachable": (
+        {"address": "192.0.2.14", "host": None},
+        "open download leave close revoke reissue join clean",
+    ),
+    "old address points to another member": (
+        {"address": "192.0.2.14", "skip_reason": "in use"},
+        "open record download leave close revoke reissue clean join",
+    ),
+}
+
+
+@pytest.mark.parametrize(("facts", "order"), REPLACEMENTS.values(), ids=REPLACEMENTS)
+def test_keys_are_revoked_and_the_old_host_cleaned_in_order(
+    monkeypatch: pytest.MonkeyPatch, facts: dict[str, Any], order: str
+) -> None:
+    old = config().member("etcd03")
+    host = facts.get("host", fresh("etcd03"))
+    listed = facts.get("listed", member("etcd03"))
+    done, old_run = Mock(), Mock()
+
+    def step(name: str):
+        action = getattr(done, name)
+        return lambda *args, **kwargs: Step([], lambda: action(*args, **kwargs))
+
+    def steps(name: str):
+        return lambda *args: [step(name)(*args)]
+
+    join = Mock(
+        certificates=step("issue"), download=step("download"), steps=steps("join")
+    )
+    join.name = facts.get("name", old.name)
+    join.member.address = facts.get("address", old.address)
+    monkeypatch.setattr(replace, "leave_steps", steps("leave"))
+    monkeypatch.setattr(replace.revoke_member, "steps", steps("revoke"))
+    monkeypatch.setattr(replace.revoke_member, "record_other_copies", done.record)
+    monkeypatch.setattr(replace.ports, "remove_all_rules", step("close_all"))
+    for name, value in {
+        "keeps_keys": facts.get("keeps_keys", False),
+        "cleanup_skip_reason": lambda _, fact: fact.name and facts.get("skip_reason"),
+        "clean": done.clean,
+    }.items():
+        monkeypatch.setattr(replace.Replacement, name, value)
+    plan = replace.Replacement(old_run, old, listed, host, join)
+    run_steps(plan.steps(RuleChanges(step("open")(), step("close")())))
+    run = join.run
+    calls = {
+        "record": call.record(run, [host]),
+        "issue": call.issue(replaces_keys=False),
+        "reissue": call.issue(replaces_keys=True),
+        "leave": call.leave(run, old_run, join.survey, listed, "etcd03", host),
+        "revoke": call.revoke(run, "etcd03", join.other_hosts, host),
+        "close_all": call.close_all(old_run, "etcd03"),
+        "join": call.join(ANY),
+    }
+    assert done.mock_calls == [
+        calls.get(name, (name, (), {})) for name in order.split()
+    ]

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -16,12 +17,15 @@ from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
 from etcdops.formats.etcd_files.read_keys import count_keys, read_changes
 from etcdops.recovery.execution import executor
 from etcdops.recovery.plan.member_wal import TIMES
+from etcdops.recovery.plan.recovery_target import AtRevision
+from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.key_client import BATCH
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history import historical_keys
 from etcdops.tasks.keys.history.historical_keys import live_keys, read_document
 from etcdops.tasks.restore import restore_keys
+from etcdops.tasks.restore.hints import RestoreHints
 from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
 from tests.unit import snapshots
 from tests.unit.build import status, view
@@ -489,3 +493,128 @@ def test_empty_prefix_is_compared_with_every_key(
     monkeypatch.setattr(cluster, "read", lambda *args: ranges.append(args) or [])
     restore(monkeypatch, cluster, [at("/a", "1")], prefix="", snapshot="latest")
     assert ranges == [(b"\0", b"\0")]
+
+
+SOURCES = ("backup", "history", "export", "before the deletion")
+
+
+@pytest.fixture
+def parts(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Replace the sources and the writer. In each source, /a has the source's name."""
+    backup, history, export, newer = ({b"/a": at("/a", name)} for name in SOURCES)
+    parts = Mock()
+    parts.KeyClient.return_value = parts.client
+    parts.client.read.return_value = []
+    parts.read_backup.return_value = ("nightly", backup, "try another")
+    parts.read_history.return_value = history
+    parts.read_document.return_value = export | {b"/b": at("/b", "not selected")}
+    parts._read_before_deletion.return_value = (7, newer)
+    for name in (
+        *("KeyClient", "read_backup", "read_history", "read_document"),
+        *("_read_before_deletion", "objects_among", "with_current_owners"),
+        *("KeyRestorer", "write_objects", "_restore"),
+    ):
+        monkeypatch.setattr(restore_keys, name, getattr(parts, name))
+    return parts
+
+
+AT_5 = AtRevision(5)
+
+
+@pytest.mark.parametrize(
+    ("flags", "empty", "value", "source", "hint"),
+    [
+        ({}, "", "before the deletion", "revision 7", (None, AtRevision(7))),
+        ({}, "before the deletion", "backup", "nightly", ("nightly", None)),
+        ({"to": "/a"}, "", "backup", "nightly", ("nightly", None)),
+        ({"snapshot": "old"}, "", "backup", "nightly", ("old", None)),
+        ({"snapshot": "a.json"}, "", "export", "a.json", ("a.json", None)),
+        ({"revision": "5"}, "", "history", "revision 5", (None, AT_5)),
+        ({"revision": "5"}, "history", "backup", "nightly", (None, AT_5)),
+        (
+            {"revision": "5", "snapshot": "old"},
+            "",
+            "backup",
+            "nightly",
+            ("old", AtRevision(5, Backup("old"))),
+        ),
+    ],
+)
+@pytest.mark.parametrize("in_hex", [False, True])
+def test_flags_select_the_source_of_the_written_values(
+    parts: Mock, flags: dict, empty: str, value: str, source: str, hint, in_hex: bool
+) -> None:
+    """``empty`` is the source that the cluster's history does not cover."""
+    if empty == "history":
+        parts.read_history.return_value = None
+    elif empty:
+        parts._read_before_deletion.return_value = (7, None)
+    run, client = parts.run, parts.client
+    prefix = "2f61" if in_hex else "/a"
+    call(run, prefix, **flags | {"to": flags.get("to") and prefix}, in_hex=in_hex)
+    restorer = parts.KeyRestorer.return_value
+    restorer.plan.assert_called_once_with([at("/a", value, 0)])
+    relations = parts.with_current_owners.return_value
+    name = parts.KeyRestorer.call_args.args[3]
+    assert name.startswith(source)
+    hints = RestoreHints("2f61 --hex" if in_hex else "/a", *hint, False, in_hex)
+    plan = restorer.plan.return_value
+    for part, args in {
+        parts.KeyClient: (run,),
+        parts.read_history: (client, b"/a", 5),
+        parts.read_document: (Path("a.json"), in_hex),
+        parts._read_before_deletion: (client, b"/a", [at("/a", "backup", 0)]),
+    }.items():
+        assert part.call_args in (None, (args, {}))
+    parts.KeyRestorer.assert_called_once_with(
+        run, client, relations, name, hints, b"/a", "key"
+    )
+    parts.write_objects.refuse_without_namespace.assert_called_once_with(
+        relations, plan
+    )
+    parts._restore.assert_called_once_with(restorer, plan, in_hex)
+    assert run.ui.warn.called is (empty == "before the deletion")
+    assert [source in line.args[0] for line in run.ui.line.mock_calls][-1]
+
+
+@pytest.mark.parametrize("raw", [False, True])
+def test_backup_is_read_for_this_cluster_and_prefix(parts: Mock, raw: bool) -> None:
+    call(parts.run, "/a", "/srv/a.db", **({"raw": True} if raw else {}))
+    file = LocalFile("/srv/a.db", Path("/srv/a.db"), raw)
+    parts.read_backup.assert_called_once_with(
+        parts.run, parts.client.cluster_id(), file, b"/a"
+    )
+
+
+@pytest.mark.parametrize("to", [None, "/copy"])
+def test_keys_are_kubernetes_objects_only_under_their_own_prefix(
+    parts: Mock, to: str | None
+) -> None:
+    parts.objects_among.side_effect = lambda client, keys: (client, *keys)
+    call(parts.run, "/a", "old", to=to)
+    objects = {} if to else (parts.client, at("/a", "backup"))
+    parts.with_current_owners.assert_called_once_with(parts.client, objects)
+
+
+@pytest.mark.parametrize("overwrite", [False, True])
+@pytest.mark.parametrize("current", ["backup", "changed"])
+def test_changed_key_is_overwritten_or_reported_as_kept(
+    parts: Mock, current: str, overwrite: bool
+) -> None:
+    parts.client.read.return_value = [at("/a", current, 9)]
+    call(parts.run, "/a", overwrite=overwrite)
+    restorer = parts.KeyRestorer.return_value
+    differs = current != "backup"
+    restorer.plan.assert_called_once_with(
+        [at("/a", "backup", 9)] * (differs and overwrite)
+    )
+    assert restorer.warn_kept.called is (differs and not overwrite)
+    for (differences, plan, _, _), _ in restorer.warn_kept.call_args_list:
+        assert (len(differences.changed), plan) == (1, restorer.plan.return_value)
+    assert ("try another" in parts.run.ui.line.call_args.args[0]) is not differs
+
+
+def test_export_without_the_prefix_suggests_other_sources(parts: Mock) -> None:
+    with pytest.raises(OpsError) as caught:
+        call(parts.run, "/c", "a.json")
+    assert caught.value.hint == restore_keys.OTHER_SOURCE_HINT

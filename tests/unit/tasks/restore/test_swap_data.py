@@ -2,25 +2,34 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import ANY, Mock, call, patch
 
 import pytest
 
 from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.formats.etcd.credentials import Denied
+from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.remote.hosts.desired import DesiredHost
+from etcdops.remote.hosts.resources import Enabled, User, WalDir
+from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import host_steps, swap_data
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.swap_data import DataSwap
 from tests.unit import snapshots
-from tests.unit.build import NAMES, config, serving, status, three, view
+from tests.unit.build import NAMES, config, prepared, serving, status, three, view
+from tests.unit.fakes import given_run
 from tests.unit.snapshots import info
 from tests.unit.tasks.restore.failing_hosts import Fleet
 
@@ -229,3 +238,231 @@ def test_restored_data_is_compared_with_the_manifest(
 
 def test_newest_revision_is_zero_without_any_data(swap: DataSwap) -> None:
     assert swap_data.newest_revision(swap.run, [], {}) == 0
+
+
+@pytest.fixture
+def done(swap: DataSwap, monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Record the actions of ``swap`` with their arguments. Hosts appear as names."""
+    done = Mock()
+
+    def by_name(action: Mock):
+        return lambda host, *args: action(host.name, *args)
+
+    swap.run.fleet.host = lambda name: SimpleNamespace(name=name, member=f"[{name}]")
+    swap.run.ui.transfer = lambda label: nullcontext("progress")
+    swap.run.ui.warn = done.warn
+    monkeypatch.setattr(Run, "reconnect", lambda run: done.reconnect())
+    monkeypatch.setattr(host_steps, "step", by_name(done.step))
+    monkeypatch.setattr(host_steps, "stage", by_name(done.stage))
+    monkeypatch.setattr(swap_data, "raise_raft_index", by_name(done.raise_index))
+    monkeypatch.setattr(swap_data.host_changes, "push", done.push)
+    monkeypatch.setattr(swap_data.host_changes, "test_config", done.test_config)
+    monkeypatch.setattr(swap_data.desired, "wal_path", lambda *args: args)
+    monkeypatch.setattr(DataSwap, "_check", done.check)
+    monkeypatch.setattr(DataSwap, "_record_pods", done.record_pods)
+    for name in ("start", "record_joined", "start_timeline"):
+        monkeypatch.setattr(swap_data, name, getattr(done, name))
+    return done
+
+
+def steps(*args: str, names: Sequence[str] = NAMES) -> list[object]:
+    return [call.step(name, *args) for name in names]
+
+
+EARLY, LATE = Mock(resource=User()), Mock(resource=Enabled())
+
+
+@pytest.mark.parametrize(
+    ("has_users", "has_quorum", "auth_is_on", "raises_index"),
+    [
+        (False, True, False, False),
+        (False, True, True, True),
+        (False, False, True, False),
+        (True, False, False, True),
+    ],
+)
+def test_snapshot_is_staged_without_stopping_the_old_cluster(
+    swap, done, monkeypatch, has_users, has_quorum, auth_is_on, raises_index
+) -> None:
+    """The Raft index is raised if a client may still have an authentication token."""
+    run, old = swap.run, swap.old if has_quorum else OldCluster(three(prepared))
+    swap = replace(swap, old=old, changes={"etcd02": [EARLY, LATE]})
+    users = {swap.snapshot.path: Mock(users=["root"] * has_users)}
+    monkeypatch.setattr(swap_data, "users_in", users.get)
+    monkeypatch.setattr(
+        swap_data.auth_state, "is_known_to_be_on", given_run(run, lambda: auth_is_on)
+    )
+    monkeypatch.setattr(Run, "now", lambda run: datetime.fromtimestamp(7, UTC))
+    swap.prepare()
+    assert done.mock_calls == [
+        call.push(run, {"etcd02": [EARLY]}, old.facts),
+        call.test_config(run, swap.changes),
+        *(
+            call.stage(
+                name,
+                ID,
+                swap.snapshot,
+                (f"[{name}]", old.facts[name]),
+                swap._restore_command(name),
+                "progress",
+            )
+            for name in NAMES
+        ),
+        *(call.raise_index(name, ID, 7_000_000) for name in NAMES if raises_index),
+    ]
+
+
+@pytest.mark.parametrize("broken", [(), ("etcd01",)])
+def test_staged_data_is_deleted_after_ctrl_c(swap, done, broken) -> None:
+    swap.run.fleet.broken = broken
+    done.stage.side_effect = KeyboardInterrupt
+    with pytest.raises(KeyboardInterrupt):
+        swap.prepare()
+    assert done.mock_calls[3:] == [
+        call.reconnect(),
+        *steps("undo", ID, names=NAMES[len(broken) :]),
+        *[call.warn(ANY)] * len(broken),
+    ]
+
+
+@pytest.mark.parametrize("is_kubeadm", [False, True])
+def test_new_cluster_is_recorded_only_after_it_is_verified(
+    swap, done, monkeypatch, is_kubeadm: bool
+) -> None:
+    monkeypatch.setattr(OldCluster, "is_kubeadm", is_kubeadm)
+    monkeypatch.setattr(Run, "without_password", lambda run: "by certificate")
+    replace(swap, changes={"etcd02": [EARLY, LATE]}).start_new_cluster()
+    views = done.start.return_value
+    assert done.mock_calls == [
+        *steps("halt", ID, names=["etcd02", "etcd03", "etcd01"]),
+        *steps("swap", ID),
+        call.push(swap.run, {"etcd02": [LATE]}),
+        *steps("release"),
+        call.start("by certificate", [*NAMES], swap.snapshot.info.size),
+        call.check("by certificate", views),
+        call.record_pods(views)
+        if is_kubeadm
+        else call.record_joined(swap.run, swap.old.facts, views, "token"),
+    ]
+
+
+FAILURE = HostsFailed([HostError("disk is full", host="etcd02")])
+
+
+@pytest.mark.parametrize(
+    "error", [FAILURE, Denied("rejected"), OpsError("differs"), KeyboardInterrupt()]
+)
+def test_any_error_in_the_new_cluster_puts_the_old_data_back(swap, done, error) -> None:
+    done.check.side_effect = error
+    with pytest.raises(
+        OpsError if isinstance(error, Denied) else type(error)
+    ) as caught:
+        swap.start_new_cluster()
+    assert done.mock_calls[-5:] == [
+        call.reconnect(),
+        *steps("undo", ID),
+        call.start(swap.run, swap.old.running, swap.old.database_size),
+    ]
+    if isinstance(error, OpsError):
+        assert caught.value.reasons == error.reasons
+        assert caught.value.hint.startswith("the old data is back")
+        assert ("password" in caught.value.hint) is isinstance(error, Denied)
+
+
+@pytest.mark.parametrize(
+    ("host", "broken", "start_error", "started", "outcome"),
+    [
+        (serving, ("etcd02",), None, ["etcd03", "etcd01"], "`inv restore-undo`"),
+        (serving, (), FAILURE, ["etcd02", "etcd03", "etcd01"], "`inv status`"),
+        (prepared, (), None, [], "no member is running"),
+    ],
+)
+def test_rollback_starts_only_members_that_ran_and_have_their_data_back(
+    swap, done, host, broken, start_error, started: list[str], outcome: str
+) -> None:
+    swap.run.fleet.broken = broken
+    done.start.side_effect = start_error
+    assert outcome in replace(swap, old=OldCluster(three(host)))._roll_back()
+    done.start.assert_called_once_with(swap.run, started, ANY)
+    assert done.warn.called is bool(broken or start_error)
+
+
+def test_commit_records_the_timeline_of_the_unedited_snapshot(swap, done) -> None:
+    replace(swap, source="manifest", last_entry=9).commit("repository", "recover")
+    assert done.mock_calls == [
+        *steps("seal", ID),
+        call.start_timeline("repository", "recover", "manifest", 9),
+        *steps("commit", ID),
+    ]
+
+
+def test_failed_seal_neither_commits_nor_rolls_back(swap, done) -> None:
+    swap.run.fleet.broken = ("etcd03",)
+    with pytest.raises(HostsFailed) as caught:
+        swap.commit("repository", "restore")
+    assert done.mock_calls == steps("seal", ID, names=NAMES[:2])
+    assert [reason.host for reason in caught.value.reasons] == ["etcd03"]
+    assert caught.value.hint
+
+
+@pytest.mark.parametrize(("raw", "flags"), [(False, []), (True, ["--skip-hash-check"])])
+def test_hash_check_is_skipped_only_for_a_raw_database(swap, raw, flags) -> None:
+    swap.run.config = config(tls=False)
+    swap = replace(swap, bump=0, snapshot=Mock(info=Mock(raw=raw)))
+    assert swap._restore_command("etcd02")[4:] == [
+        "--initial-advertise-peer-urls=http://192.0.2.12:2380",
+        *flags,
+    ]
+
+
+FUTURE = 1 << 60  # a revision that exceeds the time in microseconds
+
+
+@pytest.mark.parametrize("highest", ["cluster", "known", "snapshot"])
+@pytest.mark.parametrize("version", ["3.4.23", "3.6.16"])
+def test_first_revision_exceeds_every_known_one_if_etcd_can_bump_it(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch, highest: str, version: str
+) -> None:
+    revisions = {"cluster": 1, "known": 1, "snapshot": 1, highest: FUTURE}
+    swap.run.config = config(version)
+    monkeypatch.setattr(OldCluster, "revision", revisions["cluster"])
+    monkeypatch.setattr(swap_data.host_changes, "desired_states", lambda *_: {})
+    data = Mock(info=Mock(revision=revisions["snapshot"], stored_revision=1))
+    new = DataSwap.plan(swap.run, swap.old, swap.snapshot, revisions["known"], data)
+    assert new.bump == (FUTURE + host_steps.BUMP - 1 if version == "3.6.16" else 0)
+
+
+@pytest.mark.parametrize("in_container", [False, True])
+def test_hosts_are_planned_as_new_members_without_a_wal_directory(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch, in_container: bool
+) -> None:
+    run = swap.run
+    fact = serving(runtime=Mock(in_container=in_container))
+    old = OldCluster(HostResults({"etcd01": fact}))
+    stopped = replace(fact.unit, active="inactive", pid=0)
+    new_host = replace(fact, identity={}, view=View(), unit=stopped)
+    want = DesiredHost(run.config, run.config.members[0], new_host, "new")
+    parts = Mock()
+    parts.token.return_value = "new"
+    parts.states.return_value = {"etcd01": want}
+    parts.stage.return_value = TlsStage.BOTH
+    parts.resources.return_value = [User(), WalDir("/wal")]
+    monkeypatch.setattr(swap_data.host_changes, "new_token", parts.token)
+    monkeypatch.setattr(swap_data.host_changes, "desired_states", parts.states)
+    monkeypatch.setattr(swap_data.tls_stage, "after_restore", parts.stage)
+    monkeypatch.setattr(swap_data.desired, "resources", parts.resources)
+    monkeypatch.setattr(swap_data, "diff", lambda *args: args)
+    source = replace(swap.snapshot, manifest=snapshots.manifest(), last_entry=9)
+    new = DataSwap.plan(run, old, source, data=swap.snapshot)
+    groups = [swap_data.desired.release] * in_container
+    assert parts.mock_calls == [
+        call.token(run.config, old.facts),
+        call.states(run, {"etcd01": new_host}, "new"),
+        call.stage(new_host, True),
+        call.resources(replace(want, stage=TlsStage.BOTH), *groups),
+    ]
+    assert re.fullmatch(rf"\d{{8}}T\d{{6}}Z-{source.fingerprint}", new.id)
+    changes = {"etcd01": ([User()], fact)}
+    assert new == DataSwap(
+        run, old, swap.snapshot, new.id, "new", new.bump, changes, source.manifest, 9
+    )

@@ -1,0 +1,182 @@
+"""Which uploads an S3 store accepts and which objects it deletes, without a server."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+from typing import Any
+from unittest.mock import MagicMock, Mock
+
+import pytest
+
+from etcdops.config.settings import S3Section
+from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.recovery.store import s3
+from etcdops.recovery.store.s3 import S3Store
+from etcdops.recovery.store.s3_errors import NoSuchObject
+from etcdops.recovery.store.store import DeletionRefused
+from tests.unit.snapshots import manifest, no_progress, put
+
+DATA = b"snapshot"
+BACKUP = manifest(DATA)
+STORED = {BACKUP.file: DATA, BACKUP.document: BACKUP.dump()}
+
+
+class Bucket:
+    """A stand-in for boto3's client.
+
+    Attributes:
+        objects: The contents by key, without the store's prefix.
+        errors: The error to raise for an operation and a key.
+        corrupts: The object whose content is damaged on the way.
+        etag: The ETag of every object, instead of its MD5.
+    """
+
+    def __init__(self) -> None:
+        self.objects: dict[str, bytes] = {}
+        self.log: list[tuple[str, str]] = []
+        self.errors: dict[tuple[str, str], BaseException] = {}
+        self.corrupts = ""
+        self.etag = ""
+
+    def _name(self, operation: str, bucket: str, key: str) -> str:
+        prefix, name = key.split("/")
+        assert (bucket, prefix) == ("backups", "prod")
+        self.log.append((operation, name))
+        if error := self.errors.get((operation, name)):
+            raise error
+        return name
+
+    def upload_fileobj(self, stream, bucket, key, Callback, Config) -> None:
+        assert Config.max_in_memory_upload_chunks == s3.MAX_BUFFERED_PARTS
+        name = self._name("upload", bucket, key)
+        self.objects[name] = stream.read() + (b"!" if name == self.corrupts else b"")
+        if Callback:
+            Callback(1)
+
+    def head_object(self, Bucket: str, Key: str) -> dict[str, Any]:
+        data = self.objects.get(self._name("head", Bucket, Key))
+        if data is None:
+            raise NoSuchObject("not found")
+        etag = self.etag or hashlib.md5(data).hexdigest()
+        return {"ETag": f'"{etag}"', "ContentLength": len(data)}
+
+    def get_object(self, Bucket: str, Key: str) -> dict[str, Any]:
+        data = self.objects[self._name("get", Bucket, Key)]
+        return {"Body": MagicMock(iter_chunks=lambda size: [data])}
+
+    def delete_object(self, Bucket: str, Key: str) -> None:
+        if self.objects.pop(self._name("delete", Bucket, Key), None) is None:
+            raise NoSuchObject("not found")
+
+
+@pytest.fixture
+def bucket() -> Bucket:
+    return Bucket()
+
+
+@pytest.fixture
+def store(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> S3Store:
+    monkeypatch.setattr(s3, "_client", lambda section: bucket)
+    return S3Store(S3Section(bucket="backups", prefix="prod"))
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Path:
+    return put(tmp_path / "snapshot", DATA)
+
+
+def test_manifest_is_written_last_and_removed_first(store, bucket, source) -> None:
+    progress = Mock()
+    assert store.add(source, BACKUP, progress) == BACKUP
+    assert [*bucket.objects.items()] == [*STORED.items()]
+    progress.assert_called_once_with(BACKUP.name, len(DATA), len(DATA))
+    bucket.log.clear()
+    store.remove(BACKUP)
+    assert bucket.log == [("delete", BACKUP.document), ("delete", BACKUP.file)]
+
+
+@pytest.mark.parametrize(("etag", "reads"), [("", []), ("kms", [*STORED])])
+def test_upload_is_read_back_only_if_its_etag_differs(
+    store, bucket, source, etag: str, reads: list[str]
+) -> None:
+    bucket.etag = etag
+    store.add(source, BACKUP, no_progress)
+    assert [name for operation, name in bucket.log if operation == "get"] == reads
+    assert bucket.objects == STORED
+
+
+def test_etag_of_a_large_snapshot_covers_its_parts(
+    store, bucket, source, monkeypatch
+) -> None:
+    monkeypatch.setattr(s3, "PART_SIZE", 4)
+    bucket.etag = s3.expected_etag([b"snap", b"shot"])
+    store.add(source, BACKUP, no_progress)
+    assert ("get", BACKUP.file) not in bucket.log
+
+
+@pytest.mark.parametrize("name", STORED)
+def test_object_that_arrives_damaged_leaves_no_backup(
+    store, bucket, source, name: str
+) -> None:
+    bucket.objects["other"] = b"other"
+    bucket.corrupts = name
+    with pytest.raises(OpsError):
+        store.add(source, BACKUP, no_progress)
+    assert bucket.objects == {"other": b"other"}
+
+
+def test_damaged_source_is_not_uploaded(store, bucket, source) -> None:
+    with pytest.raises(OpsError):
+        store.add(put(source, DATA.upper()), BACKUP, no_progress)
+    assert bucket.log == []
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_interrupted_add_deletes_the_snapshot_if_it_can(
+    store, bucket, source, is_locked: bool
+) -> None:
+    bucket.errors["upload", BACKUP.document] = KeyboardInterrupt()
+    if is_locked:
+        bucket.errors["delete", BACKUP.file] = OpsError("locked")
+    with pytest.raises(KeyboardInterrupt):
+        store.add(source, BACKUP, no_progress)
+    assert bucket.objects == ({BACKUP.file: DATA} if is_locked else {})
+
+
+@pytest.mark.parametrize(
+    ("error", "existing", "is_accepted"),
+    [
+        (OpsError("locked"), {BACKUP.file: DATA}, True),
+        (OpsError("locked"), {BACKUP.file: b"short"}, False),
+        (OpsError("locked"), {}, False),
+        (HostError("timed out"), {BACKUP.file: DATA}, False),
+        (UsageError("no credentials"), {BACKUP.file: DATA}, False),
+    ],
+)
+def test_rejected_upload_counts_only_if_the_object_has_arrived(
+    store, bucket, source, error: OpsError, existing: dict, is_accepted: bool
+) -> None:
+    bucket.objects |= existing
+    bucket.errors["upload", BACKUP.file] = error
+    if is_accepted:
+        store.add(source, BACKUP, no_progress)
+    else:
+        with pytest.raises(OpsError) as caught:
+            store.add(source, BACKUP, no_progress)
+        assert caught.value is error
+    assert bucket.objects == (STORED if is_accepted else {})
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [(OpsError, DeletionRefused), (HostError, HostError), (UsageError, UsageError)],
+)
+def test_snapshot_is_kept_if_its_manifest_cannot_be_deleted(
+    store, bucket, error: type[OpsError], expected: type[OpsError]
+) -> None:
+    bucket.objects |= STORED
+    bucket.errors["delete", BACKUP.document] = error("failed")
+    with pytest.raises(expected):
+        store.remove(BACKUP)
+    assert bucket.objects == STORED
