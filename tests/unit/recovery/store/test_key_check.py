@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
+from etcdops.config.settings import EXAMPLE_RECIPIENT
 from etcdops.recovery.store import key_check
 from etcdops.recovery.store.key_check import KeyCheck, check_age_keys
-from tests.unit.build import config
-from tests.unit.snapshots import manifest
+from tests.unit.snapshots import config, manifest
 
-CONFIG = config(name="prod")
+CONFIG = config(Path("/nonexistent"), age={"recipients": [EXAMPLE_RECIPIENT]})
 
 
 @pytest.fixture

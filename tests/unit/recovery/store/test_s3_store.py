@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 from typing import Any
-from unittest.mock import MagicMock, Mock
+from unittest.mock import MagicMock, Mock, patch
 
 import pytest
 
@@ -180,3 +180,16 @@ def test_snapshot_is_kept_if_its_manifest_cannot_be_deleted(
     with pytest.raises(expected):
         store.remove(BACKUP)
     assert bucket.objects == STORED
+
+
+def test_source_that_becomes_unreadable_leaves_no_backup(store, bucket, source) -> None:
+    def remove_source(*_: object) -> str:
+        source.unlink()
+        return "etag"
+
+    with (
+        patch.object(s3, "expected_etag", remove_source),
+        pytest.raises(OpsError, match=f"{source}: cannot be read: "),
+    ):
+        store.add(source, BACKUP, no_progress)
+    assert bucket.objects == {}

@@ -27,7 +27,7 @@ def test_intact_download_is_kept(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("data", [b"", b"snap", b"snapshots", b"SNAPSHOT"], ids=repr)
 def test_damaged_download_is_deleted(tmp_path: Path, data: bytes) -> None:
-    with pytest.raises(OpsError, match=BACKUP.file):
+    with pytest.raises(OpsError, match=f"{BACKUP.file}: .*expected"):
         Store.fetch(store_with(data), BACKUP, tmp_path / "a.db", no_progress)
     assert not [*tmp_path.iterdir()]
 

@@ -120,6 +120,7 @@ def test_restore_retests_a_new_host_whose_firewall_is_unreadable(
     rules.remove.do()
     tests = ["check"] if is_readable else ["check", "require_open"]
     assert [entry[0] for entry in hosts.log] == tests
+    hosts.run.ui.step.assert_not_called()
 
 
 @pytest.mark.parametrize("failing", ["", REMOVAL])

@@ -761,3 +761,19 @@ def test_identity_file_is_written_before_the_promotion(
         call.push(join.run, {"etcd04": done.identity_changes.return_value}),
         *[call.require_reachable(), promotion] * is_learner,
     ]
+
+
+@pytest.mark.parametrize("clean_first", ["", "its data"])
+def test_changes_assume_an_empty_host_only_if_it_will_be_cleaned(
+    monkeypatch: pytest.MonkeyPatch, clean_first: str
+) -> None:
+    done = recorded(
+        monkeypatch,
+        "clean_host.facts_after",
+        "Join._desired",
+        "desired.resources",
+        "diff",
+    )
+    join_from(JoinState(clean_first=clean_first)).changes()
+    fact = done.facts_after.return_value if clean_first else fresh("etcd04")
+    done.diff.assert_called_once_with(done.resources.return_value, fact)

@@ -170,7 +170,7 @@ def test_only_a_rejected_application_must_be_added_again(name: str, flag: str) -
     stored = PkiMetadata(applications={"B2": name}, passwords={name: 2})
     stale = directory(stored=stored)
     cutover = Mock(failed_users=[], known_passwords=[], allows_user=lambda name: False)
-    with pytest.raises(Unhealthy, match=f"`inv client.add {name}{flag}`"):
+    with pytest.raises(Unhealthy, match=f"but {name} .*`inv client.add {name}{flag}`"):
         stale.require_access(cutover)
     stale.run.ui.warn.assert_not_called()
     directory(PkiMetadata(), stored).require_access(cutover)
@@ -184,8 +184,14 @@ def test_only_a_rejected_application_must_be_added_again(name: str, flag: str) -
     ],
 )
 def test_trust_mismatch_is_reported_with_advice(facts: dict, advice: str) -> None:
-    with pytest.raises(Unhealthy, match=advice):
+    with pytest.raises(Unhealthy, match=f"but pki .* b; .*{advice}"):
         directory(**facts).require_access(Mock(failed_users=[], known_passwords=[]))
+
+
+def test_lost_password_is_reported_with_the_command_to_renew_it() -> None:
+    stale = directory(stored=PkiMetadata(passwords={"shop": 2}))
+    with pytest.raises(Unhealthy, match=r"but shop .*`inv client\.renew shop"):
+        stale.require_access(Mock(failed_users=[], known_passwords=["shop"]))
 
 
 def test_copy_that_this_directory_came_from_is_not_newer() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
@@ -461,8 +460,22 @@ def test_hosts_are_planned_as_new_members_without_a_wal_directory(
         call.stage(new_host, True),
         call.resources(replace(want, stage=TlsStage.BOTH), *groups),
     ]
-    assert re.fullmatch(rf"\d{{8}}T\d{{6}}Z-{source.fingerprint}", new.id)
     changes = {"etcd01": ([User()], fact)}
     assert new == DataSwap(
         run, old, swap.snapshot, new.id, "new", new.bump, changes, source.manifest, 9
     )
+
+
+def test_leader_is_stopped_only_once_all_followers_have_stopped(swap) -> None:
+    swap.run._fleet = fleet = Mock()
+    swap._stop_old_cluster()
+    rounds = [names for (_, names), _ in fleet.all.call_args_list]
+    assert rounds == [["etcd02", "etcd03"], ["etcd01"]]
+
+
+def test_restore_id_has_the_time_in_utc(swap, monkeypatch) -> None:
+    now = {UTC: datetime(2026, 11, 28, 16, 4, 50, tzinfo=UTC)}
+    monkeypatch.setattr(swap_data, "datetime", Mock(now=now.get))
+    monkeypatch.setattr(swap_data.host_changes, "desired_states", lambda *_: {})
+    new = DataSwap.plan(swap.run, swap.old, swap.snapshot)
+    assert new.id == f"20261128T160450Z-{swap.snapshot.fingerprint}"
