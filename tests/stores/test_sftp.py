@@ -279,6 +279,19 @@ def test_upload_replaces_the_leftovers_of_a_killed_run(
     }
 
 
+def test_repeated_upload_keeps_the_stored_backup(
+    ground: Ground, tmp_path: Path
+) -> None:
+    store = store_on(ground, ground.sshd(SUBSYSTEM), str(ground.directory / "sent"))
+    manifest = make(tmp_path / "source")
+    store.add(tmp_path / "source", manifest, no_progress)
+    with pytest.raises(OpsError):
+        store.add(tmp_path / "source", manifest, no_progress)
+    assert store.manifests() == [manifest]
+    assert store.files().keys() == {manifest.file, manifest.document}
+    store.close()
+
+
 def test_unfinished_files_are_deleted_after_a_day(
     ground: Ground, tmp_path: Path
 ) -> None:

@@ -99,8 +99,10 @@ class SftpStore(Store):
             sftp.make_dir(self._section.path)
             target = self._path(manifest.file)
             document = self._path(manifest.document)
-            own_paths = [document, target, f"{target}.part", f"{document}.part"]
             files = sftp.listing(self._section.path)
+            own_paths = [f"{target}.part", f"{document}.part"]
+            if manifest.document not in files:  # never delete a complete backup
+                own_paths = [document, target, *own_paths]
             unfinished = [
                 self._path(name)
                 for name, file in files.items()
@@ -110,9 +112,7 @@ class SftpStore(Store):
             ]
             # A scheduled backup keeps its name when it is uploaded again, so remove any
             # files that a killed run left under that name.
-            if manifest.document not in files:
-                unfinished += own_paths
-            for path in unfinished:
+            for path in unfinished + own_paths:
                 sftp.remove(path)
             try:
                 self._write(

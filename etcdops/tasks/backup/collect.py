@@ -27,9 +27,12 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     machine, is raised immediately.
     """
     failed: list[OpsError] = []
+    collected: set[str] = set()
     with open_repository(run) as repository, run.ui.transfer("store") as progress:
         repository.refuse_other_store()
         for name, manifest in wanted:
+            if manifest.name in collected:  # the hosts share their backup directory
+                continue
             with workspace.workspace_for(run.config) as work:
                 try:
                     path, _ = backups_on_hosts.copy(run, name, manifest, work)
@@ -44,6 +47,7 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                 }
                 manifest = manifest.model_copy(update=added)
                 stored = repository.add(path, manifest, progress)
+                collected.add(manifest.name)
                 last = LastBackup.read(run.config)
                 if not last or last.manifest.taken < stored.taken:
                     repository.remember_backup(stored)

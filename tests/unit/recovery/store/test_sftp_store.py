@@ -149,6 +149,13 @@ def test_interrupted_add_leaves_no_backup(store, server, source) -> None:
     assert server.files == {}
 
 
+def test_interrupted_add_keeps_a_backup_of_the_same_name(store, server, source) -> None:
+    server.files |= STORED
+    with pytest.raises(KeyboardInterrupt):
+        store.add(source, BACKUP, Mock(side_effect=KeyboardInterrupt))
+    assert server.files == STORED
+
+
 def test_failed_cleanup_does_not_hide_the_original_error(store, server, source) -> None:
     def interrupt(*_: object) -> None:
         server.errors["remove", BACKUP.document] = HostError("connection lost")

@@ -55,6 +55,11 @@ def test_failed_host_does_not_stop_the_others(tmp_path: Path) -> None:
     assert (tmp_path / "backups" / GOOD.file).read_bytes() == DATA
 
 
+def test_backup_that_several_hosts_have_is_fetched_once(tmp_path: Path) -> None:
+    collect_from(tmp_path, "etcd01", "etcd03")  # etcd03 would fail
+    assert (tmp_path / "backups" / GOOD.file).read_bytes() == DATA
+
+
 def test_collected_backup_is_compressed(tmp_path: Path) -> None:
     collect_from(tmp_path, "etcd01", compress=True)
     (file,) = (tmp_path / "backups").glob("*.db*")
