@@ -261,7 +261,7 @@ def test_stale_copy_of_the_pki_directory_is_refused(
     new.inv("deploy").ok()
     new.start("rotate-ca", "--yes").end(LONG).ok()
     assert_rotated(new)
-    other.refuses(3, "#if-pki-is-lost", kind="pki-of-other-cluster")
+    other.refuses(3, "#recover-a-lost-pki", kind="pki-of-other-cluster")
 
 
 @pytest.mark.slow
