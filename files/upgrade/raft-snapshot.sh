@@ -5,8 +5,8 @@
 #      look   report what an upgrade has to know about WAL and data
 dir=/run/systemd/system/etcd.service.d
 end() {
-    [ -e $dir/etcdops-log.conf ] || return 0
-    rm -f -- $dir/etcdops-log.conf /run/etcdops-log.env
+    [ -e /run/etcdops-log.env ] || return 0
+    rm -f -- $dir/*etcdops-log.conf /run/etcdops-log.env # 0.2.0 used no prefix
     rmdir --ignore-fail-on-non-empty -- $dir
     systemctl daemon-reload
 }
@@ -22,7 +22,8 @@ case $1 in
 begin)
     mkdir -p $dir
     echo ETCD_SNAPSHOT_COUNT=1 >/run/etcdops-log.env
-    printf '[Service]\nEnvironmentFile=/run/etcdops-log.env\n' >$dir/etcdops-log.conf
+    # The name must sort after zz-etcdops.conf, which resets EnvironmentFile on an adopted member.
+    printf '[Service]\nEnvironmentFile=/run/etcdops-log.env\n' >$dir/zzz-etcdops-log.conf
     systemctl daemon-reload
     ;;
 wait)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Callable
 from dataclasses import replace
@@ -12,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import host_scripts
+from etcdops import host_scripts, paths
 from etcdops.errors import HostError, HostsFailed
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
@@ -244,6 +245,12 @@ def test_unknown_etcd_start_time_is_an_error(tmp_path: Path, word: str) -> None:
     done = ask_script(tmp_path, word, since="")
     assert done.returncode == 1
     assert "systemd does not tell when etcd was started" in done.stderr
+
+
+def test_drop_in_is_applied_after_the_guard_of_an_adopted_member() -> None:
+    """systemd applies drop-ins in name order, and the guard resets EnvironmentFile."""
+    (name,) = re.findall(r">\$dir/(\S+)", host_scripts.RAFT_SNAPSHOT.text)
+    assert name > Path(paths.GUARD).name
 
 
 @pytest.mark.parametrize(("ahead", "age"), [(0, 40), (30, 100), (-30, 40)])
