@@ -1,4 +1,4 @@
-"""The tiers: their marks, their order, and how long a test of each may take."""
+"""The marks, order and timeouts of the test tiers, and fixtures shared by all tiers."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ from etcdops.tasks.lab import archives
 from tests.hosts import Hosts, Project, real
 
 TESTS = Path(__file__).parent
-# The tiers with hosts come first, because they wait much. The others fill the gaps.
+# Tiers with hosts come first, because they spend much of their time waiting. The
+# other tiers use the idle CPU time.
 ORDER = (*WITH_HOSTS, *WITHOUT_HOSTS)
 SUM = 64  # digits of a SHA-256
-# The first test of real hosts builds their image, and that of virtual machines a box,
-# and waits for three to boot.
+# Timeouts in seconds. The first test on real hosts also builds their image, and the
+# first Vagrant test builds a box and waits for three virtual machines to boot.
 TIME_LIMITS = {
     "lint": 300,
     **dict.fromkeys(WITH_HOSTS, 900),
@@ -35,14 +36,17 @@ TIME_LIMITS = {
 
 pytest_plugins = ["tests.parts_plugin"]
 
-# each run tries the same examples
+# Derandomize, so that every run tries the same examples.
 settings.register_profile("etcdops", derandomize=True, deadline=None)
 settings.load_profile("etcdops")
 
 
 def pytest_configure() -> None:
-    """Begun by `&` in a script or by nohup, it ignores what the runs that it starts are
-    to be stopped with."""
+    """Restore the default handling of SIGINT and SIGHUP if they are ignored.
+
+    Starting pytest with `&` in a script, or with nohup, ignores these signals. Child
+    processes would inherit that, and the tests could not interrupt them.
+    """
     for number, handler in (
         (signal.SIGINT, signal.default_int_handler),
         (signal.SIGHUP, signal.SIG_DFL),
@@ -52,17 +56,16 @@ def pytest_configure() -> None:
 
 
 def tier(item: pytest.Item) -> str:
-    """The folder of tests/ that ``item`` is in."""
+    """Return the subdirectory of tests/ that contains ``item``."""
     return item.path.relative_to(TESTS).parts[0]
 
 
 def place(item: pytest.Item, seconds: parts.Seconds) -> tuple[int, int, str, bool]:
-    """Where ``item`` is in a run: smaller ones come first, and equal ones stay in their
-    order.
+    """Return the sort key that determines when ``item`` runs.
 
-    One worker runs a whole file, and none should end alone. So the files that take most
-    ``seconds`` come first. In a file the tests that share a cluster come first: each
-    test with hosts of its own deletes that cluster.
+    One worker runs a whole file, so the files with the most ``seconds`` come first, and
+    the workers finish at about the same time. Within a file, the tests that share a
+    cluster come first, because a test that resets the hosts deletes that cluster.
     """
     file = parts.file_of(item.nodeid)
     shares = isinstance(item, pytest.Function) and "cluster" in item.fixturenames
@@ -80,7 +83,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
-    yield  # only the tests that stay selected count for the length of a file
+    yield  # deselect first, so that only selected tests count toward a file's duration
     measured = parts.read_seconds()
     selected = {item.nodeid: measured.get(item.nodeid, 0) for item in items}
     seconds = parts.by_file(selected)
@@ -88,14 +91,16 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
 
 
 def pytest_collection_finish() -> None:
-    # or Python goes through thousands of tests again and again, to see whether any can
-    # be forgotten
+    # Keep the garbage collector from repeatedly scanning thousands of test items.
     gc.freeze()
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
-    """Keys and archives are made anew in each process, and all workers must call a test
-    the same."""
+    """Use the argument's name as the ID of a bytes value or a long string.
+
+    Keys and archives are generated separately in each process, but all workers must
+    collect the same test IDs.
+    """
     return (
         argname
         if isinstance(val, bytes) or (isinstance(val, str) and len(val) >= SUM)
@@ -131,15 +136,17 @@ def seed() -> int:
 
 @pytest.fixture(scope="session")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
-    """Three real hosts, in whatever state the test before has left them."""
+    """Three real hosts, in whatever state the previous test left them."""
     with real(tmp_path_factory.mktemp("hosts")) as hosts:
         yield hosts
 
 
 @pytest.fixture(scope="module")
 def _no_cluster_of_another_file(hosts: Hosts) -> None:
-    """Which file a worker has run before differs from run to run, so no test may depend
-    on what it has left."""
+    """Forget the shared cluster, so that no test depends on an earlier file's state.
+
+    The files that a worker runs vary between runs.
+    """
     hosts.cluster = None
 
 
@@ -149,8 +156,10 @@ def cluster(
     tmp_path_factory: pytest.TempPathFactory,
     _no_cluster_of_another_file: None,
 ) -> Project:
-    """A healthy cluster that the tests of one file share: for those that only look, or
-    put back what they change."""
+    """A healthy cluster that the tests of one file share.
+
+    Use it only in tests that change nothing or that revert their changes.
+    """
     if hosts.cluster is None or not hosts.cluster.as_deployed():
         hosts.cluster = Project(hosts, tmp_path_factory.mktemp("cluster")).deployed()
     return hosts.cluster
@@ -158,7 +167,7 @@ def cluster(
 
 @pytest.fixture
 def ready_made(hosts: Hosts, tmp_path: Path) -> Project:
-    """A project for bare hosts, with an etcd that nobody has to build first."""
+    """A project for bare hosts, with an etcd release that does not need to be built."""
     with hosts.outside():
         version, _ = archives.newest(print)
     hosts.bare()

@@ -34,7 +34,7 @@ def is_slow(item: pytest.Item) -> bool:
     return any(item.get_closest_marker(mark) for mark in SLOW_MARKS)
 
 
-# first, so that -k does not change which tests are in a part
+# Run first, so that -k does not change which tests are in a part.
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
@@ -52,8 +52,10 @@ def pytest_collection_modifyitems(
 
 
 class Stopwatch:
-    """Adds up the set-up, call and teardown of each test, and stores the sums of those
-    that pass."""
+    """A plugin that records the durations of slow tests and tests on real hosts.
+
+    A duration includes setup and teardown. Failed tests are not recorded.
+    """
 
     def __init__(self) -> None:
         self.seconds: Counter[str] = Counter()

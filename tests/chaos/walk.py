@@ -205,7 +205,7 @@ class Walk:
         assert not left, left
 
     def nothing_lost(self) -> None:
-        """Assert that members have each acknowledged write unless it was undone."""
+        """Assert that every member has all acknowledged writes that were not undone."""
         wrong = self.clients.lost()
         assert not wrong, {name: (len(keys), keys[:5]) for name, keys in wrong.items()}
 

@@ -167,7 +167,7 @@ class Recorded:
 
 
 def sites_in(directory: Path, version: str) -> EtcdLocator:
-    """Return ``EtcdLocator`` that use the lab's release archives and no hosts."""
+    """Return an ``EtcdLocator`` that uses the lab's release archives and no hosts."""
     run = Run(directory / "config.yaml")
     archive = f"{RELEASES}/etcd-v{{version}}-linux-{{arch}}.tar.gz"
     run.config = config(version, release={"archive": archive})
