@@ -34,13 +34,14 @@ MATRIX = {
         (
             *_tests(
                 "lab",
-                trouble=(
+                host_failures=(
                     "first_deploy_changes_nothing_while_a_host_is_off"
                     " deploy_can_be_repeated_after_a_power_cut"
                 ),
             ),
             *_tests(
-                "lab", trouble="deploy_resumes_after_etcd_fails_to_start_on_one_host"
+                "lab",
+                host_failures="deploy_resumes_after_etcd_fails_to_start_on_one_host",
             ),
             *_tests(
                 "chaos",
@@ -58,7 +59,7 @@ MATRIX = {
         _tests(
             "lab",
             deploy="deploy_creates_a_cluster_and_is_idempotent",
-            trouble="interrupted_deploy_can_be_repeated",
+            host_failures="interrupted_deploy_can_be_repeated",
         ),
     ),
     3: Scenario(
@@ -67,7 +68,7 @@ MATRIX = {
         " aside by its owner",
         _tests(
             "lab",
-            guards=(
+            deploy_refusals=(
                 "unsuitable_host_is_refused[data-of-another-cluster]"
                 " host_of_another_cluster_is_refused"
             ),
@@ -76,7 +77,7 @@ MATRIX = {
     4: Scenario(
         "one member starts with a different token",
         "the mismatch is reported; only data that never joined is set aside",
-        _tests("lab", guards="member_with_a_different_token_is_reported"),
+        _tests("lab", deploy_refusals="member_with_a_different_token_is_reported"),
     ),
     5: Scenario(
         "the service starts with its data disk unmounted or wiped",
@@ -84,7 +85,7 @@ MATRIX = {
         " the other members are untouched",
         _tests(
             "lab",
-            guards="member_without_its_data_directory_stays_down",
+            deploy_refusals="member_without_its_data_directory_stays_down",
             replace="wiped_member_is_replaced_even_if_the_leader_dies",
         ),
     ),
@@ -108,7 +109,8 @@ MATRIX = {
                 rolling="failed_restart_stops_the_rollout",
             ),
             *_tests(
-                "lab", trouble="unreachable_host_stops_a_change_before_the_first_host"
+                "lab",
+                host_failures="unreachable_host_stops_a_change_before_the_first_host",
             ),
             *_tests("lab", space="defrag_is_refused_while_a_member_is_down"),
             *_tests(
@@ -131,10 +133,12 @@ MATRIX = {
         (
             *_tests(
                 "lab",
-                trouble="interrupted_deploy_can_be_repeated",
+                host_failures="interrupted_deploy_can_be_repeated",
                 restore="host_lost_during_the_swap_is_rolled_back_later",
             ),
-            *_tests("lab", operation="run_continues_after_losing_a_connection"),
+            *_tests(
+                "lab", lock_and_interrupts="run_continues_after_losing_a_connection"
+            ),
             *_tests(
                 "chaos", network="deploy_resumes_after_connection_loss_during_a_command"
             ),
@@ -148,10 +152,14 @@ MATRIX = {
                 "unit/remote/runs",
                 lock="second_run_is_refused_until_the_first_has_ended",
             ),
-            *_tests("lab", operation="only_one_of_two_simultaneous_runs_proceeds"),
+            *_tests(
+                "lab", lock_and_interrupts="only_one_of_two_simultaneous_runs_proceeds"
+            ),
             *_tests(
                 "lab",
-                operation=("lock_blocks_only_changes_and_expires_after_a_kill"),
+                lock_and_interrupts=(
+                    "lock_blocks_only_changes_and_expires_after_a_kill"
+                ),
             ),
             *_tests("lab", backup="concurrent_backups_both_succeed"),
             *_tests(
@@ -165,21 +173,21 @@ MATRIX = {
         _tests(
             "lab",
             replace="wiped_member_is_replaced_even_if_the_leader_dies",
-            growth="killed_add_can_be_finished_or_removed",
+            add_member="killed_add_can_be_finished_or_removed",
         ),
     ),
     11: Scenario(
         "a new member never starts",
         "it never becomes more than a learner and is removed again; the cluster is"
         " unchanged",
-        _tests("lab", growth="member_that_never_starts_is_rolled_back"),
+        _tests("lab", add_member="member_that_never_starts_is_rolled_back"),
     ),
     12: Scenario(
         "a member is added while one of three is dead",
         "refused; the dead member must be removed first, as replace-member does",
         _tests(
             "lab",
-            growth="add_is_refused_for_a_down_member_or_bad_address",
+            add_member="add_is_refused_for_a_down_member_or_bad_address",
             replace="lost_host_that_returns_during_replacement_is_cleaned",
         ),
     ),
@@ -189,7 +197,7 @@ MATRIX = {
         _tests(
             "lab",
             membership=(
-                "only_the_dead_member_is_removable_and_it_stays_out"
+                "only_the_dead_member_is_removable_and_it_cannot_rejoin"
                 " cluster_shrinks_to_one_member_and_no_further"
             ),
         ),
@@ -199,7 +207,7 @@ MATRIX = {
         "its unit is removed and its data set aside; etcd stays down",
         _tests(
             "lab",
-            membership=("only_the_dead_member_is_removable_and_it_stays_out"),
+            membership=("only_the_dead_member_is_removable_and_it_cannot_rejoin"),
         ),
     ),
     15: Scenario(
@@ -301,7 +309,9 @@ MATRIX = {
         (
             *_tests("chaos", disk="cluster_keeps_serving_while_one_disk_is_full"),
             *_tests("lab", space="defrag_is_refused_without_free_disk_space"),
-            *_tests("lab", trouble="full_disk_leaves_a_running_members_files_intact"),
+            *_tests(
+                "lab", host_failures="full_disk_leaves_a_running_members_files_intact"
+            ),
         ),
     ),
     22: Scenario(
@@ -342,7 +352,7 @@ MATRIX = {
             ),
             *_tests(
                 "lab",
-                guards=(
+                deploy_refusals=(
                     "deploy_is_refused_without_the_pki_directory"
                     " new_ca_signs_only_after_members_restart"
                 ),
@@ -364,7 +374,7 @@ MATRIX = {
                 ),
             ),
             *_tests("lab", upgrade="killed_upgrade_resumes"),
-            *_tests("lab", trouble="bad_archive_reaches_no_host"),
+            *_tests("lab", host_failures="bad_archive_reaches_no_host"),
         ),
     ),
     25: Scenario(

@@ -69,7 +69,7 @@ def openssl(directory: Path, words: str) -> None:
 
 
 @pytest.mark.timeout(600)
-def test_a_running_cluster_moves_to_a_companys_ca(project: NewProject) -> None:
+def test_rotate_ca_moves_a_running_cluster_to_a_company_ca(project: NewProject) -> None:
     ours = project()
     ours.inv("deploy").ok()
     new = "req -x509 -new -newkey rsa:2048 -nodes -days 900"

@@ -216,7 +216,7 @@ def test_auth_enable_without_tls_needs_a_user_and_password(
 
 
 @pytest.mark.slow
-def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
+def test_everyday_tasks_work_with_password_auth(plain: Project, hosts: Hosts) -> None:
     hosts.each(
         f"cat >/usr/local/sbin/etcdctl <<'END'\n{SPY}END\nchmod 755"
         " /usr/local/sbin/etcdctl; rm -f /run/test-argv"
@@ -239,7 +239,7 @@ def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
-def test_restore_by_password(plain: Project) -> None:
+def test_restore_works_with_password_auth(plain: Project) -> None:
     plain.inv("backup").ok()
     plain.inv("put", "/kept/later", "x").ok()
     plain.inv("restore", "latest", "--yes").ok()
@@ -280,12 +280,14 @@ def test_member_joins_and_leaves(
 
 
 @pytest.mark.slow
-def test_every_task_by_certificate(secure: Project) -> None:
+def test_everyday_tasks_work_with_certificate_auth(secure: Project) -> None:
     every_task(secure)
 
 
 @pytest.mark.slow
-def test_scheduled_backups_by_certificate(secure: Project, hosts: Hosts) -> None:
+def test_scheduled_backups_work_with_certificate_auth(
+    secure: Project, hosts: Hosts
+) -> None:
     schedule_only(secure)
     one(hosts)
     assert secure.inv("status", "--json").ok().json()["backup"]["overdue"] is False
@@ -294,7 +296,7 @@ def test_scheduled_backups_by_certificate(secure: Project, hosts: Hosts) -> None
 
 
 @pytest.mark.slow
-def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> None:
+def test_restore_applies_the_auth_state_of_the_snapshot(secure: Project) -> None:
     secure.inv("backup").ok()
     secure.inv("put", "/kept/later", "x").ok()
     secure.inv("auth-disable", "--yes").ok()
@@ -372,7 +374,7 @@ def test_tls_cluster_accepts_a_password_login(secure: Project, hosts: Hosts) -> 
 
 
 @pytest.mark.slow
-def test_recover_with_authentication(secure: Project, hosts: Hosts) -> None:
+def test_recover_keeps_authentication_enabled(secure: Project, hosts: Hosts) -> None:
     """This test comes last, because it leaves the cluster with one member."""
     before = kept.keys(secure)
     for name in ("etcd01", "etcd03"):

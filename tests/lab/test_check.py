@@ -265,7 +265,8 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
 }
 
 
-# Marked slow, because tests/lab/test_guards.py or a similar case also covers them.
+# Marked slow, because tests/lab/test_deploy_refusals.py or a similar case also covers
+# them.
 AGAIN = {
     "packets rejected",
     "read-only folder",

@@ -109,7 +109,7 @@ def test_cluster_survives_power_cuts_and_network_cuts(demo: Demo) -> None:
     assert demo.on_host("etcd03", "ls /root") == "kept"
 
 
-def test_a_reboot_comes_back_and_a_shutdown_stays_off(demo: Demo) -> None:
+def test_host_returns_after_reboot_and_stays_off_after_shutdown(demo: Demo) -> None:
     boot = "cat /proc/sys/kernel/random/boot_id"
     before = {demo.on_host(name, boot) for name in NAMES}
     done = demo.type(f"{CLUSTER} reboot --yes --json").ok()

@@ -316,7 +316,7 @@ def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
 
 
 @pytest.mark.timeout(2400)
-def test_every_run_does_what_its_dry_run_has_printed(ours: Project) -> None:
+def test_every_run_matches_its_dry_run(ours: Project) -> None:
     wrong = []
     for case in LIFE:
         more = case.before(ours)

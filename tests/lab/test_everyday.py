@@ -145,7 +145,7 @@ def test_stop_needs_confirmation_and_start_keeps_the_data(
 
 
 @pytest.mark.slow
-def test_start_outlasts_a_failing_attempt_with_old_files(
+def test_start_succeeds_when_a_pending_start_attempt_fails(
     cluster: Project, hosts: Hosts
 ) -> None:
     """A restart by systemd may have begun before the files changed."""
@@ -437,7 +437,7 @@ def test_ctrl_c_stops_watch_and_logs_on_the_hosts(
     hosts.eventually(lambda: set(hosts.each(LASTING).values()) == {""})
 
 
-def test_keys_with_dashes_and_control_characters_stay_text(
+def test_keys_may_contain_dashes_and_control_characters(
     cluster: Project, hosts: Hosts
 ) -> None:
     def write() -> str:

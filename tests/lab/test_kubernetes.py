@@ -175,7 +175,7 @@ def test_deleted_objects_are_restored_and_persist(
     assert serves(cluster, "shop")
 
 
-def test_a_definition_comes_back_and_restore_needs_no_download(
+def test_deleted_crd_and_namespace_are_restored_without_a_download(
     one_host: Kubernetes, hosts: Hosts
 ) -> None:
     cluster = one_host

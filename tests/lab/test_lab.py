@@ -252,7 +252,7 @@ def test_up_powers_on_and_reconnects_hosts(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_reboot_from_inside_comes_back(site: Site) -> None:
+def test_reboot_from_inside_restarts_the_host(site: Site) -> None:
     before = site.pids()
     site.ssh(ONE, "echo kept > /root/rebooted; systemctl reboot")
     eventually(

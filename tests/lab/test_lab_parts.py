@@ -25,7 +25,7 @@ from tests.phrases import phrase
         {"ID": "fedora", "PRETTY_NAME": "Fedora Linux 43"},
     ],
 )
-def test_a_machine_without_a_debian_release_is_refused_by_name(
+def test_unsupported_distribution_is_named_in_the_refusal(
     monkeypatch: pytest.MonkeyPatch, os_release: dict[str, str]
 ) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: os_release)
@@ -108,7 +108,7 @@ def test_overlapping_network_is_detected(
         ("exit 7", phrase("exit code ") + "7"),
     ],
 )
-def test_failed_program_gives_its_reason(
+def test_failed_program_reports_its_error_or_exit_code(
     script: str, words: str, tmp_path: Path
 ) -> None:
     with pytest.raises(OpsError, match=words) as failure:

@@ -94,7 +94,7 @@ def test_member_is_removed_without_losing_writes(
     assert hosts.sh(name, REMAINS) == CLEAN
 
 
-def test_only_the_dead_member_is_removable_and_it_stays_out(
+def test_only_the_dead_member_is_removable_and_it_cannot_rejoin(
     ours: Project, hosts: Hosts
 ) -> None:
     def refuses(name: str, kind: str, *words: str) -> None:

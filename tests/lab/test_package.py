@@ -138,7 +138,7 @@ for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
 """
 
 
-def test_no_module_needs_more_than_is_installed(environment: Path) -> None:
+def test_every_module_imports_in_the_installed_package(environment: Path) -> None:
     subprocess.run(
         [environment / "bin/python", "-c", EVERY_MODULE],
         cwd=environment,
@@ -148,7 +148,9 @@ def test_no_module_needs_more_than_is_installed(environment: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_link_to_the_manual_is_a_command(environment: Path, tmp_path: Path) -> None:
+def test_manual_links_become_working_help_commands(
+    environment: Path, tmp_path: Path
+) -> None:
     def etcdops(words: str) -> str:
         argv = [environment / "bin/etcdops", *words.split()]
         return subprocess.check_output(argv, cwd=tmp_path, text=True, timeout=60)

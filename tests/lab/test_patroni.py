@@ -303,7 +303,7 @@ def test_restore_to_a_revision_keeps_patroni_paused(
 @pytest.mark.third_party
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
-def test_repairs_fail_no_write(postgres: Postgres, hosts: Hosts) -> None:
+def test_repair_tasks_cause_no_failed_writes(postgres: Postgres, hosts: Hosts) -> None:
     """Authentication is enabled for all but the last tasks."""
     new = postgres.project
     since = time.time_ns()
@@ -390,7 +390,9 @@ def test_losing_the_cluster_loses_no_commit(postgres: Postgres, hosts: Hosts) ->
 
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
-def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -> None:
+def test_older_patroni_needs_a_restart_after_a_restore(
+    postgres: Postgres, hosts: Hosts
+) -> None:
     """After an outage, Patroni 3.0.2 keeps its stale token and never logs in again."""
     postgres.let_replica_lag()
     since = time.time_ns()

@@ -110,7 +110,7 @@ def test_main_job_works_at_the_dependency_bounds(
     ],
     ids=["mac", "intel-mac", "linux-aarch64"],
 )
-def test_other_machines_need_no_compiler(
+def test_locked_packages_have_wheels_for_other_platforms(
     user: Newcomer, platform: str, tag: str
 ) -> None:
     """Every locked package has a wheel for the platform, with a hash in the lock."""

@@ -133,7 +133,7 @@ def test_each_kind_of_damage_is_rebuilt_and_reported(
 
 
 @pytest.mark.slow
-def test_random_damage_gives_a_true_state_or_a_refusal(
+def test_random_damage_is_rebuilt_correctly_or_refused(
     history: History, tmp_path: Path
 ) -> None:
     first = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
@@ -345,7 +345,7 @@ def test_alarm_is_reported_and_the_result_passes_a_test_restore(tmp_path: Path) 
 
 
 @pytest.mark.slow
-def test_a_needless_disarm_hides_no_writes_in_3_4(tmp_path: Path) -> None:
+def test_disarm_without_an_alarm_loses_no_writes_in_3_4(tmp_path: Path) -> None:
     """The disarm suggests that an alarm kept earlier writes out of the base."""
     etcd = Etcd(unpack(OLDEST, tmp_path / "release"), tmp_path / "data")
     with etcd.running():

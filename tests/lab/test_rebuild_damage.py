@@ -262,7 +262,7 @@ def test_a_truncated_database_is_filled_from_an_old_base(
     assert len(result(data).wrong_keys(truth)) <= 2 < len(without_base)
 
 
-def test_a_hole_in_the_wal_matters_only_after_the_start(
+def test_wal_gap_matters_only_after_the_starting_point(
     recording: Recording, data: Path
 ) -> None:
     truth = recording.state(-1)
@@ -337,7 +337,9 @@ def test_authentication_survives_failed_starts(
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_an_intact_database_is_never_ruled_out(tmp_path: Path, seed: int) -> None:
+def test_audit_finds_no_definite_damage_in_an_intact_database(
+    tmp_path: Path, seed: int
+) -> None:
     """Many of these requests fail, because of a condition, a lease, or permissions."""
     etcd = Etcd(unpack(VERSION, tmp_path / "release"), tmp_path / "data")
     client = RandomClient(etcd, seed)

@@ -42,7 +42,7 @@ def rotated(project: Project) -> Iterator[None]:
     project.adopt()
 
 
-def test_every_leaf_is_new_and_no_handshake_fails(
+def test_all_leaf_certificates_rotate_without_a_failed_handshake(
     cluster: Project, hosts: Hosts
 ) -> None:
     """The control machine's clock is two hours ahead during the rotation."""

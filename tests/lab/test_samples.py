@@ -123,7 +123,7 @@ def test_missing_writes_are_reported_and_restored(old: Project) -> None:
 
 @pytest.mark.third_party
 @each_sample("container")
-def test_a_container_stays_adopted(
+def test_adopted_container_from_an_earlier_version_still_works(
     desk: Project, sample: Path, hosts: Hosts, tmp_path: Path
 ) -> None:
     with podman.host_with_podman(hosts, tmp_path):

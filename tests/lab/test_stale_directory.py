@@ -93,7 +93,7 @@ TASKS = {
     "restore latest --yes": 0,
 }
 # These lock the probes out on purpose, or install units on the test machine. They sync
-# in the other tests of this file, and in test_stored_folder.py.
+# in the other tests of this file, and in test_stored_project_dir.py.
 NOT_IN_MATRIX = {"rotate-ca", "disable-tls", "upkeep.schedule"}
 # No task from `backup` on depends on a task before it, so the two halves can run apart.
 SPLIT = [*TASKS].index("backup")

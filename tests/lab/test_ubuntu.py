@@ -29,7 +29,9 @@ assert apt.versions("etcd-server")
 
 
 @pytest.mark.slow
-def test_the_image_is_built_and_a_cluster_runs(hosts: Hosts, tmp_path: Path) -> None:
+def test_lab_image_builds_and_runs_a_cluster_on_ubuntu(
+    hosts: Hosts, tmp_path: Path
+) -> None:
     hosts.archive(VERSION)
     (tmp_path / "apt.conf").write_text(debian.acquire_settings())
     environment = {

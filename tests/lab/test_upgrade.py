@@ -418,7 +418,7 @@ def kill_upgrade_at_restart(project: Project, hosts: Hosts) -> None:
     ("stops", "task", "release"),
     [(True, "downgrade", OLD), (True, "upgrade", VERSION), (False, "upgrade", VERSION)],
 )
-def test_interrupted_single_member_can_finish_or_return(
+def test_interrupted_single_member_upgrade_resumes_or_rolls_back(
     project: NewProject, hosts: Hosts, stops: bool, task: str, release: str
 ) -> None:
     new = single_member(project, hosts)
@@ -434,7 +434,7 @@ def test_interrupted_single_member_can_finish_or_return(
 
 
 @pytest.mark.slow
-def test_single_member_cannot_return_once_the_cluster_version_rises(
+def test_single_member_rollback_fails_after_cluster_version_rises(
     project: NewProject, hosts: Hosts
 ) -> None:
     new = single_member(project, hosts)

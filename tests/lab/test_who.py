@@ -60,7 +60,7 @@ def check(project: Project, hosts: Hosts) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.36", "3.6.16", "3.7.4"])
-def test_every_write_has_the_right_client(
+def test_who_attributes_every_write_to_its_client(
     project: NewProject, hosts: Hosts, version: str
 ) -> None:
     """The attribution also holds after a member joins and after a restore."""

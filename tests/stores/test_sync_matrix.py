@@ -185,7 +185,9 @@ def cases(names, *quick: str) -> list:
 
 
 @pytest.mark.parametrize(("name", "policies"), cases(FILES, "trusted/company.pem"))
-def test_file_change_is_followed(tmp_path: Path, name: str, policies) -> None:
+def test_file_change_syncs_to_a_stale_directory(
+    tmp_path: Path, name: str, policies
+) -> None:
     machines = Machines(tmp_path)
     path = tmp_path / "first/pki" / name
     steps = [
@@ -198,7 +200,7 @@ def test_file_change_is_followed(tmp_path: Path, name: str, policies) -> None:
 
 
 @pytest.mark.slow
-def test_pki_operations_are_followed(tmp_path: Path) -> None:
+def test_pki_operations_sync_to_a_stale_directory(tmp_path: Path) -> None:
     machines = Machines(tmp_path)
     for operation in OPERATIONS:
         check_one_change_behind(machines, operation, POLICIES)
@@ -207,7 +209,9 @@ def test_pki_operations_are_followed(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("key", "policies"), cases(SETTINGS, "members", "release.sha256")
 )
-def test_setting_is_followed_or_refused(tmp_path: Path, key: str, policies) -> None:
+def test_setting_change_is_synced_or_refused(
+    tmp_path: Path, key: str, policies
+) -> None:
     machines = Machines(tmp_path)
     if key == "backup.continuous.every":
         machines.set("first", "backup.continuous.keep", "1d")

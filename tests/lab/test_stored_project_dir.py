@@ -64,7 +64,7 @@ def test_init_and_restore_recover_from_a_total_loss(
 
 
 @pytest.mark.slow
-def test_outdated_directory_does_no_silent_harm(
+def test_stale_directory_warns_and_keeps_newer_credentials(
     project: NewProject, safe: Path
 ) -> None:
     """The store has no copy of the project directory, and no age key is configured."""
@@ -192,7 +192,7 @@ def textfiles(hosts: Hosts) -> Iterator[str]:
 def test_dry_run_in_a_clone_shows_every_change_to_a_host(
     project: NewProject, hosts: Hosts, safe: Path, textfiles: str
 ) -> None:
-    """tests/lab/test_bans.py covers changes to the firewall."""
+    """tests/lab/test_blocklists_and_rate_limits.py covers changes to the firewall."""
     new = project(
         members=members(HOST),
         monitoring={"textfiles": f"{textfiles}/a"},

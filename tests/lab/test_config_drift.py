@@ -43,7 +43,9 @@ def keep(project: Project, said: str) -> None:
         project.inv(*shlex.split(command)).ok()
 
 
-def test_a_second_ca_survives_upkeep_and_is_taken_over(project: NewProject) -> None:
+def test_manually_added_ca_survives_upkeep_and_can_be_trusted(
+    project: NewProject,
+) -> None:
     new = project()
     new.inv("deploy").ok()
     new.hosts.sh("etcd03", f"rm {paths.WRITTEN}")  # as left by an earlier release

@@ -15,7 +15,7 @@ PID = "systemctl show -P MainPID etcd"
 
 
 @pytest.mark.slow
-def test_clients_may_use_the_names_of_config_yaml(cluster: Project) -> None:
+def test_certificates_include_the_names_in_config_yaml(cluster: Project) -> None:
     before = cluster.hosts.each(PID)
     with pytest.raises(ssl.SSLCertVerificationError):
         greet(cluster, "etcd01", "etcd1.example.net")

@@ -103,7 +103,9 @@ def test_four_of_five_members_restart_while_one_is_down(
 
 
 @pytest.mark.slow
-def test_unreachable_host_hides_none_of_the_others(cluster: Project) -> None:
+def test_other_members_are_reported_while_a_host_is_unreachable(
+    cluster: Project,
+) -> None:
     with without("etcd02", "cut", cluster):
         health = cluster.inv("health", "--json").failed(4, "etcd02: 198.18.40.102:22: ")
         assert [row["healthy"] for row in health.json()] == [True, False, True]
