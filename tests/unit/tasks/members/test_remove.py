@@ -428,6 +428,11 @@ def test_result_reports_whether_config_yaml_changed(
     assert capsys.readouterr().out == f"etcd02 is removed: 1 member {result}\n"
 
 
+def test_result_counts_the_remaining_voters(cluster: Cluster, capsys) -> None:
+    cluster.remove("etcd03")
+    assert "etcd03 is removed: 2 members are left" in capsys.readouterr().out
+
+
 def test_dry_run_lists_the_files_to_remove(cluster: Cluster, capsys) -> None:
     cluster.run.dry_run = True
     cluster.facts["etcd03"] = serving("etcd03", paths={paths.CONF: None})
