@@ -32,7 +32,6 @@ from tests.stores.conftest import (  # noqa: F401
     KEY,
     SECRET,
     S3Server,
-    _parsed_once,
     age,
     credentials,
     faulty,

@@ -33,7 +33,6 @@ from tests.stores.conftest import (  # noqa: F401
     KEY,
     SECRET,
     S3Server,
-    _parsed_once,
     age,
     credentials,
     s3,

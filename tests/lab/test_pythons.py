@@ -19,7 +19,7 @@ from tests.lab.conda import conda_programs
 from tests.lab.conftest import NewProject
 from tests.lab.main_job import encrypt_into_bucket, main_job
 from tests.lab.newcomer import Newcomer, copy_project
-from tests.stores.conftest import S3Server, _parsed_once, credentials, s3  # noqa: F401
+from tests.stores.conftest import S3Server, credentials, s3  # noqa: F401
 
 OLDEST, NEWEST = "3.11", "3.15"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]

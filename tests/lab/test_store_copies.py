@@ -19,7 +19,6 @@ from tests.stores.conftest import (  # noqa: F401
     KEY,
     SECRET,
     S3Server,
-    _parsed_once,
     age,
     credentials,
     s3,

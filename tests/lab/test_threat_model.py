@@ -21,7 +21,6 @@ from tests.phrases import phrase
 from tests.stores.conftest import (  # noqa: F401
     BUCKET,
     SECRET,
-    _parsed_once,
     age,
     credentials,
 )

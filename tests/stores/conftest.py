@@ -6,7 +6,6 @@ The servers listen on 127.0.0.1.
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import signal
 import socket
@@ -18,11 +17,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import pyrage
 import pytest
-from botocore.loaders import JSONFileLoader
 from botocore.retries.standard import ExponentialBackoff
 
 from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection
@@ -111,23 +108,8 @@ class S3Server:
         )
 
 
-@pytest.fixture(scope="session")
-def _parsed_once() -> Iterator[None]:
-    """Cache boto3's service definitions.
-
-    boto3 parses several MB of JSON for each store, and these tests open hundreds.
-    """
-    loader = JSONFileLoader()
-    with mock.patch.object(
-        JSONFileLoader, "load_file", staticmethod(functools.cache(loader.load_file))
-    ):
-        yield
-
-
 @pytest.fixture
-def credentials(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, _parsed_once: None
-) -> None:
+def credentials(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Give boto3 the test credentials.
 
     Also prevent it from using this machine's credentials or a cloud metadata service.

@@ -8,7 +8,7 @@ import io
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -277,11 +277,24 @@ def expected_etag(parts: Iterable[bytes]) -> str:
     return f"{combined.hexdigest()}-{len(digests)}"
 
 
+@cache
+def _shared_loader() -> Any:
+    """Return botocore's loader of API descriptions, for use by all sessions.
+
+    Each client gets a new session, so that it rereads the credentials. Loading about
+    15 MB of descriptions each time would make the WAL archiver's heap grow.
+    """
+    from botocore.session import get_session
+
+    return get_session().get_component("data_loader")
+
+
 def _client(section: S3Section) -> Any:
     try:
         from boto3.session import Session
         from botocore.config import Config
         from botocore.exceptions import BotoCoreError
+        from botocore.session import get_session
     except ImportError:
         raise missing_extra_error(
             "s3", "backup.s3 needs the Python package boto3, which is not installed"
@@ -297,7 +310,9 @@ def _client(section: S3Section) -> Any:
         response_checksum_validation="when_required",
     )
     try:
-        session = Session()
+        core = get_session()
+        core.register_component("data_loader", _shared_loader())
+        session = Session(botocore_session=core)
         # Request signatures include a region, even if the server has no regions.
         region = (
             section.region
