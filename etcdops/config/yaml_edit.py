@@ -25,7 +25,7 @@ from etcdops.config.yaml_reader import new_reader
 Node = Any
 # Matches strings that need no quotes. YAML 1.1 also has Booleans such as "on" and "no".
 PLAIN = re.compile(
-    r"(?!(?i:true|false|null|yes|no|on|off|y|n)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}"
+    r"(?!(?i:true|false|null|yes|no|on|off)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}"
 )
 NEEDS_NO_ESCAPE = re.compile(r"[^'\"\\\n]*$")
 # Everything up to and including the `---` line must stay before the first section.
