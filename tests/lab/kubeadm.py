@@ -13,6 +13,7 @@ from tests.hosts import NAMES, Hosts
 from tests.lab import guide
 from tests.lab.guide import ADDRESS
 
+PODS = "pgrep -x 'etcd|kube-apiserver'"
 MANIFESTS = "/etc/kubernetes/manifests"
 PKI = "/etc/kubernetes/pki/etcd"
 IMAGE = "/var/lib/containers/etcd"  # the image's /usr/local/bin

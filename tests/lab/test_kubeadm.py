@@ -19,12 +19,12 @@ from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.api_server import ApiServer
 from tests.lab.conftest import NewProject
 from tests.lab.every_task import failed_tasks
+from tests.lab.kubeadm import PODS
 from tests.lab.moments import record
 from tests.lab.restarts import leader
 from tests.phrases import phrase
 from tests.process import Process
 
-PODS = "pgrep -x 'etcd|kube-apiserver'"
 # Kills the host script abruptly, as a power cut would.
 KILL_SCRIPT = """
 held=$(pgrep -f /usr/local/sbin/chown | head -n 1)

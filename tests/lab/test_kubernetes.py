@@ -20,6 +20,7 @@ from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab import guide, kubernetes_cluster, single_file
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.conftest import NewProject
+from tests.lab.kubeadm import PODS
 from tests.lab.kubernetes_cluster import ADMIN, BUSYBOX, CONFIG, Kubernetes
 from tests.lab.kubernetes_objects import (
     DEFINITION,
@@ -37,7 +38,6 @@ pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 
 FIRST, SECOND, THIRD = NAMES
 STAY_SECONDS = 120
-PODS = "pgrep -x 'etcd|kube-apiserver'"
 # Damages the database as a power cut might.
 DAMAGE_DATABASE = """
 etcd=$(pgrep -x etcd)

@@ -14,7 +14,7 @@ import pytest
 from tests.hosts import members
 from tests.lab.directories import HOST, LONG, gets_in, keep_files, run_all, stored_in
 from tests.lab.notifications import add_program
-from tests.phrases import phrase
+from tests.lab.rotation_prompts import LEAVES_PROMPT, RETIRE_PROMPT, START_PROMPT
 
 pytestmark = pytest.mark.slow
 
@@ -49,11 +49,7 @@ def test_former_operator_loses_access_and_applications_keep_it(
         keep_files(ours, "shop")
         return "yes"
 
-    answers = {
-        phrase("needs the new ca.pem before"): "yes",
-        phrase("must trust both CAs"): renew,
-        phrase("must use a certificate from the new CA"): renew,
-    }
+    answers = {START_PROMPT: "yes", LEAVES_PROMPT: renew, RETIRE_PROMPT: renew}
     ours.terminal("rotate-ca", answers=answers, seconds=LONG).ok()
     assert gets_in(ours, "shop")
     # Anyone can obtain the new CA certificate, so only the client key is in question.

@@ -18,6 +18,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.findings import findings
 from tests.lab.members import killed_at
 from tests.lab.restarts import THIEF, leader
+from tests.lab.rotation_prompts import LEAVES_PROMPT, RETIRE_PROMPT, START_PROMPT
 from tests.lab.writer import Writer
 from tests.phrases import phrase
 
@@ -25,9 +26,6 @@ RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 GO_ON = phrase("continue with: inv rotate-ca")
 NOTHING_TO_DO = phrase("nothing to do")
 # The prompts before each stage.
-START_PROMPT = phrase("needs the new ca.pem before")
-LEAVES_PROMPT = phrase("must trust both CAs")
-RETIRE_PROMPT = phrase("must use a certificate from the new CA")
 LONG = 400  # seconds for two restarts of every member on a busy machine
 
 
