@@ -228,6 +228,14 @@ def test_unmoved_member_keeps_its_certificate_addresses(
     )
 
 
+def test_cas_use_the_configured_key_type(tmp_path: Path) -> None:
+    store = Keystore(tmp_path / "pki", PkiSection(key="rsa-2048"))
+    make_ca(store, NOW)
+    for name in ("ca-key.pem", "peer-ca-key.pem"):
+        key = load_pem_private_key(files(store)[name], None)
+        assert isinstance(key, rsa.RSAPrivateKey)
+
+
 def test_new_settings_keep_valid_certificates(full: Keystore) -> None:
     other = PkiSection.model_validate(
         {"key": "rsa-2048", "ca_lifetime": "48h", "leaf_lifetime": "1d"}

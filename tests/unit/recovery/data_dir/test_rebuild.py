@@ -273,6 +273,13 @@ def test_damage_is_blamed_only_on_a_start_without_checksums(
         assert caught.value is error
 
 
+def test_mismatch_suggests_another_etcd_release(scenario) -> None:
+    scenario.errors[BASE] = ReplayMismatch("the keys differ", Witness(None, 1))
+    with pytest.raises(ReplayMismatch) as caught:
+        scenario.rebuild(scenario.start(BASE, b"ab"))
+    assert "--etcd" in caught.value.hint
+
+
 @pytest.mark.parametrize(
     ("name", "last_equal", "different", "is_refused"),
     [

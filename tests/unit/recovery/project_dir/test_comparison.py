@@ -135,6 +135,7 @@ def test_state_compares_both_sides_with_the_origin(given, state) -> None:
         ),
         "copies ended": (notice(ends_copies=True), "disabled"),
         "no key": (newer(reader="b"), "cannot be read"),
+        "no key, names the copy": (newer(reader="b"), "newer copy of this directory"),
         "behind": (newer(), None),
         "behind, other setting": (newer(COMPRESSED), None),
         "behind, then copies ended": (

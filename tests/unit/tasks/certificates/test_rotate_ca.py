@@ -331,6 +331,13 @@ def test_rotation_needs_a_healthy_stopped_or_expired_cluster(
     assert refusals(task, facts) == kinds
 
 
+def test_refusal_of_an_unhealthy_cluster_mentions_expired_certificates() -> None:
+    facts = three(lambda name: serving(name, view=hanging()))
+    with pytest.raises(Refused) as caught:
+        rotation("leaves", OLD, [*facts.values()]).check(facts)
+    assert "`inv rotate-certs`" in caught.value.hint
+
+
 def test_rotation_is_refused_if_the_ports_cannot_be_tested() -> None:
     task = rotation("", OLD, [])
     task.run._fleet = Answering(dict.fromkeys(NAMES, NoForwarding("refused")))

@@ -519,6 +519,7 @@ UNDONE = [(name, "undo", ID) for name in NAMES]
 )
 def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
     run: Run,
+    output: list[str],
     monkeypatch: pytest.MonkeyPatch,
     make: Callable[[str], HostFacts],
     third: RestoreState,
@@ -547,6 +548,8 @@ def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
     monkeypatch.setattr(recover.host_steps, "step", lambda *args: done.append(args))
     assert recover._resolve_interrupted_swap(run, reachable_run, hosts) == continues
     assert done == ([] if dry_run else ["confirmed", *expected])
+    if dry_run:
+        assert "put back the data that it replaced" in output[0]
 
 
 def test_interrupted_swap_is_not_undone_under_a_quorum(run: Run) -> None:

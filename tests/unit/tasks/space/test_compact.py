@@ -59,6 +59,8 @@ def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
     monkeypatch.setattr(compact, "_run_unless_compacted", scripts)
     monkeypatch.setattr(compact, "_wait_until_compacted", wait)
     monkeypatch.setattr(run, "announce", announce)
+    plan: list[str] = []
+    monkeypatch.setattr(run, "record_plan", lambda lines, _: plan.extend(lines))
     compact.compact(run, keep)
     seconds = compact.COMPACT_TIMEOUT + compact.timeout_for_size(8 << 30)
     assert scripts.mock_calls == [
@@ -67,6 +69,11 @@ def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
     ]
     assert wait.mock_calls == [call(run, [*NAMES], seconds) for _ in compacted]
     assert announce.called == bool(probed and has_history)
+    assert plan == [
+        f"etcd02  etcdctl compact {one}  (current revision: 50)"
+        for one in probed
+        if has_history
+    ]
 
 
 def test_negative_keep_is_a_usage_error() -> None:
