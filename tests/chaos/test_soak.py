@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from statistics import median_low
 
 import pytest
 
@@ -194,7 +195,7 @@ def test_archiver_survives_every_fault_without_leaks(soak: Soak) -> None:
     began = time.monotonic()
     order = random.Random(0)
     faults = list(soak.faults())
-    rounds: list[dict[str, int]] = []  # minimum usage in each round
+    rounds: list[dict[str, int]] = []  # median usage in each round
 
     def is_over() -> bool:
         return len(rounds) >= 2 and time.monotonic() >= began + SECONDS
@@ -207,7 +208,10 @@ def test_archiver_survives_every_fault_without_leaks(soak: Soak) -> None:
                 fault()
                 soak.stores_a_write()
                 usages.append(soak.usage())
-            rounds.append({key: min(one[key] for one in usages) for key in TOLERANCE})
+            # Not the minimum: a sample between two connections has only one thread.
+            rounds.append(
+                {key: median_low(one[key] for one in usages) for key in TOLERANCE}
+            )
             print(f"{time.monotonic() - began:.0f} s: {rounds[-1]}", flush=True)
         print(soak.archiver.process.complaints)
     for key, tolerance in TOLERANCE.items():
