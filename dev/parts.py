@@ -22,7 +22,7 @@ SECONDS_FILE = ROOT / "tests" / "seconds.json"
 PARTS = 18
 MAX_PART_SECONDS = 12 * 60
 # Each worker has its own hosts, and a test on real hosts spends half its time waiting.
-# More workers make etcd election timeouts more likely on two cores.
+# Four workers would overload two cores, causing etcd election timeouts.
 WORKERS = 3
 # Tests in one file share their setup, so bundle them up to this total duration.
 BUNDLE_SECONDS = 150

@@ -41,7 +41,11 @@ MAX_FLAKY = 4
 TESTS_FAILED = 1  # pytest's exit code
 
 # The tests in a file share hosts, so keep them on one worker and in their order.
-PARALLEL_OPTIONS = ("--dist=loadfile", "--no-loadscope-reorder")
+PARALLEL_OPTIONS = (
+    f"--numprocesses={WORKERS}",
+    "--dist=loadfile",
+    "--no-loadscope-reorder",
+)
 # --part and --tier=slow only sample the chaos tier, which takes hours in full.
 SAMPLES = {"ETCDOPS_CRASH_SAMPLE": "2", "ETCDOPS_WALK_SECONDS": "240"}
 SEEDS = ("ETCDOPS_SEED", "ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
@@ -53,7 +57,6 @@ class Selection:
 
     tiers: Sequence[str]
     is_slow: bool = False
-    workers: int = WORKERS
 
     @classmethod
     def of_tier(cls, tier: str) -> Selection:
@@ -75,8 +78,8 @@ class Selection:
         conditions.append(IS_SLOW if self.is_slow else f"not {IS_SLOW}")
         directories = [f"tests/{tier}" for tier in self.tiers]
         is_long = len(self.tiers) > 1 or "lab" in self.tiers
-        parallel = [f"-n{self.workers}", *PARALLEL_OPTIONS] if is_long else []
-        return [*directories, *_marks(conditions), *parallel, *extra_args]
+        workers = PARALLEL_OPTIONS if is_long else ()
+        return [*directories, *_marks(conditions), *workers, *extra_args]
 
     @property
     def needs_hosts(self) -> bool:
@@ -85,8 +88,6 @@ class Selection:
 
 
 SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
-# Slow tests wait for timeouts, so three workers leave about a fifth of two cores idle.
-SCENARIOS = Selection(WITH_SLOW_TESTS, is_slow=True, workers=4)
 
 
 def _selects_tests(extra_args: Sequence[str]) -> bool:
@@ -133,17 +134,17 @@ def _test_part(run: Run, text: str) -> int:
     part = Part(_commit() % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
     minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / part.of)
     run.ui.step(f"Test part {part}: about {minutes} minutes on two cores")
-    return _test_slow(run, SLOW, f"--part={part}")
+    return _test_slow(run, f"--part={part}")
 
 
 def _test_scenarios(run: Run) -> int:
     """Run every slow test function with one case, which the commit selects."""
-    run.ui.step("Test every slow scenario: about two hours on two cores")
-    return _test_slow(run, SCENARIOS, f"--rotation={_commit()}")
+    run.ui.step("Test every slow scenario: over two hours on two cores")
+    return _test_slow(run, f"--rotation={_commit()}")
 
 
-def _test_slow(run: Run, selection: Selection, option: str) -> int:
-    """Run the tests of ``selection`` that the pytest option ``option`` chooses.
+def _test_slow(run: Run, selection: str) -> int:
+    """Run the slow tests chosen by the pytest option ``selection``.
 
     The commit ID seeds the crash tests and random walks, so that a retry reproduces the
     first attempt.
@@ -151,13 +152,13 @@ def _test_slow(run: Run, selection: Selection, option: str) -> int:
     seeds = dict.fromkeys(SEEDS, str(_commit() % 10**6 + 1))
     for name, value in (SAMPLES | seeds).items():
         os.environ.setdefault(name, value)
-    return _pytest_with_retry(run, [option, *_prepare(run, selection)])
+    return _pytest_with_retry(run, [selection, *_prepare(run, SLOW)])
 
 
 def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
     """Run pytest, then retry each failed test on its own if only a few failed.
 
-    With nine or more members on two cores, etcd occasionally hits an election timeout.
+    With nine members on two cores, etcd occasionally hits an election timeout.
     """
     with tempfile.TemporaryDirectory() as cache:
         code = _pytest(run, [f"--override-ini=cache_dir={cache}", *arguments])

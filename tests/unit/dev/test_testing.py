@@ -74,7 +74,7 @@ def test_default_run_reports_its_duration_and_the_other_tiers(
     assert testing.test(run, "", "") == 0
     tiers = ("lint", "unit", "ssh", "stores", "cli", "guide", "infra")
     directories = [f"tests/{tier}" for tier in tiers]
-    assert fake.calls == [[*directories, "-m", NOT_SLOW, "-n3", *PARALLEL_OPTIONS]]
+    assert fake.calls == [[*directories, "-m", NOT_SLOW, *PARALLEL_OPTIONS]]
     first, *others = capsys.readouterr().err.splitlines()
     assert "minutes" in first
     for flag in ("--tier=lab", f"--part=1/{PARTS}", "--tier=vagrant"):
@@ -95,7 +95,6 @@ def test_default_run_reports_its_duration_and_the_other_tiers(
                 "tests/lab",
                 "-m",
                 IS_SLOW,
-                "-n3",
                 *PARALLEL_OPTIONS,
             ],
         ),
@@ -119,7 +118,7 @@ def test_tier_and_extra_arguments_are_passed_to_pytest(
 def test_lab_tier_runs_in_parallel(run: Run, fake: Pytest) -> None:
     testing.test(run, "lab", "")
     ((_, *arguments),) = fake.calls
-    assert arguments == ["tests/lab", "-m", NOT_SLOW, "-n3", *PARALLEL_OPTIONS]
+    assert arguments == ["tests/lab", "-m", NOT_SLOW, *PARALLEL_OPTIONS]
 
 
 @pytest.mark.parametrize(("tier", "part"), [("fast", ""), ("", "9/8"), ("lab", "1/8")])
@@ -188,8 +187,7 @@ def test_slow_tier_rotates_cases_and_seeds_by_commit(
     assert testing.test(run, "slow", "") == 0
     ((_, *arguments),) = fake.calls
     tiers = ["tests/stores", "tests/chaos", "tests/lab"]
-    parallel = ["-n4", *PARALLEL_OPTIONS]
-    assert arguments == ["--rotation=41", *tiers, "-m", IS_SLOW, *parallel]
+    assert arguments == ["--rotation=41", *tiers, "-m", IS_SLOW, *PARALLEL_OPTIONS]
     assert os.environ["ETCDOPS_SEED"] == "42"
 
 
