@@ -25,7 +25,6 @@ from tests.phrases import phrase
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 GO_ON = phrase("continue with: inv rotate-ca")
 NOTHING_TO_DO = phrase("nothing to do")
-# The prompts before each stage.
 LONG = 400  # seconds for two restarts of every member on a busy machine
 
 
