@@ -107,4 +107,6 @@ def test_space_and_upkeep_repair_a_full_database_without_the_store(project, host
         assert not cluster.etcdctl(NAMES[0], "alarm list").strip()
         kept = sorted(cluster.directory.glob(".etcdops/rescues/*.db"))
         assert len(kept) == number
-    cluster.inv("restore", str(kept[-1]), "--yes").ok()
+    # The backup predates the compaction, so it may exceed the original quota.
+    with cluster.changed("cluster", settings={"quota-backend-bytes": 2 * QUOTA}):
+        cluster.inv("restore", str(kept[-1]), "--yes").ok()
