@@ -96,7 +96,7 @@ def test_restore_reproduces_keys_revisions_and_leases(
     lease = new.etcdctl(NAMES[0], "lease grant 600").split()[1]
     new.etcdctl(NAMES[0], f"put --lease={lease} {LEADER} shop1")  # as Patroni does
     with writing(new):
-        hosts.eventually(lambda: len(content(new, NAMES[0])) > 20)
+        hosts.eventually(lambda: len(content(new, NAMES[0])) > 21)  # includes LEADER
         moment = record(hosts)
         hosts.eventually(lambda: len(content(new, NAMES[0])) > 60)
         new.etcdctl(NAMES[0], f"lease revoke {lease}")
