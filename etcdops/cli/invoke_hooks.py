@@ -26,7 +26,7 @@ from invoke.program import Program
 
 from etcdops import program_name
 from etcdops.cli import help_text, manual, parser, preprocess_argv, usage
-from etcdops.cli.task import OpsTask
+from etcdops.cli.task import OpsTask, arguments_after_dashes, followed_tasks
 from etcdops.errors import UsageError
 from etcdops.output import Reporter, discard
 from etcdops.output.terminal import TerminalInfo
@@ -70,6 +70,8 @@ def _make_parser(program: Program) -> Parser:
 def _parse_tasks(program: Program) -> None:
     if not _has_top_level_tasks(program):
         _invoke_parse_tasks(program)
+        with usage.reporting_errors(program):
+            _prepare_chain(program)
         return
     program.core.unparsed = preprocess_argv.prepare(program.core.unparsed, sys.argv)
     _remember_config(program)  # needed by the hints of usage errors
@@ -79,6 +81,7 @@ def _parse_tasks(program: Program) -> None:
         _remember_config(program)  # -f may also follow the task
         if any(isinstance(task, parser.TaskContext) for task in program.tasks):
             _refuse_unsupported_flags(program)
+        _prepare_chain(program)
 
 
 def _handle_help_command(program: Program) -> None:
@@ -122,6 +125,24 @@ def _refuse_unsupported_flags(program: Program) -> None:
     for flag, hint in parser.UNSUPPORTED_FLAGS.items():
         if program.args[flag].got_value:
             raise UsageError(f"etcdops does not support --{flag}", hint=hint)
+
+
+def _prepare_chain(program: Program) -> None:
+    """Note the tasks that others follow, and reject unused arguments after ``--``.
+
+    Those arguments belong to the last task, or to any task of the user's own.
+    """
+    tasks = [program.collection[context.name] for context in program.tasks]
+    ours = [task for task in tasks if isinstance(task, OpsTask)]
+    followed_tasks[:] = [
+        task.runtime_support_key for task in tasks[:-1] if isinstance(task, OpsTask)
+    ]
+    if not ours or len(ours) < len(tasks):
+        return
+    if arguments_after_dashes() and not ours[-1].takes_words:
+        raise UsageError(
+            f"{ours[-1].name} accepts nothing after --", hint="put all flags before it"
+        )
 
 
 def _update_config(program: Program, merge: bool = True) -> None:

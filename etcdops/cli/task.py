@@ -57,7 +57,7 @@ FLAGS = {
     ),
     "max_gap": (
         "Stop before the next member if the canary's writes stalled for longer than"
-        " this many seconds (default: 5). Has no effect if the canary is off."
+        " this many seconds (default: 5). Turns on the canary."
     ),
 }
 MAX_GAP = 5.0  # seconds
@@ -67,6 +67,8 @@ GC_THRESHOLD = 50_000
 # A task with one of these flags makes changes, so it needs the cluster lock.
 MUTATING_FLAGS = {"dry_run", "yes"}
 DEVELOPER_PACKAGE = "etcdops_dev"  # the name under which dev/ is imported
+# The tasks that another task follows on the command line, by ``Run.task``.
+followed_tasks: list[str] = []
 
 
 # Marks an omitted argument. Real arguments cannot contain NUL, whereas an empty string
@@ -84,6 +86,7 @@ class OpsTask(Task[Any]):
         optional_positional: The optional argument that can be passed without its flag.
         positionals_optional: Whether the positional arguments may all be omitted.
         variadic: Whether ``optional_positional`` accepts multiple words.
+        takes_words: Whether the task accepts arguments after ``--``.
     """
 
     full_name = ""
@@ -91,6 +94,7 @@ class OpsTask(Task[Any]):
     optional_positional = ""
     positionals_optional = False
     variadic = False
+    takes_words = False
 
     @property
     def runtime_support_key(self) -> str:
@@ -98,10 +102,9 @@ class OpsTask(Task[Any]):
         return "lab.*" if self.full_name.startswith("lab.") else self.full_name
 
     def __eq__(self, other: object) -> bool:
-        # Invoke compares short names and code objects. All of our tasks share one code
-        # object, so a chain would drop upkeep.unschedule as a duplicate of
-        # snapshot.unschedule.
-        return isinstance(other, OpsTask) and self.body is other.body
+        # Invoke skips a task that equals an earlier one. That suits a build, but
+        # `backup upgrade backup` must take both backups.
+        return False
 
     def __hash__(self) -> int:
         return hash(self.body)
@@ -184,7 +187,7 @@ def task(
                 config_path(
                     context.config._runtime_path, creates_config=creates_config
                 ),
-                words=_arguments_after_dashes(),
+                words=arguments_after_dashes(),
                 command=program_name.typed_command(),
                 task=task_.runtime_support_key,
                 listener=applications,
@@ -205,28 +208,22 @@ def task(
                 if is_product and not locked_operation
                 else nullcontext(),
                 spinner.during(name) if is_product else nullcontext(),
+                run.locked_operation(name, break_lock=break_lock)
+                if locked_operation
+                else closing(run),
             ):
-                if run.words and not words:
-                    raise UsageError(
-                        f"{task_.name} accepts nothing after --",
-                        hint="put all flags before it",
-                    )
-                with (
-                    run.locked_operation(name, break_lock=break_lock)
-                    if locked_operation
-                    else closing(run)
-                ):
-                    if canary is not None:
-                        run.set_canary(
-                            arguments.pop("canary"), arguments.pop("max_gap")
-                        )
-                    try:
-                        with synced(run, sync, is_dry=changes and not locked_operation):
-                            function(run, **arguments)
-                            if applications.watch:
-                                applications.watch.report(run)
-                    finally:
-                        run.show_left_to_do()
+                if canary is not None:
+                    max_gap = arguments.pop("max_gap")
+                    # Identity distinguishes the default from a typed --max-gap=5.
+                    is_implied = not canary and max_gap is not MAX_GAP
+                    run.set_canary(arguments.pop("canary") or is_implied, max_gap)
+                try:
+                    with synced(run, sync, is_dry=changes and not locked_operation):
+                        function(run, **arguments)
+                        if applications.watch:
+                            applications.watch.report(run)
+                finally:
+                    run.show_left_to_do()
 
         signature = inspect.signature(function)
         _, *own_parameters = signature.parameters.values()
@@ -269,6 +266,7 @@ def task(
         task_.sync = sync
         task_.positionals_optional = positionals_optional
         task_.variadic = variadic
+        task_.takes_words = words
         return task_
 
     return decorate
@@ -319,7 +317,8 @@ def is_destructive(task: Task[Any]) -> bool:
 
     Such tasks ask for confirmation, except for a few whose only purpose is deletion.
     """
-    if task.name in {"deploy", "distribute", "rotate-certs"}:  # they keep a copy
+    # These keep a copy of what they replace, or print the previous value.
+    if task.name in {"add", "config", "deploy", "distribute", "rotate-certs"}:
         return False
     names = {argument.name for argument in task.get_arguments()}
     return "yes" in names or task.name in {"prune", "compact", "down"}
@@ -365,7 +364,12 @@ def error_boundary(run: Run) -> Iterator[None]:
         raise Exit(code=OpsError.exit_code) from None
     except BrokenPipeError:  # the reader has exited, as in `inv keys | head`
         discard(sys.stdout)
-        raise Exit(code=0) from None
+        if run.task not in followed_tasks:
+            raise Exit(code=0) from None
+        # This task did not finish, and the next one may rely on it.
+        message = "the output was closed, so the remaining tasks did not run"
+        run.ui.error(OpsError(message, hint="run them without the pipe"))
+        raise Exit(code=OpsError.exit_code) from None
 
 
 def exit_on_failure(code: int) -> None:
@@ -374,7 +378,7 @@ def exit_on_failure(code: int) -> None:
         raise Exit(code=code)
 
 
-def _arguments_after_dashes() -> tuple[str, ...]:
+def arguments_after_dashes() -> tuple[str, ...]:
     """Return the arguments after ``--`` exactly as they were passed.
 
     Invoke's own copy joins them with spaces, which loses their quoting.

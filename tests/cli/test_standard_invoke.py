@@ -95,8 +95,10 @@ def test_chain_runs_each_task_in_order(standard, config):
     assert (config.parent / "pki/members/m1/server.pem").exists()
 
 
-def test_chain_keeps_tasks_that_share_a_short_name():
-    assert tasks.ns["snapshot.unschedule"] != tasks.ns["upkeep.unschedule"]
+def test_chain_runs_a_repeated_task(standard):
+    first, second = (["config", "backup.keep.last", value] for value in ("7", "8"))
+    standard(*first, *second, *first).ok()
+    assert standard("config", "backup.keep.last").ok().lines == ["7"]
 
 
 @pytest.mark.parametrize(
@@ -128,6 +130,20 @@ def test_help_command_tolerates_a_closed_pipe(environment):
             argv, cwd=ROOT, env=environment, stdout=pipe, stderr=subprocess.PIPE
         )
     assert (done.returncode, done.stderr) == (0, b"")
+
+
+@pytest.mark.parametrize(("more", "code"), [([], 0), (["gen-ca"], 1)])
+def test_closed_pipe_fails_only_if_it_cuts_a_chain_short(
+    environment, config, more, code
+):
+    reader, writer = os.pipe()
+    os.close(reader)
+    argv = [sys.executable, "-m", "invoke", "gen-ca", "--dry-run", *more]
+    env = {**environment, "ETCDOPS_CONFIG": str(config)}
+    with open(writer, "wb") as pipe:
+        done = subprocess.run(argv, cwd=ROOT, env=env, stdout=pipe, timeout=100)
+    assert done.returncode == code
+    assert not (config.parent / "pki").exists()
 
 
 def test_flags_that_invoke_would_ignore_after_a_task_are_refused(run_each):
@@ -219,6 +235,32 @@ def test_own_task_can_call_ours(standard, config):
     standard("--pty", "own", cwd=config.parent).ok()
     assert (config.parent / "pki/ca.pem").exists()
     assert "/mnt/b" in config.read_text()
+
+
+def test_own_task_gets_the_arguments_after_dashes(standard, config):
+    (config.parent / "tasks.py").write_text(
+        "import sys\n"
+        "from invoke import task\n"
+        "from etcdops.cli.tasks import ns\n"
+        "@task(pre=[ns['history']])\n"
+        "def wrap(c): print(*sys.argv[-2:])\n"
+        "ns.add_task(wrap)\n"
+    )
+    assert standard("wrap", "--", "a", "b", cwd=config.parent).ok().lines[-1] == "a b"
+
+
+def test_nested_task_refuses_arguments_after_dashes(nested):
+    nested("etcd.gen-ca", "--", "--dry-run").failed(2, "accepts nothing after --")
+
+
+def test_fab_runs_a_task_in_the_same_virtualenv(environment, tmp_path):
+    (tmp_path / "fabfile.py").write_text(
+        "from fabric import task\n@task\ndef where(c): print(c.host)\n"
+    )
+    # The task does not connect to the host.
+    argv = [sys.executable, "-m", "fabric", "-H", "127.0.0.1", "where"]
+    printed = subprocess.check_output(argv, cwd=tmp_path, env=environment, timeout=100)
+    assert printed == b"127.0.0.1\n"
 
 
 def test_launcher_exits_with_the_code_of_a_failed_command(monkeypatch, capsys):

@@ -18,7 +18,7 @@ from invoke.tasks import Task
 import tasks
 from etcdops.cli.preprocess_argv import prepare
 from etcdops.cli.program import Inv
-from etcdops.cli.task import _arguments_after_dashes, error_boundary
+from etcdops.cli.task import arguments_after_dashes, error_boundary
 from etcdops.remote.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -289,6 +289,8 @@ def test_key_or_value_may_start_with_a_dash(
         ("put /n --key=-x --value=1", "the key was given twice"),
         ("del /a -- --dry-run", "unexpected argument '--dry-run'"),
         ("keys restore -- latest", "restore accepts nothing after --"),
+        ("health restart -- --dry-run", "restart accepts nothing after --"),
+        ("health ssh backup -- etcd01", "backup accepts nothing after --"),
     ],
 )
 def test_misplaced_dash_argument_is_rejected(
@@ -557,14 +559,14 @@ def test_arguments_after_dashes_are_passed_verbatim(
     monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["inv", "etcdctl", "--", *words])
-    assert _arguments_after_dashes() == words
+    assert arguments_after_dashes() == words
 
 
 def test_no_arguments_are_passed_on_without_dashes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["inv", "get", "/a"])
-    assert _arguments_after_dashes() == ()
+    assert arguments_after_dashes() == ()
 
 
 @pytest.mark.parametrize(
@@ -601,4 +603,40 @@ def test_ssh_and_etcdctl_pass_their_arguments_on(
     line: Line, typed: str, words: str
 ) -> None:
     assert line(*typed.split()) == 0
-    assert _arguments_after_dashes() == tuple(words.split())
+    assert arguments_after_dashes() == tuple(words.split())
+
+
+@pytest.mark.parametrize("repeated", ["backup", "health", "stop etcd01"])
+def test_chain_runs_a_repeated_task(line: Line, repeated: str) -> None:
+    assert line(*repeated.split()) == 0
+    once = list(line.calls)
+    assert line("upgrade") == 0
+    between = list(line.calls)
+    assert line(*f"{repeated} upgrade {repeated}".split()) == 0
+    assert line.calls == [*once, *between, *once]
+
+
+def test_last_task_of_a_chain_gets_the_arguments_after_dashes(line: Line) -> None:
+    assert line("backup", "etcdctl", "--", "member", "list") == 0
+    assert len({path for path, *_ in line.calls}) == 2
+
+
+@pytest.mark.parametrize(
+    ("typed", "max_gap"),
+    [
+        ("restart", 0),
+        ("restart --canary", 5),
+        ("restart --max-gap=5", 5),
+        ("deploy --max-gap=2", 2),
+        ("reboot --max-gap=2", 2),
+        ("upgrade", 5),
+        ("upgrade --no-canary --max-gap=2", 0),
+    ],
+)
+def test_max_gap_implies_the_canary(
+    line: Line, monkeypatch: pytest.MonkeyPatch, typed: str, max_gap: float
+) -> None:
+    limits: list[float] = []
+    monkeypatch.setattr(Run, "show_left_to_do", lambda run: limits.append(run.max_gap))
+    assert line(*typed.split()) == 0
+    assert limits == [max_gap]

@@ -62,10 +62,10 @@ def test_restart_stops_when_writes_exceed_max_gap(
     cluster: Project, hosts: Hosts
 ) -> None:
     before = hosts.each(PROCESS)
-    done = cluster.inv("restart", "--canary", "--max-gap=0.001").failed(
+    done = cluster.inv("restart", "--max-gap=0.001").failed(
         5, phrase("longer than --max-gap")
     )
-    assert "inv restart --canary --max-gap=0.001" in done.stderr
+    assert "inv restart --max-gap=0.001" in done.stderr
     # With such a low limit, the run stops before the first restart.
     assert hosts.each(PROCESS) == before
     assert left(cluster) == (0, 0)
