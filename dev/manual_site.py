@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING
 
 from etcdops.errors import OpsError
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import call, install
+
+from .packages import call, install
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run

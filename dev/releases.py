@@ -22,11 +22,11 @@ from etcdops.formats.etcd import messages, releases
 from etcdops.formats.etcd.releases import archive_root_dir, minor, parse_version
 from etcdops.remote.hosts import release_archives
 from etcdops.remote.hosts.release_archives import NotFound, fetch_text, open_url
-from etcdops.tasks.doctor.dev_packages import call, install
 from etcdops.tasks.lab.process import ENVIRONMENT
 from etcdops.tasks.lab.process import run as run_program
 
 from . import go_modules
+from .packages import call, install
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run

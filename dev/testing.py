@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING
 
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import install
 
 from . import needs
 from .needs import Machine, SkippedTests
+from .packages import install
 from .parts import MAX_PART_SECONDS, PARTS, WORKERS, Part
 
 if TYPE_CHECKING:

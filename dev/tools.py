@@ -14,15 +14,15 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, UsageError
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import (
+
+from .bundle import python_lock
+from .packages import (
     DEV_LOCK,
     LOCKED_INSTALL_FLAGS,
     UV,
     call,
     install,
 )
-
-from .bundle import python_lock
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run

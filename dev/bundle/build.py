@@ -15,8 +15,8 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, UsageError
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import LOCKED_INSTALL_FLAGS, UV, call, install
 
+from ..packages import LOCKED_INSTALL_FLAGS, UV, call, install
 from ..tools import EXTRAS_LOCK
 from . import archive, interpreter, licenses, python_lock
 from .elf import Linkage, elf_files

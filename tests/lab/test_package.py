@@ -13,10 +13,10 @@ from zipfile import ZipFile
 
 import pytest
 
+from dev.packages import LOCKED_INSTALL_FLAGS, UV
 from etcdops import __version__
 from etcdops.errors import Refused
 from etcdops.paths import ROOT
-from etcdops.tasks.doctor.dev_packages import LOCKED_INSTALL_FLAGS, UV
 from tests import namespaces
 from tests.hosts import Hosts
 from tests.lab.conftest import NewProject

@@ -16,18 +16,15 @@ from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.hosts.preflight.trusted_cas import NEWEST_PKI_HINT
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.doctor import dev_packages
 
 
 def verify(run: Run) -> int:
     """Run the checks against the cluster, and return pytest's exit code."""
-    run.config  # noqa: B018 - report config errors before installing anything
+    run.config  # noqa: B018 - report config errors first
     if not all(map(importlib.util.find_spec, ("pytest", "testinfra"))):
-        if paths.IS_INSTALLED or run.dry_run:
-            raise missing_extra_error(
-                "verify", "verify needs the Python packages pytest and testinfra"
-            )
-        dev_packages.install(run)
+        raise missing_extra_error(
+            "verify", "verify needs the Python packages pytest and testinfra"
+        )
     ca_file = run.config.resolve(run.config.pki.dir) / f"{CLIENT_CA}.pem"
     if run.config.cluster.tls and not ca_file.exists():
         raise Refused(

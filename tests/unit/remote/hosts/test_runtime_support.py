@@ -21,7 +21,6 @@ from etcdops.errors import WrongRuntime
 from etcdops.formats.etcd import runtime
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.script_report import parse_conf
-from etcdops.tasks.doctor import dev_packages
 from tests.unit.build import NAMES, VERSION, address
 from tests.unit.fake_host import FakeHosts
 
@@ -73,7 +72,6 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "config.yaml").write_text(text)
     monkeypatch.setenv("ETCDOPS_CONFIG", str(tmp_path / "config.yaml"))
     monkeypatch.setattr(sys, "argv", ["inv"])
-    monkeypatch.setattr(dev_packages, "install", lambda run: None)  # for `verify`
 
 
 def inv(command: str) -> object:

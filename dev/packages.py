@@ -1,7 +1,4 @@
-"""Install the packages in requirements-dev.lock into a checkout's virtual environment.
-
-The verify task and the tools in dev/ need them.
-"""
+"""Install requirements-dev.lock into a checkout's virtual environment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``verify`` under Invoke's --dry."""
+"""``verify`` without its Python packages."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import sys
 import pytest
 
 from etcdops.cli.program import Inv
-from etcdops.tasks.doctor import dev_packages
 
 
 def test_missing_packages_are_not_installed(tmp_path, monkeypatch, capsys):
@@ -17,11 +16,12 @@ def test_missing_packages_are_not_installed(tmp_path, monkeypatch, capsys):
         "cluster: {name: test, version: 3.6.14}\n"
         "members: [{name: m1, address: 192.0.2.1, ssh: 127.0.0.1, port: 9}]\n"
     )
-    monkeypatch.setattr(sys, "argv", ["inv", "--dry", "verify"])
+    monkeypatch.setattr(sys, "argv", ["inv", "verify"])
     monkeypatch.setenv("ETCDOPS_CONFIG", str(config))
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
-    monkeypatch.setattr(dev_packages, "install", lambda run: pytest.fail("installed"))
     with pytest.raises(SystemExit) as raised:
         Inv().run()
     assert raised.value.code == 2
-    assert "verify needs the Python packages" in capsys.readouterr().err
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "verify needs the Python packages" in line
+    assert line.endswith("requirements-without-age.lock")
