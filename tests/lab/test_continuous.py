@@ -409,7 +409,7 @@ def test_printed_commands_copy_backups_to_a_new_store(
     ]
     names = {file.name for file in cluster.directory.glob("backups/*.json")}
     for words, store in moves:
-        said = cluster.inv("config", *words).ok().stderr
+        said = cluster.inv("config", *words, "--yes").ok().stderr
         _, commands = said.split(phrase("to copy them there:") + "\n")
         subprocess.run(["sh", "-ec", commands], env=shell, check=True, timeout=60)
         names.add(cluster.inv("backup", "--json").ok().json()["name"] + ".json")

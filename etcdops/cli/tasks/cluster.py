@@ -102,6 +102,7 @@ def init(
         "value": "The new value (default: show the current value).",
         "unset": "Remove the setting or section so that its default applies.",
         "dry_run": FLAGS["dry_run"],
+        "yes": FLAGS["yes"],
     },
 )
 def config(
@@ -112,6 +113,7 @@ def config(
     # Not declared in @task, which would record the command line. Values such as
     # notify.url are secret.
     dry_run: bool = False,
+    yes: bool = False,
 ) -> None:
     """List the settings, or change one: inv config backup.dir /mnt/etcd.
 
@@ -127,12 +129,13 @@ def config(
 
     A change preserves the rest of config.yaml, including comments, and works even
     if the file has other errors. It does not touch any host. Configuring a new
-    store replaces the old one, but does not move the existing backups. All settings
-    are described in docs/config.md.
+    store replaces the old one after a confirmation, but does not move the existing
+    backups. All settings are described in docs/config.md.
     """
     from etcdops.tasks.config import get_set
     from etcdops.tasks.config.suggestions import InvalidSetting
 
+    run.yes = yes
     try:
         if key is None and (unset or value is not None):
             raise UsageError(

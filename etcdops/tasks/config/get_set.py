@@ -87,7 +87,7 @@ def set_value(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
                 old, full_key, typed, str(error)
             ) from None
         raise suggestions.for_unknown_key(old, key, typed) from None
-    new.write(f"set {full_key}", check_only=dry_run)
+    _write(run, f"set {full_key}", old, new, dry_run=dry_run)
     value = keys.format_value(full_key, find(new.values, full_key))
     state = "would be" if dry_run else "is now"
     result = f"{key} {state} {value if keys.HIDDEN in value else typed}"
@@ -109,12 +109,27 @@ def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
         new = old.without(key)
     except UsageError as error:
         raise suggestions.for_required_key(old, key, str(error)) from None
-    new.write(f"remove {key}", check_only=dry_run)
+    _write(run, f"remove {key}", old, new, dry_run=dry_run)
     default = _effective_value(new, key)
     result = f"{key} {'would be' if dry_run else 'is now'} unset"
     if default not in (None, "") and not isinstance(default, dict):
         result += f", so its default applies: {as_text(default)}"
     _report(run, key, old, new, result)
+
+
+def _write(run: Run, action: str, old: Draft, new: Draft, *, dry_run: bool) -> None:
+    """Write the change, after a confirmation if it replaces the store."""
+    new.write(action, check_only=True)
+    if dry_run:
+        return
+    before = old.valid_part
+    after = new.valid_part
+    if before and after and store_migration.replaces_chosen_store(before, after):
+        run.confirm(
+            f"This replaces the store {store_address(before)} with"
+            f" {store_address(after)}, and does not move the existing backups"
+        )
+    new.write(action)
 
 
 def _valid_draft(run: Run) -> Draft:

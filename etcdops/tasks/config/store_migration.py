@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from etcdops.config.settings import Config, S3Section, SftpSection
+from etcdops.config.settings import BackupSection, Config, S3Section, SftpSection
 from etcdops.recovery.store.address import store_address, with_login
 
 STAGING_DIR = ".etcdops/old-backups"  # for copying between two remote stores
@@ -25,6 +25,12 @@ def leaves_backups_behind(old: Config, new: Config) -> bool:
         with suppress(OSError):
             return any(directory.glob("*.json"))
     return True
+
+
+def replaces_chosen_store(old: Config, new: Config) -> bool:
+    """Return whether backups are left behind anywhere but in the default directory."""
+    is_default = _local_store_dir(old) == old.resolve(BackupSection().dir)
+    return not is_default and leaves_backups_behind(old, new)
 
 
 def warning(old: Config, new: Config) -> str:

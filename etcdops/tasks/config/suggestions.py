@@ -1,8 +1,8 @@
 """Suggest what to type after `config` rejects a key or a value.
 
-A suggested command contains only values that the user typed and that the setting
-accepts. Any other value is an uppercase placeholder, because operators paste what we
-print.
+A suggested command contains only values that the user typed for a setting of that name,
+and that the setting accepts. Any other value is an uppercase placeholder, because
+operators paste what we print.
 """
 
 from __future__ import annotations
@@ -24,6 +24,9 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.recovery.store.address import parse_address
 
 LIST_HINT = "to list all settings: `inv config`"
+MAX_GUESSES = 3
+# Matches a key, known or not, under which people look for the address of the store.
+STORE_KEY = re.compile(r"(?!copy).*(backup|store|s3|sftp|bucket)")
 # Words that people type to turn something on or off.
 BOOLEAN_WORDS = {
     **dict.fromkeys(("true", "on", "yes"), True),
@@ -47,7 +50,10 @@ def for_unknown_key(
         draft.config.cluster.version if draft.config else max(LATEST_PATCHES.values())
     )
     candidates = [setting.key for setting in search(version, key)]
-    lines = _store_suggestions(draft, typed or "") or [
+    if unset or typed is not None:
+        guesses = [name for name in candidates if not security.is_named(name, key)]
+        candidates = [name for name in candidates if name not in guesses[MAX_GUESSES:]]
+    lines = _store_suggestions(draft, key, typed or "") or [
         _for_guessed_key(draft, name, key, typed, unset=unset) for name in candidates
     ]
     hint = f"{LIST_HINT}; did you mean:" if lines else LIST_HINT
@@ -59,13 +65,12 @@ def _for_guessed_key(
 ) -> str:
     """Suggest a command for ``key``.
 
-    The command only shows the setting if a change could weaken security, unless
-    ``typed_key`` spells out its name.
+    The command only shows the setting, unless ``typed_key`` spells out its name.
     """
-    is_safe = not security.can_weaken(key) or security.is_named(key, typed_key)
-    if is_safe and unset:
+    is_named = security.is_named(key, typed_key)
+    if is_named and unset:
         return _labeled(f"inv config --unset {key}", key)
-    if is_safe and typed is not None:
+    if is_named and typed is not None:
         return _suggestion(draft, key, typed)
     return _labeled(f"inv config {key}", key)
 
@@ -73,16 +78,16 @@ def _for_guessed_key(
 def for_invalid_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:
     """Return the error for an invalid value, with suggestions.
 
-    For a section, suggest a command for each of its keys. The first key is the main
-    one, so it is tried with the value ``typed``.
+    For a section, suggest a command with a placeholder for each of its keys.
     """
     if not (names := [name for name in keys.FIELDS if is_within(name, key)]):
         return UsageError(why)
-    first, *others = names
-    if key != first and not isinstance(parse_value(typed), dict):
+    if key not in names and not isinstance(parse_value(typed), dict):
         why = f"{key} is a section, and cannot have the value {typed!r}"
-    lines = [*_store_suggestions(draft, typed), _suggestion(draft, first, typed)]
-    lines += [_suggestion(draft, name) for name in others]
+    lines = _store_suggestions(draft, key, typed)
+    lines += [
+        _suggestion(draft, name, typed if name == key else None) for name in names
+    ]
     if BOOLEAN_WORDS.get(typed.lower()) is False and _can_turn_off(draft, key):
         lines.insert(0, f"to remove it: `inv config --unset {key}`")
     return InvalidSetting(why, "use one of these:", lines)
@@ -119,7 +124,7 @@ def command(draft: Draft, key: str, typed: str | None = None) -> str:
             if _accepts(draft, name, trial):
                 return _set_command(name, shown)
     if inside := [name for name in keys.FIELDS if name.startswith(f"{key}.")]:
-        return command(draft, inside[0], typed)  # the main key of a section
+        return command(draft, inside[0])  # the main key of a section
     *_, (name, _, shown) = _with_new_sections(draft, key, None, _placeholder(key))
     return _set_command(name, shown)
 
@@ -132,7 +137,7 @@ def command_without_config(key: str, typed: str | None) -> str:
     member = {"name": "etcd01", "address": "10.0.0.11"}
     values = {"cluster": keys.required_examples("cluster"), "members": [member]}
     draft = Draft(Path("config.yaml"), values)
-    return _store_command(draft, typed or "") or command(draft, key, typed)
+    return _store_command(draft, key, typed or "") or command(draft, key, typed)
 
 
 def _placeholder(key: str) -> str:
@@ -179,14 +184,14 @@ def _needs_other_keys(draft: Draft, key: str) -> bool:
     return bool(others) or _needs_other_keys(draft, section)
 
 
-def _store_suggestions(draft: Draft, typed: str) -> list[str]:
-    suggested = _store_command(draft, typed)
+def _store_suggestions(draft: Draft, key: str, typed: str) -> list[str]:
+    suggested = _store_command(draft, key, typed)
     return [f"to store backups there: `{suggested}`"] if suggested else []
 
 
-def _store_command(draft: Draft, typed: str) -> str:
+def _store_command(draft: Draft, key: str, typed: str) -> str:
     """Return the command for an address such as s3://bucket/prod, or ''."""
-    if typed.startswith(("s3://", "sftp://")):
+    if STORE_KEY.match(key) and typed.startswith(("s3://", "sftp://")):
         with suppress(UsageError):
             ((kind, location),) = parse_address(typed)[0].items()
             draft.with_value(f"backup.{kind}", location)

@@ -71,14 +71,15 @@ class User:
         """Run the task with ``words``, after writing ``into`` to the file if given."""
         if into:
             self.path.write_text(into)
-        flags = {"--unset", "--dry-run", "--json", "--"}
+        flags = {"--unset", "--dry-run", "--json", "--yes", "--"}
         key, value, *_ = [*(word for word in words if word not in flags), None, None]
         run = Run(self.path, json="--json" in words)
         task = inspect.unwrap(cluster.config.body)
         code = 0
         try:
             with error_boundary(run):
-                task(run, key, value, "--unset" in words, "--dry-run" in words)
+                switches = (flag in words for flag in ("--unset", "--dry-run", "--yes"))
+                task(run, key, value, *switches)
         except Exit as end:
             code = end.code
         return Said(code, *self.output.readouterr())
@@ -273,7 +274,8 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         (NAMES, "--unset pki.names a.example", """pki.names '["b.example"]'\n"""),
         (NAMES, "--unset pki.names[1]", """pki.names '["a.example"]'\n"""),
         ("", "--unset members[0]", "remove-member"),
-        ("", "--unset bastion", "inv config --unset ssh.gateway"),
+        ("", "--unset gateway", "inv config --unset ssh.gateway"),
+        ("", "--unset bastion", "inv config ssh.gateway\n"),
         ("", "--unset", "the setting is missing"),
         ("", "unset ssh.user", "inv config --unset ssh.user\n"),
         ("", "members.0.address 192.0.2.2", "move-member"),
@@ -351,13 +353,28 @@ def test_a_value_that_another_key_shares_is_not_changed(user: User) -> None:
         (S3, "--unset backup.s3", "", "s3://old"),
     ],
 )
-def test_one_command_changes_the_store(
+def test_replacing_the_store_needs_a_confirmation(
     user: User, before: str, typed: str, store: str, old: str
 ) -> None:
-    said = user.types(*typed.split(maxsplit=1), into=BASE + before)
+    words = typed.split(maxsplit=1)
+    refused = user.types(*words, into=BASE + before)
+    assert (refused.code, user.text) == (3, BASE + before)
+    assert f"replaces the store {old} with" in refused.err
+    assert user.types(*words, "--dry-run").code == 0
+    said = user.types(*words, "--yes")
     backup = load_config(user.path).backup
     assert "s3" * bool(backup.s3) + "sftp" * bool(backup.sftp) == store
     assert f"existing backups remain in {old}," in said.err
+
+
+@pytest.mark.parametrize(("directory", "code"), [("backups", 0), ("nas", 3)])
+def test_only_the_default_directory_is_replaced_without_a_confirmation(
+    user: User, directory: str, code: int
+) -> None:
+    (user.path.parent / directory).mkdir()
+    (user.path.parent / directory / "prod-1.json").touch()
+    text = f"{BASE}backup: {{dir: {directory}}}\n"
+    assert user.types("backup.s3.bucket", "new", into=text).code == code
 
 
 def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
@@ -368,7 +385,7 @@ def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
 
 def test_unrelated_error_does_not_hide_the_store_warning(user: User) -> None:
     text = BASE + SFTP + "upkeep: {evry: 6h}\n"
-    said = user.types("backup.s3.bucket", "bbb", into=text)
+    said = user.types("backup.s3.bucket", "bbb", "--yes", into=text)
     assert "existing backups remain in sftp://" in said.err
 
 
@@ -379,7 +396,7 @@ def test_no_warning_if_the_old_store_is_empty_or_the_same(
     absolute = BASE + SFTP.replace("prod", "/srv/prod")
     assert user.types("backup.sftp.user", "ada", into=absolute).err == ""
     # A relative path starts in the user's home directory.
-    said = user.types("backup.sftp.user", "ada", into=BASE + SFTP)
+    said = user.types("backup.sftp.user", "ada", "--yes", into=BASE + SFTP)
     assert "existing backups remain" in said.err
 
 
@@ -435,6 +452,32 @@ def test_guess_never_weakens_security(user: User, typed: str, unsafe: str) -> No
     assert unsafe not in said.err
 
 
+@pytest.mark.parametrize(
+    ("typed", "receivers"),
+    [
+        ("backup.server NEW", []),
+        ("tls.days 90", []),
+        ("backup NEW", []),
+        ("ssh=NEW", []),
+        ("release.mirror s3://NEW/etcd", []),
+        ("etcd.log-level debug", ["cluster.settings.log-level"]),
+        ("ssh.usr NEW", ["ssh.user"]),
+    ],
+)
+def test_value_is_suggested_only_for_a_setting_of_that_name(
+    user: User, typed: str, receivers: list[str]
+) -> None:
+    said = user.types(*typed.split(), into=BASE + SFTP)
+    suggested = re.findall(r"inv config (\S+) .*(?:NEW|90|debug)", said.err)
+    assert (said.code, suggested[:1]) == (2, receivers)
+
+
+def test_guesses_for_a_change_are_limited_to_three(user: User) -> None:
+    commands = user.types("backup.server", "NEW", into=BASE + SFTP).commands
+    assert [len(command) for command in commands] == [1, 1, 1]
+    assert ["backup.sftp.host"] in commands
+
+
 def test_unsafe_setting_is_suggested_if_it_was_named(user: User) -> None:
     assert ["cluster.tls", "false"] in user.types("tls", "off").commands
     flag = "cluster.settings.peer-skip-client-san-verification"
@@ -464,6 +507,6 @@ def test_every_suggestion_without_a_placeholder_is_accepted(user: User) -> None:
     for command in commands:
         if re.search("[A-Z]", command[-1]):
             continue
-        said = user.types(*command, into=text)
+        said = user.types(*command, "--yes", into=text)
         assert said.code == 0, (command, said.err)
         load_config(user.path)
