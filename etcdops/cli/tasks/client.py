@@ -9,6 +9,7 @@ PROGRAMS = "apisix, calico, coredns, env, kubernetes, milvus, patroni or traefik
 
 @task(
     "dry_run",
+    "yes",
     help={
         "name": "The name of the application, which is also its etcd user name.",
         "prefix": (
@@ -43,7 +44,8 @@ def add(
 
     Creates a certificate, and an etcd user and role that are limited to the prefix.
     Everything that the application needs is written to pki/clients/NAME; copy that
-    directory to the application's host. Run the task again to change the settings.
+    directory to the application's host. Run the task again to change the settings; it
+    asks before the application loses a permission.
     """
     from etcdops.tasks.clients.add import add
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 from etcdops import atomic_file
@@ -73,6 +74,11 @@ def add(
         application.write(run.keystore, [file for file in files if file not in record])
         certificate.issue(keystore, wanted, now)
 
+    def ask() -> None:
+        if existing:
+            lost = users_and_roles.losses(wanted, access, existing, new_password=is_new)
+            _confirm_losses(run, wanted, existing, lost)
+
     pki = run.config.display_path(run.config.pki.dir)
     shown = application.display_dir(run.config, name)
     lines = [f"{item.action}  {pki}/{item.path}  ({item.why})" for item in planned]
@@ -84,13 +90,25 @@ def add(
     ]
     if wanted.prefix_warning:
         run.ui.warn(wanted.prefix_warning)
-    if execute_plan(run, steps, effects=()) is None:
+    if execute_plan(run, steps, ask, effects=()) is None:
         return
 
     section = wanted.kind.section
     copy_note = f"; {section} explains where to copy them" if section else ""
     run.ui.result(f"the files that {name} needs are in {shown}{copy_note}")
     run.ui.result(wanted.describe(access.on))
+
+
+def _confirm_losses(
+    run: Run, wanted: Application, existing: Application, lost: list[str]
+) -> None:
+    if not lost:
+        return
+    what = f"{wanted.name} will lose {', and '.join(lost)}"
+    if wanted.prefix != existing.prefix and wanted.role == existing.role:
+        grant = users_and_roles.required_permissions(wanted)[0].grant(wanted.name)
+        what += f"; to add a second prefix instead: `inv etcdctl {shlex.join(grant)}`"
+    run.confirm(what)
 
 
 def _require_ca(run: Run) -> None:

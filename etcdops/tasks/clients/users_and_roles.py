@@ -37,6 +37,7 @@ ADDED_ELSEWHERE_HINT = (
 )
 # The values of etcd's Permission.Type enum.
 READ = 0
+WRITE = 1
 READWRITE = 2
 Command = tuple[str, ...]
 
@@ -48,6 +49,16 @@ class Permission:
     kind: int
     key: bytes
     end: bytes
+
+    def allows(self, kind: int, keys: Permission) -> bool:
+        """Return whether it grants ``kind`` of access to the whole range ``keys``."""
+        covers = self.key <= keys.key and keys.limit <= self.limit
+        return covers and self.kind in (kind, READWRITE)
+
+    @property
+    def limit(self) -> bytes:
+        """The first key after the range."""
+        return self.end or self.key + b"\0"
 
     def grant(self, role: str) -> Command:
         kind = "read" if self.kind == READ else "readwrite"
@@ -175,6 +186,32 @@ def plan(
         if permission in granted and permission.key not in keys:
             commands.append(permission.revoke(name))
     return commands
+
+
+def losses(
+    wanted: Application, access: Access, old: Application, *, new_password: bool
+) -> list[str]:
+    """Describe each permission or role that ``plan`` takes from the application."""
+    if wanted.role == ROOT:
+        return []
+    needed = required_permissions(wanted)
+    lost = [
+        f"the role {role}"
+        for role in _extra_roles(wanted, access)
+        if new_password or role == old.role
+    ]
+    for permission in access.roles.get(wanted.name, ()):
+        # Granting read access replaces any other access to the same range.
+        is_replaced = replace(permission, kind=READ) in needed
+        verbs = [
+            verb
+            for kind, verb in ((READ, "read"), (WRITE, "write"))
+            if permission.allows(kind, permission)
+            and not any(new.allows(kind, permission) for new in needed)
+        ]
+        if verbs and (is_replaced or permission in required_permissions(old)):
+            lost.append(f"{' and '.join(verbs)} access to {permission.key.decode()}")
+    return lost
 
 
 def new_password(application: Application) -> Command:

@@ -43,6 +43,7 @@ class Cluster:
             ui=ui,
             fleet=fleet,
             dry_run=False,
+            confirm=lambda what: None,
             record_plan=lambda lines, document: None,
         )
         known = Access(users={"app": ["app"]}, roles={"app": required_permissions(OLD)})
@@ -87,6 +88,23 @@ def test_repeating_a_failed_change_completes_it(
     assert command in first
     assert second == first
     assert '"/new/"' in (tmp_path / "clients/app/application.json").read_text()
+
+
+def test_lost_permission_is_confirmed_before_anything_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def decline(what: str) -> None:
+        raise Refused(what, kind="not-confirmed")
+
+    cluster = Cluster(tmp_path, monkeypatch)
+    cluster.run.confirm = decline
+    make_ca(cluster.run.keystore, datetime.now(UTC))
+    record = tmp_path / "clients/app/application.json"
+    record.parent.mkdir(parents=True)
+    record.write_text(OLD.model_dump_json())
+    with pytest.raises(Refused, match="app will lose read and write access to /old/"):
+        add(cluster.run, "app", "/common/", read_only=True)
+    assert (cluster.asked, list(record.parent.iterdir())) == ([], [record])
 
 
 def test_pki_directory_of_another_cluster_is_refused(

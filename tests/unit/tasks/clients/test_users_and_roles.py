@@ -270,3 +270,56 @@ def test_manually_added_roles_and_permissions_are_kept() -> None:
 def test_role_that_the_user_does_not_have_is_not_revoked() -> None:
     old = Application(name="shop", prefix="/registry/", program="kubernetes")
     assert users_and_roles.plan(SHOP, GOOD, old) == []
+
+
+def shop(**changes: object) -> Application:
+    return SHOP.model_copy(update=changes)
+
+
+READER = shop(read_only=True)
+AS_ROOT = shop(program="kubernetes")
+AS_MILVUS = shop(program="milvus")
+BOTH = "read and write access to"
+COMMON = Permission(2, b"/common/", b"/common0")
+LOSSES = {  # the old record, the new one, permissions added by hand, what is lost
+    "no change": (SHOP, SHOP, [COMMON], []),
+    "other prefix": (SHOP, shop(prefix="/z/"), [COMMON], [f"{BOTH} /shop/"]),
+    "narrower": (SHOP, shop(prefix="/shop/a/"), [], [f"{BOTH} /shop/"]),
+    "longer range": (SHOP, shop(prefix="/shop"), [], []),
+    "wider": (shop(prefix="/shop/a/"), SHOP, [], []),
+    "read-only": (SHOP, READER, [], ["write access to /shop/"]),
+    "wider, read-only": (
+        SHOP,
+        shop(prefix="/", read_only=True),
+        [],
+        ["write access to /shop/"],
+    ),
+    "read-write": (READER, SHOP, [], []),
+    "write added by hand": (READER, READER, [OWN], ["write access to /shop/"]),
+    "to root": (SHOP, shop(program="kubernetes", prefix="/registry/"), [], []),
+    "from root": (AS_ROOT, SHOP, [], ["the role root"]),
+    "extra keys stay": (AS_MILVUS, AS_MILVUS, [], []),
+    "extra keys go": (
+        AS_MILVUS,
+        SHOP,
+        [],
+        [f"{BOTH} woodpecker/", "read access to health"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("old", "new", "added", "lost"), LOSSES.values(), ids=LOSSES)
+def test_losses_name_what_the_plan_takes_away(
+    old: Application, new: Application, added: list[Permission], lost: list[str]
+) -> None:
+    granted = [*required_permissions(old), *added]
+    access = Access(users={"shop": [old.role]}, roles={"shop": granted})
+    assert users_and_roles.losses(new, access, old, new_password=False) == lost
+
+
+@pytest.mark.parametrize(("is_new", "lost"), [(True, ["the role audit"]), (False, [])])
+def test_recreating_the_user_loses_its_other_roles(
+    is_new: bool, lost: list[str]
+) -> None:
+    access = Access(users={"shop": ["shop", "audit"]}, roles={"shop": [OWN]})
+    assert users_and_roles.losses(SHOP, access, SHOP, new_password=is_new) == lost
