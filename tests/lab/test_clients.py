@@ -112,7 +112,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
         ("patroni", True),
         ("shop", True),
     ]
-    moved = ("client.add", "shop", "/service/", "--read-only")
+    moved = ("client.add", "shop", "/service/")
     refusal = open_.inv(*moved).failed(3, "access to /shop/").stderr
     (grant,) = re.findall(r"inv (etcdctl [^;]*)", refusal)
     open_.inv(*shlex.split(grant)).ok()
@@ -121,7 +121,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
     assert DENIED not in shop(open_, hosts, "get /service/a")
     open_.inv(*moved, "--yes").ok()
     assert DENIED in shop(open_, hosts, "get /shop/a")
-    open_.inv("client.add", "shop", "/shop/", "--read-write", "--yes").ok()
+    open_.inv("client.add", "shop", "/shop/", "--yes").ok()
     open_.inv("etcdctl", "--", "user", "delete", "shop").ok()
     assert "inv client.add shop" in open_.inv("client.list").ok().stdout
     assert "client.renew" not in open_.inv("doctor").stdout
