@@ -15,6 +15,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import pyrage
 import pytest
 
 from etcdops.formats.etcd_files.verify import verify_snapshot
@@ -150,12 +151,21 @@ def test_backup_writes_a_copy_to_a_given_path(
     (copy,) = tmp_path.glob("test-*.db")
     (manifest,) = backups(store)
     assert verify_snapshot(copy).sha256 == manifest.sha256
-    key = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
-    cluster.config["backup"]["age"] = {"recipients": [key]}
+    key = pyrage.x25519.Identity.generate()
+    (tmp_path / "age.txt").write_text(str(key))
+    cluster.config["backup"]["age"] = {
+        "recipients": [str(key.to_public())],
+        "identity": str(tmp_path / "age.txt"),
+    }
     cluster.write()
+    cluster.inv("put", "/own", "1").ok()
     cluster.inv("backup", f"{tmp_path}/own.db").ok()
-    assert (tmp_path / "own.db.age").read_bytes().startswith(b"age-encryption.org")
+    file = tmp_path / "own.db.age"
+    assert file.read_bytes().startswith(b"age-encryption.org")
     assert not (tmp_path / "own.db").exists()
+    assert cluster.inv("get", "/own", f"--snapshot={file}").ok().stdout == "1"
+    cluster.inv("restore", str(file), "--dry-run").ok()
+    cluster.inv("del", "/own").ok()
 
 
 def test_backup_applies_retention(cluster: Project, store: Path) -> None:

@@ -25,8 +25,8 @@ AGE = b"age-encryption.org/v1\n"
 OTHER_FILE_TYPES = {
     re.escape(AGE) + rb"|-----BEGIN AGE": (
         "is encrypted with age",
-        "decrypt it: `age -d -i KEY FILE`; or, for an etcdops backup, put its manifest"
-        " NAME.json in the same directory, and set backup.age.identity in config.yaml",
+        "decrypt it: `age -d -i KEY FILE`; restore and get do that themselves in a"
+        " project directory that sets backup.age.identity",
     ),
     rb"SQLite format 3\0": (
         "is an SQLite database, not an etcd database",

@@ -15,7 +15,7 @@ from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import (
     Tolerance,
-    encrypted_backup_in,
+    is_encrypted,
     open_file,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile, SnapshotRef
@@ -26,7 +26,7 @@ def plain_file(run: Run, stored: SnapshotRef) -> LocalFile | None:
     """Return ``stored`` as a local file if it can be read without config.yaml."""
     if isinstance(stored, Backup) and not run.has_config:  # there is no store
         stored = LocalFile(stored.word, Path(stored.word))
-    if isinstance(stored, LocalFile) and not encrypted_backup_in(run.ui, stored):
+    if isinstance(stored, LocalFile) and not (run.has_config and is_encrypted(stored)):
         return stored
     return None
 

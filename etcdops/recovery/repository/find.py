@@ -10,18 +10,22 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
+from etcdops.atomic_file import create_private, file_errors
 from etcdops.errors import OpsError, UsageError
+from etcdops.formats.etcd_files.file_damage import report_damage_as
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.host_results import HostResults
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import (
-    encrypted_backup_in,
+    find_manifest,
     is_directory_error,
+    is_encrypted,
     read_file,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile
+from etcdops.recovery.store.age_keys import AgeKeys, decryption_error, load_pyrage
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.local import LocalStore, pin_in_workspace
 from etcdops.recovery.store.manifest import (
@@ -115,14 +119,34 @@ class Backups:
         return None
 
     def _from_file(self, file: LocalFile) -> Snapshot:
-        if manifest := encrypted_backup_in(self.run.ui, file):
+        if not is_encrypted(file):
+            return self._pin(read_file(self.run.ui, file, self.work))
+        manifest = find_manifest(self.run.ui, file.path)
+        if manifest and manifest.encrypted:
             (self.work / manifest.file).symlink_to(file.path.absolute())
             config = self.run.config
             store = CompressedStore(
                 LocalStore(self.work), config.backup, config.resolve
             )
             return self._from_store(store, manifest)
-        return self._pin(read_file(self.run.ui, file, self.work))
+        # A file from `backup FILE` has no manifest.
+        plain = replace(file, path=self._decrypt(file))
+        with report_damage_as(file.path, plain.path):
+            snapshot = read_file(self.run.ui, plain, self.work)
+        return replace(snapshot, name=file.path.name)
+
+    def _decrypt(self, file: LocalFile) -> Path:
+        config = self.run.config
+        identities = AgeKeys(config.backup.age, config.resolve).identities(file.word)
+        pyrage = load_pyrage()
+        target = self.work / "decrypted.db"
+        with file_errors(target):
+            create_private(target).close()
+        try:
+            pyrage.decrypt_file(str(file.path), str(target), identities)
+        except (pyrage.DecryptError, OSError) as error:  # OSError: damaged bytes
+            raise decryption_error(file.word, error) from None
+        return target
 
     def _from_store(self, store: Store, manifest: Manifest) -> Snapshot:
         backup = self.run.config.backup

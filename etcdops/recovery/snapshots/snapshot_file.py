@@ -140,16 +140,13 @@ def find_manifest(ui: Reporter, path: Path) -> Manifest | None:
         return None
 
 
-def encrypted_backup_in(ui: Reporter, file: LocalFile) -> Manifest | None:
-    """Return the file's manifest if the file is a backup that etcdops encrypted.
+def is_encrypted(file: LocalFile) -> bool:
+    """Return whether the file is encrypted with age.
 
-    Check the content too, because the manifest still says "encrypted" after the file
-    has been decrypted manually.
+    A manifest cannot tell, because the file may have been decrypted manually.
     """
     require_file(file)
-    is_age = next(read_chunks(file.path, len(AGE)), b"") == AGE
-    manifest = find_manifest(ui, file.path) if is_age else None
-    return manifest if manifest and manifest.encrypted else None
+    return next(read_chunks(file.path, len(AGE)), b"") == AGE
 
 
 def require_file(file: LocalFile) -> None:

@@ -8,8 +8,10 @@ from datetime import UTC, datetime
 import pyrage
 import pytest
 
-from etcdops.errors import HostError
+from etcdops.errors import HostError, OpsError
+from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.repository import new_backup, repository
+from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
@@ -73,6 +75,28 @@ def test_file_is_encrypted_without_the_store(run, store_is_down, tmp_path):
         backup(run, str(tmp_path / "copy.db"))
     assert pyrage.decrypt((tmp_path / "copy.db.age").read_bytes(), [key]) == WHOLE
     assert not [*tmp_path.rglob("*.db")]
+
+
+@pytest.mark.parametrize("compress", [False, True])
+def test_encrypted_file_is_readable_by_itself(run, store_is_down, tmp_path, compress):
+    key = pyrage.x25519.Identity.generate()
+    put(tmp_path / "age.txt", str(key).encode())
+    age = f"age: {{recipients: [{key.to_public()}], identity: age.txt}}"
+    settings = f"{age}, compress: {json.dumps(compress)}, keep:"
+    run.path.write_text(CONFIG.replace("keep:", settings))
+    with pytest.raises(NotStored):
+        backup(run, str(tmp_path / "copy.db"))
+    (file,) = tmp_path.glob("copy.*")
+    with open_snapshot(run, parse_snapshot_ref(str(file))) as snapshot:
+        assert (snapshot.name, snapshot.path.read_bytes()) == (file.name, WHOLE)
+    assert not [*tmp_path.rglob("*.db")]
+
+    file.write_bytes(file.read_bytes()[:-1])
+    with (
+        pytest.raises(OpsError, match=f"{file.name}: cannot be decrypted"),
+        open_snapshot(run, parse_snapshot_ref(str(file))),
+    ):
+        pass
 
 
 def test_backup_for_a_repair_is_kept_locally(run, store_is_down, tmp_path):
