@@ -121,7 +121,8 @@ class KeyClient:
         """Yield the keys in the range [``first``, ``end``) in order.
 
         ``revision`` 0 means the current revision. To limit memory use, the keys are
-        fetched in pages whose length adapts to the size of the values.
+        fetched in pages whose length adapts to the size of the values. All pages are
+        from the same revision.
         """
         limit = FIRST_PAGE
         while True:
@@ -130,6 +131,7 @@ class KeyClient:
             yield from page
             if not reply.get("more"):
                 return
+            revision = revision or int(reply["header"]["revision"])
             first = page[-1].key + b"\0"
             size = sum(len(entry.value) for entry in page) or 1
             limit = max(1, min(MAX_PAGE, limit * PAGE_SIZE // size))

@@ -105,12 +105,16 @@ def _pages(
 ) -> Iterator[tuple[list[bytes], int]]:
     """Yield each page of key names, with the number of keys that follow it.
 
-    Paging bounds the memory use. Stop after ``limit`` keys, unless it is 0.
+    Paging bounds the memory use. All pages are from the same revision. Stop after
+    ``limit`` keys, unless it is 0.
     """
     left = limit or sys.maxsize
+    revision = 0
     while True:
         response = client.send(
-            f"get --keys-only --limit={min(left, PAGE_SIZE)}", first, end
+            f"get --keys-only --limit={min(left, PAGE_SIZE)} --rev={revision}",
+            first,
+            end,
         )
         names = [base64.b64decode(entry["key"]) for entry in response.get("kvs", ())]
         remaining = response.get("count", 0) - len(names)
@@ -118,6 +122,7 @@ def _pages(
         left -= len(names)
         if not (names and remaining and left):
             return
+        revision = revision or int(response["header"]["revision"])
         first = names[-1] + b"\0"
 
 

@@ -325,17 +325,19 @@ def test_keys_are_listed_in_pages(
     monkeypatch: pytest.MonkeyPatch,
     capsys: Any,
 ) -> None:
-    sizes = []
+    sizes, revisions = [], []
 
     def answer(
         client: KeyClient, command: str, first: bytes, end: bytes
     ) -> dict[str, Any]:
-        sizes.append(size := int(command.partition("--limit=")[2]))
+        revisions.append(command.partition("--rev=")[2])
+        sizes.append(size := int(command.split()[2].removeprefix("--limit=")))
         names = [name for name in "abcdefgh" if name.encode() >= first]
         page = [
             {"key": base64.b64encode(name.encode()).decode()} for name in names[:size]
         ]
-        return {"kvs": page, "count": len(names)} if page else {}
+        header = {"revision": 40 + len(sizes)}
+        return {"header": header, "kvs": page, "count": len(names)} if page else {}
 
     monkeypatch.setattr(key_tasks, "PAGE_SIZE", 3)
     monkeypatch.setattr(KeyClient, "send", answer)
@@ -343,6 +345,7 @@ def test_keys_are_listed_in_pages(
     key_tasks.keys(run, "", limit, after)
     shown = capsys.readouterr()
     assert (sizes, "".join(shown.out.split())) == (asked, listed)
+    assert revisions == ["0", *["41"] * len(asked[1:])]
     assert (f"{rest} more; " in shown.err, f"--after={listed[-1:]}" in shown.err) == (
         bool(rest),
         bool(rest),
@@ -592,6 +595,7 @@ def test_keys_are_read_in_pages_of_about_the_same_size(
     def answer(
         client: KeyClient, command: str, first: bytes, end: bytes
     ) -> dict[str, Any]:
+        assert command.endswith("--rev=41" if limits else "--rev=0")
         limits.append(limit := int(command.split()[1].removeprefix("--limit=")))
         matching = [pair for pair in stored if first <= pair.key < end]
         page = [
@@ -602,7 +606,8 @@ def test_keys_are_read_in_pages_of_about_the_same_size(
             }
             for pair in matching[:limit]
         ]
-        return {"kvs": page, "count": len(matching), "more": len(matching) > limit}
+        header = {"revision": 40 + len(limits)}
+        return {"header": header, "kvs": page, "more": len(matching) > limit}
 
     monkeypatch.setattr(KeyClient, "send", answer)
     monkeypatch.setattr("etcdops.remote.cluster.key_client.PAGE_SIZE", 2000)
