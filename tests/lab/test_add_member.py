@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 import signal
 import subprocess
 
 import pytest
 
+from etcdops.config.load import load_config
 from tests.hosts import NAMES, NEW, VERSION, Hosts, Project
 from tests.hosts import members as section
 from tests.lab.conftest import NewProject
@@ -190,6 +193,24 @@ def test_add_is_refused_for_a_down_member_or_bad_address(
         "198.18.40.9",
         task=("add-member", "x", "--address=198.18.40.9", "--ssh=198.18.40.104"),
     )
+
+
+@pytest.mark.slow
+def test_advice_for_a_down_member_replaces_it_with_the_new_host(
+    ours: Project, five: Hosts
+) -> None:
+    five.sh("etcd02", "systemctl stop etcd")
+    login = f"root@{address('etcd04')}"
+    refusal = ours.inv("add-member", login).failed(3).stderr
+    (command,) = re.findall(r"inv (replace-member etcd02 [^;\n]*)", refusal)
+    ours.inv(*shlex.split(command), "--yes").ok()
+    ours.inv("add-member", f"root@{address('etcd05')}").ok()
+    members = load_config(ours.directory / "config.yaml").members
+    assert {member.name: member.ssh for member in members if member.ssh} == {
+        "etcd02": login,
+        "etcd04": f"root@{address('etcd05')}",
+    }
+    ours.inv("health").ok()
 
 
 @pytest.mark.slow

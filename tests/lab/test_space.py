@@ -240,6 +240,21 @@ def test_compact_and_defrag_reclaim_space(cluster: Project, hosts: Hosts) -> Non
     hosts.each("rm -f /usr/local/sbin/etcdctl /run/test-*")
 
 
+@pytest.mark.slow
+def test_hint_of_defrag_reclaims_old_revisions(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = project(members=members(NAMES[0]))
+    new.inv("deploy").ok()
+    fill(hosts, "/old", count=120, size=1_000_000)
+    hints = {
+        new.inv(task).ok().stderr.split("inv ")[-1] for task in ("defrag", "space")
+    }
+    (command,) = hints
+    new.inv(*command.split()).ok()
+    assert kept.status(new, NAMES[0])["dbSize"] < 10 * MIB
+
+
 def old(revision: int) -> str:
     """Return a script that reads an old revision and prints any error."""
     return f"{CLIENT}\netcdctl get /old --rev={revision} 2>&1 || true"

@@ -53,7 +53,7 @@ def test_refused_connection_is_reported(ground: Ground) -> None:
         port = sock.getsockname()[1]
         error = refused(ground.fleet(port))
     assert error.message == f"127.0.0.1:{port}: connection refused"
-    assert "ssh.port" in error.hint
+    assert error.hint.endswith("that the port is correct")
 
 
 def test_parallel_connections_share_no_settings(ground: Ground) -> None:

@@ -36,8 +36,8 @@ def move_leader(run: Run, to: str = "") -> None:
             " free name is used."
         ),
         "address": (
-            "The IP address of its host (default: its address in config.yaml, if it"
-            " is already listed)."
+            "ADDRESS or USER@ADDRESS of its host (default: its address in"
+            " config.yaml, if it is already listed)."
         ),
         "ssh": "HOST or HOST:PORT for SSH, if SSH cannot use the IP address.",
     },
@@ -57,13 +57,22 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
     from etcdops.tasks.members.add import add_member, next_name
 
     run.config.require_address(address)
-    if is_ip_address(name) and not address:
-        address = name
+    is_unnamed = not address and ("@" in name or is_ip_address(name))
+    address, ssh = _split_login(name if is_unnamed else address, ssh)
+    if is_unnamed:
         name = run.config.name_of(address)
         if name == address:
             name = next_name(run.config.names)
             run.ui.line(f"the new member is named {name}")
     add_member(run, name, address, ssh)
+
+
+def _split_login(address: str, ssh: str) -> tuple[str, str]:
+    """Move the user in USER@ADDRESS to the SSH destination, unless that has its own."""
+    user, _, address = address.rpartition("@")
+    if user and "@" not in ssh:
+        ssh = f"{user}@{ssh or address}"
+    return address, ssh
 
 
 @task(
@@ -95,7 +104,7 @@ def remove_member(run: Run, name: str) -> None:
     help={
         "old": "The name of the member to replace.",
         "with": "The name of the new member (default: unchanged).",
-        "address": "The IP address of the new host (default: unchanged).",
+        "address": "ADDRESS or USER@ADDRESS of the new host (default: unchanged).",
         "ssh": "HOST or HOST:PORT for SSH, if SSH cannot use the IP address.",
     },
 )
@@ -127,6 +136,7 @@ def replace_member(
         command = f"`inv replace-member {member.name} {address} {member.address}`"
         error.hint = f"for a new name on the same host: {command}"
         raise
+    address, ssh = _split_login(address, ssh)
     replace_member(run, run.config.name_of(old), with_ or new, address, ssh)
 
 

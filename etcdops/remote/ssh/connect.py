@@ -397,21 +397,23 @@ def explain(
 def _reason(
     error: BaseException, seconds: float, limit: float, pre_banner: str
 ) -> tuple[str, str] | None:
-    """Return the message and the hint for ``error``, or None if it is unexpected."""
+    """Return the message and the hint for ``error``, or None if it is unexpected.
+
+    The hints name no setting for the address or port, which may belong to a member, a
+    jump host or the store, or come from the command line.
+    """
     match error:
         case ConnectionRefusedError():
             return (
                 "connection refused",
-                "check that sshd is running there, and that ssh.port in config.yaml is"
-                " correct",
+                "check that sshd is running there, and that the port is correct",
             )
         # UnicodeError means that a DNS label is empty or longer than 63 characters.
         case socket.gaierror() | UnicodeError():
             return (
                 "could not resolve the name"
                 f" ({getattr(error, 'strerror', None) or error})",
-                "check the member's 'ssh' and 'address' settings in config.yaml, and"
-                " ~/.ssh/config",
+                "check its spelling, and ~/.ssh/config",
             )
         case TimeoutError():
             return (
@@ -445,10 +447,7 @@ def _reason(
                 reason = "the service on that port is not an SSH server"
             return reason, "'ssh -v' to this host shows more details"
         case OSError():
-            hint = (
-                "check that the host is up, and that its address in config.yaml is"
-                " correct"
-            )
+            hint = "check that the host is up, and that the address is correct"
             if sys.platform == "darwin" and error.errno == errno.EHOSTUNREACH:
                 hint += (
                     "; macOS also reports this if the terminal is not permitted to use"

@@ -46,7 +46,9 @@ def add_member(run: Run, name: str, address: str, ssh: str) -> None:
         raise HostsFailed([error])
     new_run, survey = without_pending_members(full_run, survey, member.name)
     join = Join.plan(new_run, member, survey, survey.members, edit)
-    _require_healthy(join)
+    # replace-member cannot take the address of a member that is in config.yaml.
+    new_host = [address, *([f"--ssh={ssh}"] if ssh else [])] if edit else []
+    _require_healthy(join, new_host)
     _add(join)
 
 
@@ -195,11 +197,11 @@ def _new_member(
     return known, None
 
 
-def _require_healthy(join: Join) -> None:
+def _require_healthy(join: Join, new_host: Sequence[str]) -> None:
     """Raise ``Refused`` unless all existing members are healthy, ignoring NOSPACE.
 
     etcd itself refuses to add a member while another is down. A lost member has to be
-    replaced instead.
+    replaced instead; ``new_host`` holds the arguments that select the host for that.
     """
     own_ids = {
         listed.id for listed in (join.entry.listed, join.entry.remove_first) if listed
@@ -216,7 +218,10 @@ def _require_healthy(join: Join) -> None:
     health = check_health(old, views.map(without_new))
     if not health:
         lost = members_without_quorum(views)
-        replacing = [f"if {name} is lost: `inv replace-member {name}`" for name in lost]
+        replacing = [
+            f"if {name} is lost: `inv replace-member {shlex.join([name, *new_host])}`"
+            for name in lost
+        ]
         hints = ["`inv start`", *replacing] if lost else ["`inv status`"]
         raise Refused(
             f"a member can only be added to a healthy cluster: {health}",

@@ -32,6 +32,10 @@ from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host, timeout_for_size
 
 RESPONSE_TIMEOUT = 3600.0  # seconds to wait for a member after defragmenting it
+COMPACT_HINT = (
+    "old revisions count as used space; to back them up, delete them and shrink the"
+    " files: `inv backup compact --keep=0 defrag`"
+)
 # etcd renames the new database into place, but releases before 3.5.37, 3.6.18 and 3.7.5
 # do not fsync the directory.
 SYNC_SNAP_DIR = host_scripts.MEMBER.then(
@@ -59,6 +63,7 @@ def defrag(run: Run, member: str, *, force: bool) -> None:
         defragment_members(run, sizes, names)
     else:
         run.ui.result("nothing to do; --force defragments anyway")
+        run.ui.line(COMPACT_HINT)
 
 
 def read_databases(run: Run) -> dict[str, DatabaseSize]:

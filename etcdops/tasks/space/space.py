@@ -26,7 +26,12 @@ from etcdops.remote.ssh import Host
 from etcdops.tasks.backup.backup import NotStored, backup
 from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.compact import compact
-from etcdops.tasks.space.defrag import defrag_order, defragment_members, read_databases
+from etcdops.tasks.space.defrag import (
+    COMPACT_HINT,
+    defrag_order,
+    defragment_members,
+    read_databases,
+)
 
 # etcdctl can only clear all alarms at once, so fail if CORRUPT is also raised.
 DISARM = r"""
@@ -60,6 +65,7 @@ def space(run: Run, *, ask: bool = False) -> None:
     share = max((database.share for database in databases.values()), default=0)
     if share <= NEARLY_FULL and not raised:
         run.ui.result(f"{100 * share:.0f} % of the quota is used; nothing to do")
+        run.ui.line(COMPACT_HINT)
         return
     if ask and not raised:
         run.confirm(

@@ -324,7 +324,7 @@ def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
             entry=JoinState(), name="etcd04", run=base, survey=survey
         )
         try:
-            add._require_healthy(join)
+            add._require_healthy(join, [])
         except Refused as refused:
             return str(refused.hint)
         return ""
