@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shlex
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -231,11 +232,38 @@ def file_errors(path: Path, participle: str = "written") -> Iterator[None]:
         hint = "fix that, then run the same command again"
         if error.errno == errno.EPERM:  # typically from chmod()
             hint = NO_PERMISSIONS_HINT
+        elif error.errno == errno.EACCES:
+            hint = ownership_hint(path) or hint
         message = f"{path}: cannot be {participle}: {error.strerror or error}"
         error_class = (
             DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else OpsError
         )
         raise error_class(message, hint=hint) from None
+
+
+def ownership_hint(path: Path) -> str:
+    """Return a hint if ``path`` is blocked by what a run with sudo left behind, or ''.
+
+    That is a file or directory of another user inside one of ours. Anything else, such
+    as /etc, is not ours to take over. The command covers the whole project directory,
+    since one run leaves files in several places.
+    """
+    user = os.geteuid()
+    path = Path(os.path.realpath(path))
+    # Unlike Path.exists(), this does not raise if a parent cannot be searched.
+    places = list(filter(os.path.exists, (path, *path.parents)))
+    own = [place for place in places if place.stat().st_uid == user]
+    for place in places:
+        above = [directory for directory in own if directory in place.parents]
+        if above and place not in own:
+            projects = (top for top in above if (top / "config.yaml").exists())
+            owner = place.stat().st_uid
+            chown = ["sudo", "chown", "-hR", str(user), str(next(projects, place))]
+            return (
+                f"{place} belongs to {f'user {owner}' if owner else 'root'}; if a run"
+                f" with sudo created it: `{shlex.join(chown)}`"
+            )
+    return ""
 
 
 def sync(directory: Path) -> None:

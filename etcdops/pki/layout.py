@@ -101,7 +101,8 @@ class PkiDir:
             culprit = path.parent if isinstance(error, NotADirectoryError) else path
             raise UsageError(
                 f"{culprit}: {error.strerror}",
-                hint="fix that, or set pki.dir in config.yaml to a different directory",
+                hint=atomic_file.ownership_hint(path)
+                or "fix that, then run the same command again",
             ) from None
 
     def request(self, stem: str) -> Path:

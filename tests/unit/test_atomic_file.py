@@ -188,3 +188,26 @@ def test_secret_directories_are_ignored_by_git(tmp_path: Path) -> None:
     # The parent's .gitignore is enough, and this directory is deleted later.
     assert not (tmp_path / "prod/pki/next/.gitignore").exists()
     assert offered() == "?? prod/config.yaml\n?? prod/key.pem\n"
+
+
+@pytest.mark.root
+def test_hint_returns_the_files_that_a_run_with_sudo_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    user = 65534
+    project = tmp_path / "the project"
+    for directory in ("pki/clients/shop", "backups"):
+        (project / directory).mkdir(parents=True)
+    key = put(project / "pki/clients/shop/client-key.pem", b"")
+    backup = put(project / "backups/prod.json", b"")
+    for own in (project, project / "pki", put(project / "config.yaml", b"")):
+        os.chown(own, user, user)
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    assert atomic_file.ownership_hint(tmp_path / "outside") == ""
+    with pytest.raises(OpsError) as raised, atomic_file.file_errors(key):
+        raise PermissionError(errno.EACCES, "Permission denied")
+    assert raised.value.hint.startswith(f"{key} belongs to root; ")
+    command = raised.value.hint.partition("`sudo ")[2].removesuffix("`")
+    subprocess.run(["sh", "-c", command], check=True, timeout=60)
+    assert {path.stat().st_uid for path in (key, backup)} == {user}
+    assert atomic_file.ownership_hint(key) == ""
