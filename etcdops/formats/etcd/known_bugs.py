@@ -66,6 +66,9 @@ BUGS = {
         "3.5.28": "3.5.29",
         "3.6.9": "3.6.10",
     },
+    # The affected releases of 3.5 and 3.6 already get a later entry's warning.
+    "lets clients bypass authorization (CVE-2026-33413, CVE-2026-33343, and PrevKv in"
+    " transactions)": {"3.4.0": "3.4.44"},
     ACCEPTS_REVOKED: {"3.5.0": "3.5.32", "3.6.0": "3.6.13"},
     "has vulnerabilities (GHSA-6vch: unbounded TLS handshakes; GHSA-xg4h: watches)": {
         "3.5.0": "3.5.33",
