@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.metadata import Distribution
 from pathlib import Path
+from typing import Any
 
 from etcdops.errors import OpsError
 
@@ -18,12 +19,17 @@ PUBLIC_DOMAIN = "blessing"  # the SPDX identifier for SQLite, which has no licen
 
 @dataclass(frozen=True)
 class Component:
-    """A bundled package, the name of its license, and the files with the terms."""
+    """A bundled package, the name of its license, and the files with the terms.
+
+    Attributes:
+        linked: The name, version and license of each library that is compiled into it.
+    """
 
     name: str
     version: str
     license: str
     files: Sequence[Path]
+    linked: Sequence[str] = ()
 
     @classmethod
     def from_conda(cls, package: Path) -> Component:
@@ -40,7 +46,27 @@ class Component:
             if LICENSE_FILE.search(str(path.relative_to(dist_info)))
         ]
         (license_,) = metadata.get_all("License-Expression", [""])
-        return cls(metadata["Name"], metadata["Version"], license_, files)
+        linked = {
+            _describe_library(library)
+            for sbom in dist_info.glob("sboms/*.json")
+            for library in json.loads(sbom.read_bytes()).get("components", ())
+            if library.get("scope") != "excluded"  # used only to build the wheel
+        }
+        return cls(
+            metadata["Name"], metadata["Version"], license_, files, sorted(linked)
+        )
+
+
+def _describe_library(library: Mapping[str, Any]) -> str:
+    """Describe a component of a CycloneDX software bill of materials (SBOM)."""
+    names = [
+        entry.get("expression")
+        or entry["license"].get("id")
+        or entry["license"]["name"]
+        for entry in library.get("licenses", ())
+    ]
+    terms = ", ".join(names) or "license not stated"
+    return f"{library['name']} {library.get('version', '')}: {terms}"
 
 
 def render(components: Iterable[Component]) -> str:
@@ -58,6 +84,9 @@ def render(components: Iterable[Component]) -> str:
         for path in component.files:
             text = path.read_text(encoding="utf-8", errors="replace")
             parts.append(textwrap.indent(text.strip("\n"), "    "))
+        if component.linked:
+            parts.append("Its SBOM lists these libraries, without their license texts:")
+            parts.append("\n".join(f"- {library}" for library in component.linked))
     return "\n\n".join(parts) + "\n"
 
 

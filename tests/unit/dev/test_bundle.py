@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 
@@ -48,6 +49,23 @@ def test_package_without_license_text_stops_the_build(tmp_path: Path) -> None:
     assert "    Permission is granted\n" in licenses.render(known)
     with pytest.raises(OpsError, match=r"cannot bundle other 1\.0"):
         licenses.render([*known, Component("other", "1.0", "MIT", [])])
+
+
+def test_libraries_linked_into_a_wheel_are_listed(tmp_path: Path) -> None:
+    (tmp_path / "METADATA").write_text("Name: wheel\nVersion: 1.0\n")
+    (tmp_path / "LICENSE").write_text("Permission is granted\n")
+    libraries = [
+        {"name": "a", "version": "4.1", "licenses": [{"expression": "BSD-3-Clause"}]},
+        {"name": "b", "version": "2", "licenses": [{"license": {"id": "MIT"}}]},
+        {"name": "c", "version": "3"},
+        {"name": "build-tool", "version": "1", "scope": "excluded"},
+    ]
+    (tmp_path / "sboms").mkdir()
+    (tmp_path / "sboms/rust.json").write_text(json.dumps({"components": libraries}))
+    page = licenses.render([Component.from_wheel(tmp_path)])
+    assert page.endswith(
+        "- a 4.1: BSD-3-Clause\n- b 2: MIT\n- c 3: license not stated\n"
+    )
 
 
 @pytest.mark.parametrize(("machine", "platform"), python_lock.PLATFORMS.items())
