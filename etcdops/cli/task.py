@@ -359,7 +359,13 @@ def error_boundary(run: Run) -> Iterator[None]:
     except PermissionError as error:  # for example, lab files owned by root
         if not error.filename:
             raise
-        hint = "run the same command as the owner of this file, or with sudo"
+        # Imported here to keep --list and completion fast.
+        from etcdops.atomic_file import ownership_hint
+
+        hint = (
+            ownership_hint(Path(os.fsdecode(error.filename)))
+            or "run the same command as the owner of this file, or with sudo"
+        )
         run.ui.error(OpsError(f"{error.filename}: {error.strerror}", hint=hint))
         raise Exit(code=OpsError.exit_code) from None
     except BrokenPipeError:  # the reader has exited, as in `inv keys | head`

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 import importlib
+import os
 import shlex
 import signal
 import subprocess
@@ -526,6 +527,18 @@ def test_a_system_exit_keeps_its_code(end: SystemExit) -> None:
     with pytest.raises(SystemExit) as raised, error_boundary(Run(Path("config.yaml"))):
         raise end
     assert raised.value is end
+
+
+@pytest.mark.root
+def test_permission_error_names_the_owner(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "pki").mkdir()
+    os.chown(tmp_path, 65534, 65534)
+    monkeypatch.setattr(os, "geteuid", lambda: 65534)
+    with pytest.raises(Exit), error_boundary(Run(Path("config.yaml"))):
+        raise PermissionError(13, "Permission denied", str(tmp_path / "pki/ca.pem"))
+    assert f"sudo chown -hR 65534 {tmp_path}/pki\n" in capsys.readouterr().err
 
 
 def test_broken_pipe_is_not_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
