@@ -1,8 +1,9 @@
 """Group WAL entries into batches that a replayer can apply in one step.
 
 Each round trip to a temporary etcd is expensive, so batches should be large. But a
-batch must end wherever the replay has to act between two entries: to check a witness,
-to stop at the target, to switch etcd releases, or to wait for a compaction.
+batch must end wherever the replay has to act between two entries: to check a witness
+that no stride can pass, to stop at the target, to switch etcd releases, or to wait for
+a compaction.
 """
 
 from __future__ import annotations

@@ -145,6 +145,9 @@ class EtcdReplayer:
             return None
         return self._etcd.hash()
 
+    def past_hashes(self, revisions: Sequence[int]) -> dict[int, int]:
+        return self._etcd.past_hashes(revisions)
+
     def keys_match(self, snapshot: Path) -> bool:
         with self._copy() as path:
             return snapshots.have_same_keys(path, snapshot, self.revision)

@@ -4,9 +4,10 @@
 either a temporary etcd or a faster Python model of etcd's state machine.
 
 A *witness* is an observation recorded from the live cluster, such as its revision after
-a given entry or its HashKV at a given revision. Batches end wherever a witness applies,
-so that the ``Verifier`` can compare the replayed state with it. A matching revision is
-only a sanity check; verifying the keys takes a HashKV or a later snapshot.
+a given entry or its HashKV at a given revision. The ``Verifier`` compares the replayed
+state with each one, either because a batch ends there or after a stride has passed it
+(see strides.py). A matching revision is only a sanity check; verifying the keys takes a
+HashKV or a later snapshot.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Generic, Protocol, TypeVar
 
@@ -32,6 +34,13 @@ from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, etcd_replayer
 from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.python_replayer import python_replayer
 from etcdops.recovery.replay.replay_input import LoggedRequest, ReplayInput
+from etcdops.recovery.replay.strides import (
+    Inconclusive,
+    PastHashes,
+    Stride,
+    check_stride,
+    plan_stride,
+)
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import ReplayMismatch, Witness, Witnesses
 from etcdops.remote.runs.run import Run
@@ -81,6 +90,18 @@ R = TypeVar("R", bound=Replayer, covariant=True)
 T = TypeVar("T")
 
 
+@dataclass(frozen=True)
+class Striding:
+    """The permission to take strides below the revision ``limit``.
+
+    A first attempt has no limit. A repeated one has a limit, up to which the first has
+    verified the strides.
+    """
+
+    past_hashes: PastHashes
+    limit: int = END
+
+
 class Verifier:
     """The checks of a replayer's state against the witnesses and later snapshots.
 
@@ -99,6 +120,7 @@ class Verifier:
         self._replayer = replayer
         self._replay_input = replay_input
         self._collected = 0
+        self._estimated_until = 0  # the end of the last stride with failed writes
 
     def check_witnesses(self, entry: int, seen_auth_revision: int) -> None:
         """Check the witnesses that are due now that ``entry`` has been applied."""
@@ -115,6 +137,31 @@ class Verifier:
             witnesses.check_revision(entry, replayer.revision)
         with self._handle_mismatch():
             witnesses.check_hash(replayer.revision, replayer.compacted, replayer.hash)
+
+    def check_stride(
+        self, stride: Stride, striding: Striding, seen_auth_revision: int
+    ) -> None:
+        """Check the witnesses inside a stride that has just been applied."""
+        replayer = self._replayer
+        is_first_attempt = striding.limit == END
+        if is_first_attempt and replayer.revision < stride.highest_revision(
+            stride.last
+        ):
+            self._estimated_until = replayer.revision
+        with self._handle_mismatch(is_conclusive=not is_first_attempt):
+            check_stride(
+                stride,
+                self.witnesses,
+                striding.past_hashes,
+                revision=replayer.revision,
+                compacted=replayer.compacted,
+                auth_revisions=(replayer.auth_revision, seen_auth_revision),
+            )
+
+    def require_verified_strides(self) -> None:
+        """Raise ``Inconclusive`` unless a hash has covered all estimated revisions."""
+        if self._estimated_until > self.witnesses.verified.revision:
+            raise Inconclusive(self.witnesses.verified.revision)
 
     def check_keys(self, later: Snapshot) -> None:
         """Compare all keys with a snapshot whose history has the current revision."""
@@ -143,10 +190,13 @@ class Verifier:
                 )
 
     @contextmanager
-    def _handle_mismatch(self) -> Iterator[None]:
+    def _handle_mismatch(self, *, is_conclusive: bool = True) -> Iterator[None]:
         try:
             yield
         except ReplayMismatch as mismatch:
+            if not is_conclusive:
+                raise Inconclusive(self.witnesses.verified.revision) from None
+            self.require_verified_strides()
             if not self.trusts_wal:
                 raise
             self.mismatch = self.mismatch or mismatch
@@ -167,8 +217,10 @@ class WalReplay(Generic[R]):
         replayer: R,
         first: int,
         trusts_wal: bool,
+        striding: Striding | None = None,
     ) -> None:
         self.replayer = replayer
+        self._striding = striding
         self.base = replay_input.base
         self.origin = replay_input.origin
         self._run = run
@@ -230,7 +282,7 @@ class WalReplay(Generic[R]):
         revision = self.revision
         history_start = (later.info.compact_revision or 0) if later else END
         witnesses = self.witnesses
-        batches = self._batches(history_start, stop_at_error=True)
+        batches = self._batches(history_start, is_confirming=True)
         try:
             while witnesses.verified.revision < revision and not self.mismatch:
                 may_be_verified = later or witnesses.has_hashes
@@ -252,25 +304,41 @@ class WalReplay(Generic[R]):
         self._verifier.check_reached(end)
 
     def _batches(
-        self, revision: int, entry: int = 0, *, stop_at_error: bool = False
+        self, revision: int, entry: int = 0, *, is_confirming: bool = False
     ) -> Iterator[list[LoggedRequest]]:
-        """Yield batches, each of which must be applied before requesting the next."""
+        """Yield batches, each of which must be applied before requesting the next.
+
+        With ``is_confirming``, stop at every witness, and end at a read error.
+        """
         buffer = self._buffer
         while True:
             self._read_ahead_and_check()
             if self.revision >= revision and self.next_entry > entry:
-                return
+                break
             if not buffer.entries and buffer.is_paused:
                 buffer.is_paused = False
                 continue
             if not buffer.entries:
-                if buffer.read_error and not stop_at_error:
+                if buffer.read_error and not is_confirming:
                     raise buffer.read_error
-                return
+                break
             self._releases.advance_to(self.next_entry)
             self.replayer.set_release(self._releases.current)
-            yield self._batcher.take(*self._batch_limits(revision, entry))
+            striding = None if is_confirming else self._striding
+            if striding and (
+                stride := self._plan_stride(min(revision, striding.limit))
+            ):
+                yield self._batcher.take(stride.last, END)
+                # A change of release ends a batch early.
+                stride = replace(stride, last=self.next_entry - 1)
+                self._verifier.check_stride(stride, striding, self._auth.highest_seen)
+            else:
+                yield self._batcher.take(*self._batch_limits(revision, entry))
             self._show_progress()
+        self._verifier.require_verified_strides()
+
+    def _plan_stride(self, limit: int) -> Stride | None:
+        return plan_stride(self._buffer.entries, self.witnesses, self.revision, limit)
 
     def _batch_limits(self, revision: int, entry: int) -> tuple[int, int]:
         """Return the next batch's last entry index and maximum number of writes."""
@@ -309,18 +377,28 @@ def replay_with_etcd(
 
     With some etcd releases, the first entry to apply is ambiguous (see
     ``first_entries``). The candidates are then tried in turn, so ``work`` may be called
-    more than once. If they all fail verification, raise the error from the one that got
-    furthest or, with ``trusts_wal``, use that candidate anyway.
+    more than once, as it may after a mismatch in a stride. If all candidates fail
+    verification, raise the error from the one that got furthest or, with
+    ``trusts_wal``, use that candidate anyway.
     """
+    run = locator.run
 
-    def attempt(first: int, trusts: bool) -> T:
-        with etcd_replayer(
-            locator,
-            replay_input.base,
-            replay_input.release,
-            has_one_member=replay_input.has_one_member,
-        ) as replayer:
-            return work(WalReplay(locator.run, replay_input, replayer, first, trusts))
+    def attempt(first: int, trusts: bool, stride_limit: int = END) -> T:
+        try:
+            with etcd_replayer(
+                locator,
+                replay_input.base,
+                replay_input.release,
+                has_one_member=replay_input.has_one_member,
+            ) as replayer:
+                striding = Striding(replayer.past_hashes, stride_limit)
+                return work(
+                    WalReplay(run, replay_input, replayer, first, trusts, striding)
+                )
+        except Inconclusive as inconclusive:
+            verified = inconclusive.verified
+        run.ui.line(f"replaying again, in smaller steps after revision {verified}")
+        return attempt(first, trusts, verified + 1)
 
     candidates = first_entries(replay_input)
     if len(candidates) == 1:

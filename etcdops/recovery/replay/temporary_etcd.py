@@ -35,6 +35,7 @@ from etcdops.recovery.snapshots.temporary_certificates import (
     certificates,
 )
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
+from etcdops.recovery.store.store import batches
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, timeout_for_size
 from etcdops.remote.ssh.compression import (
@@ -58,6 +59,8 @@ FLUSH = [b""] * 5001
 CHUNK = 8 * MIB  # bytes of requests between flushes
 # In bytes. Sending a smaller message directly takes less time than starting curl.
 MIN_POST_SIZE = 32 << 10
+HASH_PATH = "/members/hashkv"
+PIPELINE_DEPTH = 512  # requests, all of which must fit in the socket's buffer
 METRICS = {
     "applied": "server_proposals_applied_total",
     "revision": "debugging_mvcc_current_revision",
@@ -212,6 +215,27 @@ class _HttpsConnection(http.client.HTTPConnection):
         self._last_use = time.monotonic()
         return response.status, content
 
+    def query_all(self, path: str, bodies: Sequence[bytes]) -> Iterator[bytes | None]:
+        """Pipeline GET requests, and yield each response's body, or None for an error.
+
+        http.client cannot send a request before it has read the previous response.
+        """
+        if not self.sock or time.monotonic() - self._last_use > IDLE_SECONDS:
+            self.close()
+            self.connect()
+        head = (
+            f"GET {path} HTTP/1.1\r\nHost: {self.host}\r\n"
+            f"X-Etcd-Cluster-ID: {self.cluster_id}\r\nContent-Length: %d\r\n\r\n%b"
+        ).encode()
+        self.sock.sendall(b"".join(head % (len(body), body) for body in bodies))
+        with self.sock.makefile("rb") as stream:
+            for _ in bodies:
+                _, status, *_ = stream.readline().split()
+                length = http.client.parse_headers(stream).get("Content-Length", "")
+                content = stream.read(int(length))
+                self._last_use = time.monotonic()
+                yield content if int(status) == http.HTTPStatus.OK else None
+
 
 class TemporaryEtcd:
     """A running temporary etcd. ``gauges`` holds its most recently read metrics."""
@@ -267,10 +291,33 @@ class TemporaryEtcd:
                 )
             time.sleep(min(waited / 2, 0.5))  # poll less often as the wait grows
 
-    def hash(self) -> int | None:
-        """Return the current HashKV, or None if the peer port does not serve it."""
-        response = self._query(self._peer, "GET", "/members/hashkv", b"{}")
-        return None if response is None else int(json.loads(response).get("hash", 0))
+    def hash(self, revision: int = 0) -> int | None:
+        """Return the HashKV, or None if the peer port does not serve it.
+
+        A ``revision`` of 0 means the current one.
+        """
+        return _parse_hash(
+            self._query(self._peer, "GET", HASH_PATH, _hash_request(revision))
+        )
+
+    def past_hashes(self, revisions: Sequence[int]) -> dict[int, int]:
+        """Return the HashKV at each revision for which the peer port serves it."""
+        hashes: dict[int, int | None] = {}
+        try:
+            for batch in batches(revisions, PIPELINE_DEPTH):
+                responses = self._peer.query_all(
+                    HASH_PATH, [*map(_hash_request, batch)]
+                )
+                hashes.update(zip(batch, map(_parse_hash, responses), strict=True))
+        except (OSError, ValueError, http.client.HTTPException):
+            # etcd may close a connection on which a request takes several seconds.
+            self._peer.close()
+        for revision in revisions:
+            if revision not in hashes:
+                hashes[revision] = self.hash(revision)
+        return {
+            revision: hash_ for revision, hash_ in hashes.items() if hash_ is not None
+        }
 
     def commit(self) -> None:
         """Make etcd commit all applied entries to its database."""
@@ -335,6 +382,14 @@ class TemporaryEtcd:
                 return content if status < http.HTTPStatus.MULTIPLE_CHOICES else None
             port.close()
         raise self._script.failure(self._script.query("why")["why"])
+
+
+def _hash_request(revision: int) -> bytes:
+    return json.dumps({"revision": revision}).encode()
+
+
+def _parse_hash(response: bytes | None) -> int | None:
+    return None if response is None else int(json.loads(response).get("hash", 0))
 
 
 @contextmanager

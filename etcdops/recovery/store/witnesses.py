@@ -119,6 +119,30 @@ class Witnesses:
             None,
         )
 
+    def last_hashed_entry(self, below: int) -> int:
+        """Return the entry of the last known hash below a revision, or 0."""
+        earlier = (
+            witness for witness in reversed(self._hashes) if witness.revision < below
+        )
+        return next((witness.entry for witness in earlier), 0)
+
+    def hashed_between(self, start: int, end: int, compacted: int) -> list[int]:
+        """Return the revisions in an open interval whose hashes can be compared."""
+        return sorted(
+            {
+                witness.revision
+                for witness in self._hashes
+                if start < witness.revision < end and witness.compacted == compacted
+            }
+        )
+
+    def revision_at(self, entry: int) -> int | None:
+        """Return the most reliable revision that was recorded at ``entry``, if any."""
+        if entry not in self._samples:
+            return None
+        exact = self.exact_at(entry)
+        return (exact or _latest(self._samples[entry])).revision
+
     def exact_at(self, entry: int) -> Witness | None:
         """Return a witness whose revision at ``entry`` is reliable, if there is one.
 

@@ -41,6 +41,9 @@ class Counter:
     def hash(self) -> int:
         return self.revision
 
+    def past_hashes(self, revisions):
+        return {revision: revision for revision in revisions}
+
     def keys_match(self, snapshot) -> bool:
         return snapshot.name == "same"
 
