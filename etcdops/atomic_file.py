@@ -109,31 +109,33 @@ def remove(path: Path) -> None:
         sync(path.parent)
 
 
-def create_private_dir(path: Path) -> None:
+def create_private_dir(path: Path, *, needs_chmod: bool = True) -> None:
     """Create ``path`` and any missing parents with mode 0700.
 
-    Existing directories keep their mode.
+    Existing directories keep their mode. Clear ``needs_chmod`` to accept a file system
+    that rejects chmod(), such as a network share that has its own access control.
     """
     if path.is_dir():
         return
-    create_private_dir(path.parent)
+    create_private_dir(path.parent, needs_chmod=needs_chmod)
     with file_errors(path):
         path.mkdir(0o700, exist_ok=True)  # another run may have just created it
         try:
             path.chmod(0o700)
         except OSError:
-            path.rmdir()
-            raise
+            if needs_chmod:
+                path.rmdir()
+                raise
         sync(path.parent)
 
 
-def create_secret_dir(path: Path) -> None:
+def create_secret_dir(path: Path, *, needs_chmod: bool = True) -> None:
     """Create a private directory with a .gitignore that ignores its contents.
 
     No .gitignore is added if the directory already has one, if it holds the project
     itself (.git or config.yaml), or if its parent already ignores everything.
     """
-    create_private_dir(path)
+    create_private_dir(path, needs_chmod=needs_chmod)
     ignore = path / ".gitignore"
     parent_ignore = path.parent / ".gitignore"
     if any((path / name).exists() for name in (ignore.name, ".git", "config.yaml")):

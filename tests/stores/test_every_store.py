@@ -88,7 +88,7 @@ def test_a_second_listing_downloads_nothing(place: Place, tmp_path: Path) -> Non
         patch.object(store, "prefetch", wraps=store.prefetch) as prefetch,
     ):
         assert store.manifests() == [added]
-    prefetch.assert_called_once_with({})
+    prefetch.assert_not_called()
 
 
 def test_listing_is_newest_first_and_remove_deletes_one_backup(

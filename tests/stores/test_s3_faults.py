@@ -18,7 +18,6 @@ from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.store import (
-    PREFETCH_BATCH_SIZE,
     DeletionRefused,
     InColdStorage,
     Store,
@@ -91,17 +90,17 @@ def test_forbidden_manifest_is_reported_by_name(
 def test_manifests_are_read_concurrently(
     store: Store, s3: S3Server, faulty: FaultyS3, tmp_path: Path
 ) -> None:
-    for revision in range(2 * PREFETCH_BATCH_SIZE):
+    for revision in range(2 * S3Store.batch_size):
         manifest = make(tmp_path / "source", 10, revision=revision)
         (tmp_path / "source").rename(s3.bucket / manifest.file)
         (s3.bucket / manifest.document).write_bytes(manifest.dump())
-    together = threading.Barrier(PREFETCH_BATCH_SIZE, timeout=30)
+    together = threading.Barrier(S3Store.batch_size, timeout=30)
 
     def wait_for_the_others(request: Request) -> None:
         together.wait()
 
     faulty.faults = [only("GET .+", wait_for_the_others)]
-    assert len(store.manifests()) == 2 * PREFETCH_BATCH_SIZE
+    assert len(store.manifests()) == 2 * S3Store.batch_size
     assert set(faulty.requests.values()) == {1}
 
 

@@ -60,6 +60,11 @@ class MemoryStore(dict):
     """File contents by path."""
 
     where = "memory"
+    batch_size = 32
+    cache = property(lambda _: {})  # tests modify the files
+
+    def prefetch(self, files: dict[str, int]) -> dict[str, bytes]:
+        return {}
 
     def files(self, directory: str = "") -> dict[str, int]:
         parts = ((*path.rpartition("/"), len(self[path])) for path in self)

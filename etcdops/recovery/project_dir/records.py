@@ -24,7 +24,7 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.seals import Seal
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.host_trust import HostTrust
-from etcdops.recovery.store.store import Store
+from etcdops.recovery.store.store import ReadAhead, Store
 
 RECORDS_DIR = "folder"
 NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,})-[0-9a-f]{8}\.jsonl")
@@ -108,16 +108,23 @@ def clusters_in(store: Store) -> set[str]:
 def read_records(
     store: Store, cluster: str, keys: AgeKeys
 ) -> Iterator[StoredRecord | BrokenRecord]:
-    """Yield the records of a cluster, newest first, fetching each on demand."""
+    """Yield the records of a cluster, newest first, fetching them on demand."""
     sizes = store.files(RECORDS_DIR)
     numbered = [
         (int(parts["number"]), name)
         for name in sizes
         if (parts := NAME.fullmatch(name)) and parts["cluster"] == cluster
     ]
-    for number, name in sorted(numbered, reverse=True):
+    numbered.sort(reverse=True)
+    readable = {
+        f"{RECORDS_DIR}/{name}": sizes[name]
+        for _, name in numbered
+        if sizes[name] <= MAX_SIZE
+    }
+    reader = ReadAhead(store, readable, first_batch=4)  # usually enough for a sync
+    for number, name in numbered:
         path = f"{RECORDS_DIR}/{name}"
-        content = b"".join(store.read(path)) if sizes[name] <= MAX_SIZE else b""
+        content = reader.read_record(path) if path in readable else b""
         yield _parse(path, content, keys) or BrokenRecord(path, number)
 
 

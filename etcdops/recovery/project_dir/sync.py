@@ -33,11 +33,11 @@ from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import digest_of
 from etcdops.recovery.project_dir.three_way import UNKNOWN, Relation, describe
 from etcdops.recovery.repository.repository import open_repository
-from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.factory import store_of, wait_for_store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 
-# In seconds. An unresponsive store must not delay a repair for long.
+# Seconds of silence. An unresponsive store must not delay a repair for long.
 STORE_TIMEOUT = 20.0
 LOCAL = ".etcdops"
 
@@ -190,12 +190,10 @@ class Syncer:
             return None  # the task reports or repairs the error
         has_copies = bool(config.backup.include_folder)
         try:
-            comparison = in_background(lambda: _read_comparison(config)).result(
-                STORE_TIMEOUT
-            )
-        except (OpsError, OSError) as error:  # TimeoutError is an OSError
-            reason = str(error) or f"no response within {STORE_TIMEOUT:.0f} s"
-            self._warn(f"could not compare this directory with the store: {reason}")
+            reading = in_background(lambda: _read_comparison(self._run, config))
+            comparison = wait_for_store(self._run, reading, STORE_TIMEOUT)
+        except (OpsError, OSError) as error:
+            self._warn(f"could not compare this directory with the store: {error}")
             self._is_unreachable = True
             self._run.sync.is_unverified = has_copies
             return None
@@ -381,9 +379,8 @@ class Syncer:
             self._run.ui.warn(text)
 
 
-def _read_comparison(config: Config) -> StoreComparison:
-    with open_store(config) as store:
-        comparison = StoreComparison.read(config, store)
+def _read_comparison(run: Run, config: Config) -> StoreComparison:
+    comparison = StoreComparison.read(config, store_of(run, config))
     # Read the local files now, so that their errors reach the same handler.
     comparison.stale_reason(is_attended=True)
     return comparison

@@ -111,13 +111,13 @@ def expire(
     if segments and not run.dry_run:
         repository.forget_expired_window()
         with repository.writing() as store:
-            for file in segments:
-                store.delete(file.path)
+            store.delete(*(file.path for file in segments))
     if segments:
         outcome = "would be deleted" if run.dry_run else "deleted"
         run.ui.line(f"{count(len(segments), 'old WAL archive file')} {outcome}")
-    for backup in retention.expired_backups:
-        if not run.dry_run:
-            with repository.writing() as store:
-                store.remove(backup)
-        yield backup.name
+    backups = retention.expired_backups
+    if backups and not run.dry_run:
+        with repository.writing() as store:
+            yield from (backup.name for backup in store.remove_each(backups))
+    else:
+        yield from (backup.name for backup in backups)

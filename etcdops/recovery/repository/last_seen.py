@@ -100,11 +100,14 @@ class ScrubRecord(StoreRecord):
     Attributes:
         whole: When each file was last found intact.
         damaged: A description of the damage to each damaged file.
+        digests: For each archive file in ``whole``, a digest of its content and of the
+            keys that decrypted it.
     """
 
     kind: ClassVar = "scrub"
     whole: dict[str, datetime] = {}
     damaged: dict[str, str] = {}
+    digests: dict[str, str] = {}
 
     def damaged_in(self, catalog: Catalog) -> dict[str, str]:
         """Return the ``damaged`` entries for the files that are still in the store."""

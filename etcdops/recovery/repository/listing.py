@@ -24,7 +24,7 @@ from etcdops.recovery.repository.last_seen import (
 from etcdops.recovery.store.archive.wal_archive import archive_files
 from etcdops.recovery.store.key_check import check_age_keys
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
-from etcdops.recovery.store.store import NO_MANIFEST, Store
+from etcdops.recovery.store.store import NO_MANIFEST, ReadAhead, Store
 from etcdops.remote.runs.local_state import LocalRecord
 
 MAX_SIZE = 65536  # of a timeline record, in bytes
@@ -104,13 +104,22 @@ def _is_backup_of(cluster: str, error: str) -> bool:
 
 
 def _read_records(store: Store, cluster: str) -> Iterator[TimelineRecord]:
-    for name, size in store.files(TIMELINES_DIR).items():
-        parts = RECORD_NAME.fullmatch(name)
-        if not parts or parts["cluster"] != cluster:
-            continue
-        content = (
-            b"".join(store.read(f"{TIMELINES_DIR}/{name}")) if size <= MAX_SIZE else b""
-        )
+    files = store.files(TIMELINES_DIR)
+    own = [
+        parts
+        for parts in map(RECORD_NAME.fullmatch, files)
+        if parts and parts["cluster"] == cluster
+    ]
+    sizes = {
+        f"{TIMELINES_DIR}/{parts.string}": size
+        for parts in own
+        if (size := files[parts.string]) <= MAX_SIZE
+    }
+    reader = ReadAhead(store, sizes)
+    for parts in own:
+        name = parts.string
+        path = f"{TIMELINES_DIR}/{name}"
+        content = reader.read_record(path) if path in sizes else b""
         with suppress(ValidationError):  # reported as UNREADABLE below
             record = TimelineRecord.model_validate_json(file_encoding.decode(content))
             if record.name == name and record.format == 1:

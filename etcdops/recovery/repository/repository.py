@@ -30,7 +30,7 @@ from etcdops.recovery.repository.unreadable_files import (
 )
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.compressed import CompressedStore
-from etcdops.recovery.store.factory import create_store
+from etcdops.recovery.store.factory import store_of
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
@@ -77,7 +77,7 @@ class Repository:
         # Return a placeholder. The listing is empty, so no file is read from it.
         if self.failure and not self._store:
             return self._rescue_store
-        self._store = self._store or create_store(self.run.config)
+        self._store = self._store or store_of(self.run)
         return self._store
 
     @property
@@ -85,8 +85,7 @@ class Repository:
         return LocalStore(self.run.config.resolve(RESCUE_DIR))
 
     def close(self) -> None:
-        if self._store:
-            self._store.close()
+        """Do nothing, because the run owns the connection."""
 
     def forget_listing(self) -> None:
         self.failure: OpsError | None = None

@@ -5,11 +5,11 @@ The results are saved on this machine, in a ``ScrubRecord``.
 
 from __future__ import annotations
 
+import hashlib
 from collections import deque
-from collections.abc import Iterable
-from datetime import timedelta
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
 
-from etcdops.config.settings import Config
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.output import MIB, count
 from etcdops.recovery.plan.catalog import Catalog
@@ -23,10 +23,12 @@ from etcdops.recovery.repository.unreadable_files import (
     current_key_since,
 )
 from etcdops.recovery.snapshots.snapshot_ref import Latest
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.archive.bundles import read_ahead, read_archive_file
 from etcdops.recovery.store.archive.file_names import STOP, ArchiveFile
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.store import AccessDenied, Store, verified_chunks
+from etcdops.recovery.store.store import AccessDenied, verified_chunks
 
 StoredFile = Manifest | ArchiveFile
 RECHECK_BUDGET = 256 * MIB  # bytes of already verified files to reread per scrub
@@ -46,7 +48,7 @@ def scrub(repository: Repository) -> None:
     last = repository.scrub_record
     intact = {name: time for name, time in last.whole.items() if name in stored}
     damaged = last.damaged_in(catalog)
-    ScrubRecord(store=last.store, whole=intact, damaged=damaged).try_write(run.config)
+    _save(repository, intact, damaged, last.digests)
     seen: set[str] = set()
     budget = RECHECK_BUDGET
     read = 0
@@ -83,7 +85,7 @@ def _needed_files(catalog: Catalog, damage: Damage) -> set[str]:
 
 
 def check_files(
-    repository: Repository, files: Iterable[StoredFile], catalog: Catalog | None = None
+    repository: Repository, files: Sequence[StoredFile], catalog: Catalog | None = None
 ) -> dict[str, str]:
     """Verify ``files``, record the results, and describe each damaged file by name.
 
@@ -92,15 +94,20 @@ def check_files(
     run = repository.run
     store = repository.store
     key_since = current_key_since(catalog) if catalog else {}
+    # Files in cold storage cannot be read; ``Repository.damage`` reports them.
+    files = [file for file in files if _path_of(file) not in store.archived]
+    archive = _ArchiveCheck(repository, files, key_since)
     intact = {}
     damaged = {}
     key_error = ""
     denied = []
     for file in files:
-        if (file.file if isinstance(file, Manifest) else file.path) in store.archived:
-            continue  # in cold storage, which ``Repository.damage`` reports
         try:
-            _verify_file(run.config, store, file, key_since.get(file.cluster_id, -1))
+            if isinstance(file, Manifest):
+                chunks = verified_chunks(store.read(file.file), file, lambda *_: None)
+                deque(chunks, maxlen=0)
+            else:
+                archive.check(file)
         except HostError:
             raise  # a server failure does not mean that the file is damaged
         except AccessDenied as error:
@@ -113,33 +120,77 @@ def check_files(
             intact[file.name] = run.now()
     if key_error:
         run.ui.warn(f"encrypted segments cannot be checked here: {key_error}")
+    if failed := [file for file in archive.files if file.name in damaged]:
+        # Another run may have bundled or pruned them since the listing.
+        for file in {*failed} - {*archive_files(store)}:
+            del damaged[file.name]
     last = repository.scrub_record
-    ScrubRecord(
-        store=store.where,
-        whole={
+    _save(
+        repository,
+        {
             name: time
             for name, time in (last.whole | intact).items()
             if name not in damaged
         },
-        damaged={
+        {
             name: reason
             for name, reason in (last.damaged | damaged).items()
             if name not in intact
         },
-    ).try_write(run.config)
+        archive.digests,
+    )
     if denied:
         raise denied[0]
     return damaged
 
 
-def _verify_file(
-    config: Config, store: Store, file: StoredFile, key_since: float
+class _ArchiveCheck:
+    """A verifier for archive files, which decrypts only new or changed ones.
+
+    Decrypting the hundreds of segments in a bundle costs far more than hashing it.
+    """
+
+    def __init__(
+        self,
+        repository: Repository,
+        files: Sequence[StoredFile],
+        key_since: Mapping[str, float],
+    ) -> None:
+        self.files = [file for file in files if isinstance(file, ArchiveFile)]
+        self.digests = dict(repository.scrub_record.digests)
+        config = self._config = repository.run.config
+        self._store = repository.store
+        self._key_since = key_since
+        self._source = read_ahead(repository.store, self.files)
+        self._keys = sorted(
+            AgeKeys(config.backup.age, config.resolve).identity_public_keys
+        )
+
+    def check(self, file: ArchiveFile) -> None:
+        """Raise ``OpsError`` if ``file`` is damaged or cannot be decrypted."""
+        content = read_archive_file(self._source, file)
+        key_since = self._key_since.get(file.cluster_id, -1)
+        # An unchanged file becomes unreadable if its key is removed from the identity.
+        digest = hashlib.sha256(f"{self._keys} {key_since}\n".encode() + content)
+        if self.digests.get(file.name) != digest.hexdigest():
+            reader = ArchiveReader(self._config, self._store, [file], set())
+            reader.check(file, content, key_since)
+            self.digests[file.name] = digest.hexdigest()
+
+
+def _path_of(file: StoredFile) -> str:
+    return file.file if isinstance(file, Manifest) else file.path
+
+
+def _save(
+    repository: Repository,
+    intact: dict[str, datetime],
+    damaged: dict[str, str],
+    digests: Mapping[str, str],
 ) -> None:
-    if isinstance(file, Manifest):
-        deque(verified_chunks(store.read(file.file), file, lambda *_: None), maxlen=0)
-        return
-    try:
-        ArchiveReader(config, store, [file], set()).check(file, key_since)
-    except OpsError:
-        if file in archive_files(store):  # otherwise it was just moved into a bundle
-            raise
+    ScrubRecord(
+        store=repository.store.where,
+        whole=intact,
+        damaged=damaged,
+        digests={name: digests[name] for name in intact if name in digests},
+    ).try_write(repository.run.config)

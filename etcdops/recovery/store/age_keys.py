@@ -45,6 +45,7 @@ class AgeKeys:
         ]
         self.public_keys = tuple(sorted({str(key) for key in self.recipients}))
         self._identity_setting = identity_setting
+        self._loaded: list[Any] = []  # a day of WAL has thousands of segments
         self._identity = (
             resolve(section.identity) if section and section.identity else None
         )
@@ -78,10 +79,10 @@ class AgeKeys:
 
     def decrypt(self, name: str, content: bytes) -> bytes:
         """Decrypt ``content``. ``name`` identifies the file in error messages."""
-        identities = self.identities(name)
+        self._loaded = self._loaded or self.identities(name)
         pyrage = load_pyrage()
         try:
-            return bytes(pyrage.decrypt(content, identities))
+            return bytes(pyrage.decrypt(content, self._loaded))
         except (pyrage.DecryptError, OSError) as error:  # OSError: damaged bytes
             raise decryption_error(name, error) from None
 

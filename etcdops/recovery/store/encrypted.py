@@ -5,11 +5,12 @@ Manifests are not encrypted, so listing and pruning need no key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors
 from etcdops.config.settings import AgeSection
+from etcdops.errors import OpsError
 from etcdops.output import Progress
 from etcdops.recovery.store.age_keys import AgeKeys, decryption_error, load_pyrage
 from etcdops.recovery.store.manifest import Manifest
@@ -29,6 +30,9 @@ class EncryptedStore(Store):
         """Raise ``UsageError`` if encryption is configured but pyrage is missing."""
         super().__init__(store.where)
         self.archived = store.archived
+        self.batch_size = store.batch_size
+        self.cache = store.cache
+        self.activity = store.activity
         self._store = store
         self._keys = AgeKeys(section, resolve)
         self._listed_sizes: dict[str, int] = {}  # bytes, by directory
@@ -56,8 +60,8 @@ class EncryptedStore(Store):
         """Write a file unchanged; the WAL archive encrypts its own segments."""
         self._store.put(name, content)
 
-    def delete(self, name: str) -> None:
-        self._store.delete(name)
+    def try_delete(self, names: Sequence[str]) -> dict[str, OpsError]:
+        return self._store.try_delete(names)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         """Encrypt ``source`` to a temporary file next to it, and store that file.
@@ -103,8 +107,8 @@ class EncryptedStore(Store):
         finally:
             encrypted.unlink(missing_ok=True)
 
-    def remove(self, manifest: Manifest) -> None:
-        self._store.remove(manifest)
+    def remove_each(self, manifests: Sequence[Manifest]) -> Iterator[Manifest]:
+        return self._store.remove_each(manifests)
 
     def close(self) -> None:
         self._store.close()

@@ -6,7 +6,7 @@ import errno
 import os
 import shutil
 import sys
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
@@ -92,6 +92,7 @@ class LocalStore(Store):
             os.scandir(self._directory / directory) as entries,
         ):
             for entry in entries:
+                self.activity.record()
                 with suppress(FileNotFoundError):  # another run has just renamed it
                     if entry.is_file():
                         files[entry.name] = entry.stat().st_size
@@ -106,7 +107,9 @@ class LocalStore(Store):
             _translate_errnos(NoAccess, TRANSIENT_ERRNOS),
             _translate_errnos(AccessDenied, PERMISSION_ERRNOS),
         ):
-            yield from read_chunks(path)
+            for chunk in read_chunks(path):
+                self.activity.record()
+                yield chunk
 
     def put(self, name: str, content: bytes) -> None:
         path = self._directory / name
@@ -123,19 +126,26 @@ class LocalStore(Store):
             finally:
                 part.unlink(missing_ok=True)
 
-    def delete(self, name: str) -> None:
-        path = self._directory / name
-        with (
-            _translate_errnos(DeletionRefused, PERMISSION_ERRNOS),
-            file_errors(path, "removed"),
-        ):
-            path.unlink(missing_ok=True)
+    def try_delete(self, names: Sequence[str]) -> dict[str, OpsError]:
+        errors = {}
+        for name in names:
+            path = self._directory / name
+            try:
+                with (
+                    _translate_errnos(DeletionRefused, PERMISSION_ERRNOS),
+                    file_errors(path, "removed"),
+                ):
+                    path.unlink(missing_ok=True)
+            except OpsError as error:
+                errors[name] = error
+        return errors
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with file_errors(self._directory):
-            atomic_file.create_secret_dir(self._directory)
+            atomic_file.create_secret_dir(self._directory, needs_chmod=False)
         with self._locked(manifest):
             self._delete_unfinished()
+            self._require_new(manifest, self.files())
             target = self._directory / manifest.file
             document = self._directory / manifest.document
             with file_errors(target):
@@ -157,17 +167,19 @@ class LocalStore(Store):
         timeout = LOCK_TIMEOUT + timeout_for_size(manifest.stored_size)
         return atomic_file.locked(self._directory, timeout)
 
-    def remove(self, manifest: Manifest) -> None:
-        document = self._directory / manifest.document
-        with (
-            file_errors(self._directory / manifest.file, "removed"),
-            self._locked(manifest),
-        ):
-            self._delete_unfinished()
-            if document.exists():
-                document.replace(part_path(document))
+    def remove_each(self, manifests: Sequence[Manifest]) -> Iterator[Manifest]:
+        for manifest in manifests:
+            document = self._directory / manifest.document
+            with (
+                file_errors(self._directory / manifest.file, "removed"),
+                self._locked(manifest),
+            ):
                 self._delete_unfinished()
-                atomic_file.sync(self._directory)
+                if document.exists():
+                    document.replace(part_path(document))
+                    self._delete_unfinished()
+                    atomic_file.sync(self._directory)
+            yield manifest
 
     def _copy(
         self, source: Path, manifest: Manifest, part: Path, progress: Progress
@@ -177,7 +189,6 @@ class LocalStore(Store):
         If ``source`` is in a workspace inside the store, try a hard link instead.
         """
         if self._directory in source.parents and _try_hard_link(source, part):
-            part.chmod(0o600)
             if part.stat().st_size != manifest.stored_size:
                 raise OpsError(
                     f"{source}: size is {part.stat().st_size} bytes, expected"

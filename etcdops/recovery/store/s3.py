@@ -6,7 +6,7 @@ import base64
 import hashlib
 import io
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -28,7 +28,6 @@ from etcdops.recovery.store.s3_errors import (
     translated_errors,
 )
 from etcdops.recovery.store.store import (
-    PREFETCH_BATCH_SIZE,
     DeletionRefused,
     InColdStorage,
     Store,
@@ -59,6 +58,8 @@ class S3Store(Store):
     are as private as the bucket. New AWS buckets are private by default.
     """
 
+    batch_size = 32  # each request needs its own connection and thread
+
     def __init__(self, section: S3Section) -> None:
         """Create the client without connecting.
 
@@ -69,6 +70,7 @@ class S3Store(Store):
         self._prefix = f"{section.prefix}/" if section.prefix else ""
         self._section = section
         self._client = _client(section)
+        self._client.meta.events.register("after-call.s3", self.activity.record)
 
     def files(self, directory: str = "") -> dict[str, int]:
         prefix = f"{directory}/" if directory else ""
@@ -92,7 +94,9 @@ class S3Store(Store):
             with translated_errors(f"{self.where}/{name}"):
                 body = self._client.get_object(**self._object_params(name))["Body"]
                 with body:
-                    yield from body.iter_chunks(CHUNK_SIZE)
+                    for chunk in body.iter_chunks(CHUNK_SIZE):
+                        self.activity.record()
+                        yield chunk
         except InColdStorage as error:
             # Put the command in the message, because a restore that falls back to other
             # files discards the hint.
@@ -115,7 +119,18 @@ class S3Store(Store):
         with self._writing(name, len(content)):  # the server verifies the MD5
             self._client.put_object(**self._object_params(name), Body=content)
 
-    def delete(self, name: str) -> None:
+    def try_delete(self, names: Sequence[str]) -> dict[str, OpsError]:
+        # DeleteObjects would need only one request, but not every server supports it.
+        deletions = {name: in_background(partial(self._delete, name)) for name in names}
+        errors = {}
+        for name, future in deletions.items():
+            try:
+                future.result()
+            except OpsError as error:
+                errors[name] = error
+        return errors
+
+    def _delete(self, name: str) -> None:
         try:
             # For a missing object, Google Cloud Storage returns 404, whereas Amazon
             # reports success.
@@ -136,6 +151,8 @@ class S3Store(Store):
             )
         )
         document = manifest.dump()
+        files = self.files()
+        self._require_new(manifest, files)
         try:
             with file_errors(source, "read"), source.open("rb") as stream:
                 self._upload(
@@ -155,13 +172,10 @@ class S3Store(Store):
             )
         except BaseException:  # leave no partial backup, even after Ctrl-C
             with suppress(OpsError):  # report the original error
-                self.remove(manifest)
+                if manifest.document not in files:
+                    self.remove(manifest)
             raise
         return manifest
-
-    def remove(self, manifest: Manifest) -> None:
-        self.delete(manifest.document)
-        self.delete(manifest.file)
 
     def close(self) -> None:
         self._client.close()
@@ -303,7 +317,7 @@ def _client(section: S3Section) -> Any:
         s3={"addressing_style": "path"} if section.endpoint else {},
         connect_timeout=CONNECT_TIMEOUT,
         read_timeout=READ_TIMEOUT,
-        max_pool_connections=PREFETCH_BATCH_SIZE,
+        max_pool_connections=S3Store.batch_size,
         retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
         # Many servers refuse the checksums that boto3 would send after the data.
         request_checksum_calculation="when_required",

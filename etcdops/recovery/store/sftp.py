@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
@@ -65,7 +65,7 @@ class SftpStore(Store):
         return {
             name: content
             for name in files
-            if (content := contents.get(self._path(name)))
+            if (content := contents.get(self._path(name))) is not None
         }
 
     def put(self, name: str, content: bytes) -> None:
@@ -84,57 +84,49 @@ class SftpStore(Store):
             else:
                 sftp.rename(part, path)
 
-    def delete(self, name: str) -> None:
+    def try_delete(self, names: Sequence[str]) -> dict[str, OpsError]:
         from etcdops.remote.ssh.sftp import NoPermission
 
-        try:
-            with self._open() as sftp:
-                sftp.remove(self._path(name))
-        except NoPermission as error:
-            message = f"the store refused to delete a file: {error}"
-            raise DeletionRefused(message, hint=error.hint) from None
+        with self._open() as sftp:
+            failed = sftp.remove_many([*map(self._path, names)])
+        errors = {
+            name: failed[path] for name in names if (path := self._path(name)) in failed
+        }
+        for name, error in errors.items():
+            if isinstance(error, NoPermission):
+                message = f"the store refused to delete a file: {error}"
+                errors[name] = DeletionRefused(message, hint=error.hint)
+        return errors
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with self._open() as sftp:
-            sftp.make_dir(self._section.path)
-            target = self._path(manifest.file)
-            document = self._path(manifest.document)
             files = sftp.listing(self._section.path)
-            own_paths = [f"{target}.part", f"{document}.part"]
-            if manifest.document not in files:  # never delete a complete backup
-                own_paths = [document, target, *own_paths]
-            unfinished = [
-                self._path(name)
-                for name, file in files.items()
-                if name.endswith(".part")
-                and FILE_NAME.fullmatch(name.removesuffix(".part"))
-                and file.written < time.time() - ABANDONED_AFTER
-            ]
-            # A scheduled backup keeps its name when it is uploaded again, so remove any
-            # files that a killed run left under that name.
-            for path in unfinished + own_paths:
-                sftp.remove(path)
-            try:
-                self._write(
-                    sftp,
-                    target,
-                    verified_chunks(read_chunks(source), manifest, progress),
-                    manifest.stored_sha256,
-                )
-                self._write(
-                    sftp, document, [manifest.dump()], sha256([manifest.dump()])
-                )
-            except BaseException:  # leave no partial backup, even after Ctrl-C
-                with suppress(OpsError):  # report the original error
-                    for path in own_paths:
-                        sftp.remove(path)
-                raise
+            if not files:
+                sftp.make_dir(self._section.path)
+        self._require_new(manifest, {name: file.size for name, file in files.items()})
+        own = [f"{manifest.file}.part", f"{manifest.document}.part"]
+        if manifest.document not in files:  # never delete a complete backup
+            own = [manifest.document, manifest.file, *own]
+        unfinished = [
+            name
+            for name, file in files.items()
+            if name.endswith(".part")
+            and FILE_NAME.fullmatch(name.removesuffix(".part"))
+            and file.written < time.time() - ABANDONED_AFTER
+        ]
+        # A scheduled backup keeps its name when it is uploaded again, so remove any
+        # files that a killed run left under that name.
+        self.delete(*unfinished, *(name for name in own if name in files))
+        document = manifest.dump()
+        try:
+            chunks = verified_chunks(read_chunks(source), manifest, progress)
+            self._write(manifest.file, chunks, manifest.stored_sha256)
+            self._write(manifest.document, [document], sha256([document]))
+        except BaseException:  # leave no partial backup, even after Ctrl-C
+            with suppress(OpsError):  # report the original error
+                self.delete(*own)
+            raise
         return manifest
-
-    def remove(self, manifest: Manifest) -> None:
-        with self._open() as sftp:
-            sftp.remove(self._path(manifest.document))
-            sftp.remove(self._path(manifest.file))
 
     def close(self) -> None:
         if self._sftp is not None:
@@ -153,7 +145,12 @@ class SftpStore(Store):
         try:
             if self._sftp is None or not self._sftp.is_alive:
                 self._sftp = Sftp(
-                    self._ssh, self._resolve, section.host, section.user, section.port
+                    self._ssh,
+                    self._resolve,
+                    section.host,
+                    section.user,
+                    section.port,
+                    self.activity,
                 )
             yield self._sftp
         except HostError as error:
@@ -164,17 +161,17 @@ class SftpStore(Store):
                 hint = f"{error.hint}; {hint}"
             raise type(error)(error.message, hint=hint, host=section.host) from None
 
-    def _write(
-        self, sftp: Sftp, path: str, chunks: Iterable[bytes], expected: str
-    ) -> None:
-        """Write ``path``.part, and rename it if its SHA-256 is ``expected``."""
-        sftp.write(f"{path}.part", chunks)
-        if not sftp.has_sha256(f"{path}.part", expected):
-            raise HostError(
-                f"{path}: the data read back differs from what was written",
-                hint="check that host's disk",
-            )
-        sftp.rename(f"{path}.part", path)
+    def _write(self, name: str, chunks: Iterable[bytes], expected: str) -> None:
+        """Write NAME.part, and rename it if its SHA-256 is ``expected``."""
+        path = self._path(name)
+        with self._open() as sftp:
+            sftp.write(f"{path}.part", chunks)
+            if not sftp.has_sha256(f"{path}.part", expected):
+                raise HostError(
+                    f"{path}: the data read back differs from what was written",
+                    hint="check that host's disk",
+                )
+            sftp.rename(f"{path}.part", path)
 
     def _path(self, name: str) -> str:
         return str(PurePosixPath(self._section.path) / name)

@@ -12,18 +12,23 @@ from __future__ import annotations
 import hashlib
 import secrets
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import dropwhile, islice
 from pathlib import Path
+from typing import TypeVar
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import DamagedData, HostError, OpsError, UsageError
-from etcdops.output import Progress
+from etcdops.output import MIB, Progress
 from etcdops.recovery.store.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
+from etcdops.remote.ssh.background import Activity
+
+T = TypeVar("T")
 
 MAX_LISTING_ATTEMPTS = 3  # for a store that changes while it is being listed
 NO_MANIFEST = "has no manifest, so it is not a complete backup"
-# How many manifests to read at once, since each read costs a round trip.
-PREFETCH_BATCH_SIZE = 32
+BATCH_BYTES = 16 * MIB  # the most that is read ahead
 
 
 class NoAccess(HostError):
@@ -62,15 +67,21 @@ class Store(ABC):
             access was denied, by file name.
         archived: For each path that ``files`` found in cold storage, the command that
             makes it readable.
+        cache: The contents of the manifests and records that have been read, by path.
+            These files are never modified, so they stay valid across listings.
+        activity: When the store last responded.
+        batch_size: How many files to read or delete in one round trip.
     """
+
+    batch_size = 128
 
     def __init__(self, where: str) -> None:
         self.where = where
         self.damaged: list[str] = []
         self.denied: dict[str, AccessDenied] = {}
         self.archived: dict[str, str] = {}
-        # Manifests are immutable, so cache them across listings.
-        self._downloaded: dict[str, bytes] = {}
+        self.cache: dict[str, bytes] = {}
+        self.activity = Activity()
 
     @abstractmethod
     def files(self, directory: str = "") -> dict[str, int]:
@@ -113,8 +124,17 @@ class Store(ABC):
             raise OpsError(f"{self.where}: contains no backups", hint="mount its disk")
 
     @abstractmethod
-    def delete(self, name: str) -> None:
-        """Delete a file written by ``put``, if it exists."""
+    def try_delete(self, names: Sequence[str]) -> dict[str, OpsError]:
+        """Delete one batch of files, and return the error for each one that remains.
+
+        A missing file counts as deleted.
+        """
+
+    def delete(self, *names: str) -> None:
+        """Delete files written by ``put``, stopping after a batch with an error."""
+        for batch in batches(names, self.batch_size):
+            for error in self.try_delete(batch).values():
+                raise error
 
     @abstractmethod
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
@@ -124,9 +144,38 @@ class Store(ABC):
         Return the manifest as it was stored.
         """
 
-    @abstractmethod
+    def _require_new(self, manifest: Manifest, files: Mapping[str, int]) -> None:
+        """Raise ``OpsError`` if adding this backup could destroy an existing copy.
+
+        An upload can fail halfway, so it may only replace a backup that is known to be
+        damaged. One that merely cannot be read may be intact.
+        """
+        if manifest.document not in files:
+            return
+        content = b"".join(self.read(manifest.document))
+        try:
+            stored = Manifest.load(content, manifest.document)
+        except OpsError:
+            return
+        if files.get(stored.file) == stored.stored_size:
+            raise OpsError(
+                f"{self.where}: already contains {manifest.name}",
+                hint="`inv snapshot.list`",
+            )
+
     def remove(self, manifest: Manifest) -> None:
         """Delete a backup, if it exists."""
+        deque(self.remove_each([manifest]), maxlen=0)
+
+    def remove_each(self, manifests: Sequence[Manifest]) -> Iterator[Manifest]:
+        """Delete backups like ``delete``, and yield each one that is gone."""
+        for batch in batches(manifests, self.batch_size):
+            errors = self.try_delete([backup.document for backup in batch])
+            unlisted = [backup for backup in batch if backup.document not in errors]
+            errors |= self.try_delete([backup.file for backup in unlisted])
+            yield from (backup for backup in unlisted if backup.file not in errors)
+            for error in errors.values():
+                raise error
 
     def size_of(self, directory: str) -> int:
         """Return the total size of the files directly in ``directory``, in bytes.
@@ -164,9 +213,13 @@ class Store(ABC):
                     " its manifest was lost"
                 )
                 self.damaged.append(f"{name}: {problem}")
-        for name, content in self._prefetched(manifest_names, files):
+        sizes = {
+            name: files[name] for name in manifest_names if files[name] <= MAX_SIZE
+        }
+        reader = ReadAhead(self, sizes)
+        for name in manifest_names:
             try:
-                manifests.append(self._read_manifest(name, content, files))
+                manifests.append(self._read_manifest(name, reader, files))
             except (HostError, UsageError):
                 raise  # a server failure does not mean that the file is damaged
             except AccessDenied as error:
@@ -177,25 +230,12 @@ class Store(ABC):
         self.damaged.sort()
         return sorted(manifests, key=by_age, reverse=True)
 
-    def _prefetched(
-        self, names: Sequence[str], sizes: Mapping[str, int]
-    ) -> Iterator[tuple[str, bytes]]:
-        """Yield each name with its content, or with b'' if it has yet to be read."""
-        for start in range(0, len(names), PREFETCH_BATCH_SIZE):
-            batch = names[start : start + PREFETCH_BATCH_SIZE]
-            new = [name for name in batch if name not in self._downloaded]
-            small = {name: sizes[name] for name in new if sizes[name] <= MAX_SIZE}
-            contents = self.prefetch(small)
-            for name in batch:
-                yield name, contents.get(name) or self._downloaded.get(name, b"")
-
     def _read_manifest(
-        self, name: str, content: bytes, files: Mapping[str, int]
+        self, name: str, reader: ReadAhead, files: Mapping[str, int]
     ) -> Manifest:
         if files[name] > MAX_SIZE:
             raise OpsError(f"{name}: too large to be a manifest")
-        if len(content) != files[name]:
-            content = b"".join(self.read(name))
+        content = reader.read(name)
         manifest = Manifest.load(content, name)
         if manifest.document != name or manifest.file not in files:
             raise OpsError(
@@ -207,7 +247,7 @@ class Store(ABC):
                 f"{manifest.file}: size is {files[manifest.file]} bytes, expected"
                 f" {manifest.stored_size}"
             )
-        self._downloaded[name] = content
+        self.cache[name] = content
         return manifest
 
     def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
@@ -227,6 +267,65 @@ class Store(ABC):
 
     def close(self) -> None:  # noqa: B027  # a local store has nothing to close
         """Close any open connections."""
+
+
+class ReadAhead:
+    """A reader that fetches the following files along with the requested one.
+
+    It holds at most one batch in memory.
+    """
+
+    def __init__(
+        self, store: Store, sizes: Mapping[str, int], first_batch: int = 0
+    ) -> None:
+        """Prepare to read the files in ``sizes``, in that order.
+
+        Pass a small ``first_batch`` if the caller usually stops after a few files.
+        """
+        self._store = store
+        self._sizes = sizes
+        self._unfetched = {
+            name: size for name, size in sizes.items() if not self._is_cached(name)
+        }
+        self._batch_size = first_batch or store.batch_size
+        self._fetched: dict[str, bytes] = {}
+
+    def read(self, name: str) -> bytes:
+        """Return a file's content, or raise the error that ``Store.read`` reports."""
+        if self._is_cached(name):
+            return self._store.cache[name]
+        if name in self._unfetched:
+            self._fetched = {}  # free the memory first
+            self._fetched = self._store.prefetch(self._next_batch(name))
+        if name in self._fetched:
+            return self._fetched.pop(name)
+        return b"".join(self._store.read(name))
+
+    def read_record(self, name: str) -> bytes:
+        """Read a file that is never modified, and cache it for the rest of the run."""
+        content = self._store.cache[name] = self.read(name)
+        return content
+
+    def _is_cached(self, name: str) -> bool:
+        content = self._store.cache.get(name)
+        return content is not None and len(content) == self._sizes.get(name)
+
+    def _next_batch(self, first: str) -> dict[str, int]:
+        following = dropwhile(lambda name: name != first, self._unfetched)
+        batch = {}
+        total = 0
+        for name in list(islice(following, self._batch_size)):
+            total += self._sizes[name]
+            if total > BATCH_BYTES:
+                break
+            batch[name] = self._unfetched.pop(name)
+        self._batch_size = self._store.batch_size
+        return batch
+
+
+def batches(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+    for start in range(0, len(items), size):
+        yield items[start : start + size]
 
 
 def verified_chunks(

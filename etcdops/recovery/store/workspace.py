@@ -75,7 +75,7 @@ def workspace(directory: Path) -> Iterator[Path]:
 
     First delete any workspaces that killed runs left there.
     """
-    atomic_file.create_secret_dir(directory)
+    atomic_file.create_secret_dir(directory, needs_chmod=False)
     _delete_unused(directory)
     with ExitStack() as lock:
         path = _create_locked_dir(directory, lock)

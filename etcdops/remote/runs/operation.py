@@ -52,6 +52,7 @@ class Operation:
         owner = LockOwner.for_current_process(run_id, task)
         self._ui = ui
         self._interrupts = interrupts
+        self._needs_lock = True
         self.stop_if_interrupted = interrupts.stop_if_interrupted
 
         def describe() -> dict[str, Any]:
@@ -87,6 +88,11 @@ class Operation:
         if warning := minority_warning(names, failed):
             self._ui.warn(warning)
 
+    def unlock(self) -> None:
+        """Release the lock. Later commands are still recorded, but run without it."""
+        self._needs_lock = False
+        self.lock.release(f"finished with the hosts after {self.record.seconds:.1f} s")
+
     def record_plan(self, lines: Iterable[str]) -> None:
         """Record the plan, in the form that a dry run prints.
 
@@ -107,11 +113,14 @@ class Operation:
 
         Raise ``LockLost`` if another run has taken the lock.
         """
-        self.lock.hold(host, session)
+        script = program
+        if self._needs_lock:
+            self.lock.hold(host, session)
+            script = program.after(self.lock.check_script)
         if self._interrupts.planned:
             self._interrupts.has_touched_hosts = True
         with self.record.call(host.name, program.name, args) as end:
-            output = execute(program.after(self.lock.check_script).text)
+            output = execute(script.text)
             end["rc"] = None if output.rc < 0 else output.rc
         if output.rc == LOCK_LOST and output.stderr.startswith("lock\t"):
             _, run, *owner_fields = output.stderr.split("\t")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -36,6 +36,7 @@ from etcdops.remote.runs.operation import Operation
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import forget_followed_advice
 from etcdops.remote.ssh import Clock, Fleet
+from etcdops.remote.ssh.background import Activity
 
 if TYPE_CHECKING:
     from etcdops.pki.keystore import Keystore
@@ -44,6 +45,14 @@ if TYPE_CHECKING:
 class EffectListener(Protocol):
     def announce(self, run: Run, effects: set[Effect]) -> None:
         """Warn about these effects before they happen, or refuse them."""
+
+
+class OpenStore(Protocol):
+    """The part of ``recovery.store.Store`` that a run needs in order to own one."""
+
+    activity: Activity
+
+    def close(self) -> None: ...
 
 
 @dataclass
@@ -85,6 +94,8 @@ class Run:
     entered_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     # Follow-up actions to show the operator at the end. Shared with derived runs.
     left_to_do: list[Reason] = field(default_factory=list)
+    # The open stores, by location (see ``store_of``). Shared with derived runs.
+    stores: dict[Hashable, OpenStore] = field(default_factory=dict)
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
@@ -298,7 +309,7 @@ class Run:
 
         ``break_lock`` takes the lock even if another run holds it.
         """
-        self.operation = Operation(
+        operation = self.operation = Operation(
             task,
             self.command,
             self.path,
@@ -319,8 +330,14 @@ class Run:
             error = caught
             raise
         finally:
-            self.operation.close(error)
+            operation.close(error)
             self.close()
+
+    def unlock(self) -> None:
+        """Release the lock early, and continue like a task that does not take it."""
+        if self.operation:
+            self.operation.unlock()
+            self.operation = None
 
     @property
     def cluster_name(self) -> str:
@@ -435,7 +452,8 @@ class Run:
     def fresh(self, config: Config) -> Run:
         """Return a run that behaves as if the program had restarted with ``config``.
 
-        It reads the SSH keys, the known hosts and the hosts' clocks again.
+        It reads the SSH keys, the known hosts and the hosts' clocks again. It shares
+        the open stores, so closing it also disconnects this run from them.
         """
         other = replace(
             self,
@@ -460,6 +478,13 @@ class Run:
     def close(self) -> None:
         for fleet in self._fleets:
             fleet.close()
+        self.close_stores()
+
+    def close_stores(self) -> None:
+        """Disconnect from the stores. Their next user logs in again."""
+        while self.stores:
+            _, store = self.stores.popitem()
+            store.close()
 
 
 def password_prompt() -> Callable[[str], str] | None:

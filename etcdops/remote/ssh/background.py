@@ -28,6 +28,17 @@ def in_background(work: Callable[[], T]) -> Future[T]:
     return future
 
 
+class Activity:
+    """The time at which a peer last responded, for timeouts that measure silence."""
+
+    def __init__(self) -> None:
+        self.record()
+
+    def record(self, **_: object) -> None:
+        """Record a response. The keyword arguments of event hooks are ignored."""
+        self.last = time.monotonic()
+
+
 def line_splitter(on_line: Callable[[str], None]) -> Callable[[bytes], None]:
     """Return a function that takes chunks of output and calls ``on_line`` per line."""
     pending = b""

@@ -10,7 +10,7 @@ import contextlib
 import hashlib
 import shlex
 import stat
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
@@ -21,11 +21,17 @@ from paramiko.message import Message
 
 from etcdops.config.settings import SshSection
 from etcdops.errors import HostError, OpsError
+from etcdops.remote.ssh.background import Activity
 from etcdops.remote.ssh.connect import Connector
 from etcdops.remote.ssh.timeouts import timeout_for_size
 
 CHUNK_SIZE = 32 << 10  # bytes; the same as paramiko's read request size
 READ_AHEAD = 256 * CHUNK_SIZE  # bytes requested at once
+# How many pages of a listing to request at once. OpenSSH returns 100 entries per page.
+LISTING_PAGES = 32
+# Below this size in bytes, reading a file takes fewer round trips than hashing it on
+# the host.
+MIN_REMOTE_HASH_SIZE = 256 << 10
 # A failure is blamed on a full disk if fewer than this many bytes are free.
 DISK_FULL_THRESHOLD = 2 << 20
 
@@ -53,6 +59,16 @@ class _Responses(dict[int, tuple[int, Message]]):
         self[number] = kind, message
 
 
+def _regular_files_in(page: Message) -> Iterator[tuple[str, RemoteFile]]:
+    """Yield the regular files in one page of a listing, with their names."""
+    for _ in range(page.get_int()):
+        name = page.get_string().decode(errors="replace")
+        page.get_string()  # the entry as `ls -l` would print it
+        entry = SFTPAttributes._from_msg(page)  # type: ignore[attr-defined]
+        if stat.S_ISREG(entry.st_mode):
+            yield name, RemoteFile(entry.st_size, entry.st_mtime)
+
+
 class Sftp:
     """An SFTP client for one host.
 
@@ -67,8 +83,10 @@ class Sftp:
         host: str,
         user: str,
         port: int,
+        activity: Activity,
     ) -> None:
-        """Connect and log in with ``Connector.connect_non_member``."""
+        """Connect and log in, and record the server's responses in ``activity``."""
+        self._activity = activity
         self._timeout = ssh.command_timeout
         self._connector = Connector(ssh, resolve)
         try:
@@ -89,10 +107,11 @@ class Sftp:
                     " print anything"
                 ),
             ) from None
+        activity.record()
 
     @property
     def is_alive(self) -> bool:
-        return self._connection.is_alive
+        return self._connection.is_alive and not self._client.get_channel().closed
 
     def close(self) -> None:
         self._connector.close()
@@ -101,14 +120,23 @@ class Sftp:
         """Return the regular files in ``directory``, or {} if it does not exist."""
         with self._translate_errors(directory):
             try:
-                entries = self._client.listdir_attr(directory)
+                _, opened = self._client._request(sftp.CMD_OPENDIR, directory)
             except FileNotFoundError:
                 return {}
-        return {
-            entry.filename: RemoteFile(entry.st_size, entry.st_mtime)
-            for entry in entries
-            if stat.S_ISREG(entry.st_mode)
-        }
+            handle = opened.get_binary()
+            files: dict[str, RemoteFile] = {}
+            is_complete = False
+            while not is_complete:
+                requests = [(sftp.CMD_READDIR, handle)] * LISTING_PAGES
+                for kind, page in self._request_all(requests):
+                    if kind != sftp.CMD_STATUS:
+                        files.update(_regular_files_in(page))
+                    elif not is_complete:  # servers differ in what follows the end
+                        with contextlib.suppress(EOFError):
+                            self._client._convert_status(page)
+                        is_complete = True
+            self._close_handle(handle)
+        return files
 
     def make_dir(self, directory: str) -> None:
         """Create ``directory`` and any missing parents with mode 0700.
@@ -119,6 +147,7 @@ class Sftp:
             if not self.exists(directory):
                 self.make_dir(str(PurePosixPath(directory).parent))
                 self._client.mkdir(directory, 0o700)
+                self._sync_parent(directory)
 
     def chunks(self, path: str) -> Iterator[bytes]:
         with self._translate_errors(path), self._client.open(path, "rb") as file:
@@ -127,7 +156,7 @@ class Sftp:
                 yield from self._read(file, start, min(start + READ_AHEAD, size))
 
     def read_many(self, sizes: Mapping[str, int]) -> dict[str, bytes]:
-        """Read any number of small files in three round trips.
+        """Read any number of small files in two round trips.
 
         ``sizes`` maps each path to its expected size. Files that cannot be read or that
         yield a different number of bytes are omitted from the result.
@@ -145,19 +174,23 @@ class Sftp:
             reads = [
                 (path, offset)
                 for path in handles
-                for offset in range(0, sizes[path], CHUNK_SIZE)
+                # Read past the end, to notice a file that has grown since the listing.
+                for offset in range(0, sizes[path] + 1, CHUNK_SIZE)
             ]
             responses = self._request_all(
                 (sftp.CMD_READ, handles[path], sftp.int64(offset), CHUNK_SIZE)
                 for path, offset in reads
             )
-            self._request_all((sftp.CMD_CLOSE, handle) for handle in handles.values())
-        contents = dict.fromkeys(handles, b"")
+            for handle in handles.values():
+                self._close_handle(handle)
+        contents = {path: bytearray() for path in handles}
         for (path, _), (kind, message) in zip(reads, responses, strict=True):
             if kind == sftp.CMD_DATA:
                 contents[path] += message.get_string()
         return {
-            path: data for path, data in contents.items() if len(data) == sizes[path]
+            path: bytes(data)
+            for path, data in contents.items()
+            if len(data) == sizes[path]
         }
 
     def write(self, path: str, chunks: Iterable[bytes]) -> None:
@@ -205,11 +238,13 @@ class Sftp:
     def has_sha256(self, path: str, expected: str) -> bool:
         """Return whether the SHA-256 digest of ``path`` is ``expected``.
 
-        Try sha256sum on the host first. If that is not possible or does not match,
-        download the file and hash it locally.
+        For a large file, try sha256sum on the host first. If that is not possible or
+        does not match, download the file and hash it locally.
         """
         with self._translate_errors(path):
             size = self._client.stat(path).st_size
+        if size < MIN_REMOTE_HASH_SIZE and (small := self.read_many({path: size})):
+            return hashlib.sha256(small[path]).hexdigest() == expected
         with contextlib.suppress(HostError):  # the server may allow only one session
             output = self._connection.execute(
                 f"exec sha256sum < {shlex.quote(path)}",
@@ -227,9 +262,10 @@ class Sftp:
         return digest.hexdigest() == expected
 
     def rename(self, old: str, new: str) -> None:
-        """Rename ``old`` to ``new``, or raise ``HostError`` if ``new`` exists."""
+        """Durably rename ``old``, or raise ``HostError`` if ``new`` exists."""
         with self._translate_errors(new):
             self._client.rename(old, new)
+            self._sync_parent(new)
 
     def replace(self, old: str, new: str) -> None:
         """Rename ``old`` to ``new``, overwriting it.
@@ -239,6 +275,7 @@ class Sftp:
         try:
             with self._translate_errors(new):
                 self._client.posix_rename(old, new)
+                self._sync_parent(new)
         except OpsError:
             self.remove(old)
             raise
@@ -247,6 +284,22 @@ class Sftp:
         """Delete ``path`` if it exists."""
         with self._translate_errors(path), contextlib.suppress(FileNotFoundError):
             self._client.remove(path)
+
+    def remove_many(self, paths: Sequence[str]) -> dict[str, OpsError]:
+        """Delete files in one round trip, and return the errors by path."""
+        with self._translate_errors(next(iter(paths), "")):
+            responses = self._request_all((sftp.CMD_REMOVE, path) for path in paths)
+        errors = {}
+        for path, (_, status) in zip(paths, responses, strict=True):
+            try:
+                with (
+                    self._translate_errors(path),
+                    contextlib.suppress(FileNotFoundError),
+                ):
+                    self._client._convert_status(status)
+            except OpsError as error:
+                errors[path] = error
+        return errors
 
     def exists(self, path: str) -> bool:
         with self._translate_errors(path), contextlib.suppress(FileNotFoundError):
@@ -269,7 +322,26 @@ class Sftp:
         ]
         while len(responses) < len(numbers):
             self._client._read_response()
+            self._activity.record()
         return [responses[number] for number in numbers]
+
+    def _close_handle(self, handle: bytes) -> None:
+        """Close a read-only handle without waiting for the response."""
+        self._client._async_request(_Responses(), sftp.CMD_CLOSE, handle)
+
+    def _sync_parent(self, path: str) -> None:
+        """Flush the directory that contains ``path`` to disk, if the server can.
+
+        Otherwise, a power cut undoes the changes of the last few seconds. Only OpenSSH
+        is known to open a directory as a file and to sync it.
+        """
+        directory = str(PurePosixPath(path).parent)
+        request = sftp.CMD_OPEN, directory, sftp.SFTP_FLAG_READ, SFTPAttributes()
+        [(kind, opened)] = self._request_all([request])
+        if kind == sftp.CMD_HANDLE:
+            handle = opened.get_binary()
+            self._request_all([(sftp.CMD_EXTENDED, "fsync@openssh.com", handle)])
+            self._close_handle(handle)
 
     def _read(self, file: SFTPFile, start: int, end: int) -> Iterator[bytes]:
         """Yield the bytes from ``start`` to ``end``, using pipelined requests.
@@ -320,6 +392,9 @@ class Sftp:
         try:
             yield
         except OpsError:
+            raise
+        except KeyboardInterrupt:
+            self.close()  # a packet may be half read
             raise
         except TimeoutError:
             self.close()  # a late response would confuse the next request

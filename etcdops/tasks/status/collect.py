@@ -7,11 +7,10 @@ does not hide the others. The store is listed in the background at the same time
 from __future__ import annotations
 
 from collections.abc import Sequence
-from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from etcdops.config.settings import Config
 from etcdops.errors import (
@@ -37,6 +36,7 @@ from etcdops.recovery.project_dir.comparison import check_project_dir
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.store.factory import wait_for_store
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from etcdops.tasks.certificates.rotate_ca import CaRotation
 
 
-STORE_TIMEOUT = 15.0  # seconds to wait for the store after querying the hosts
+STORE_TIMEOUT = 15.0  # seconds of silence, counted once the hosts have responded
 
 
 def _parse_certificate(report: Report) -> bytes:
@@ -109,8 +109,14 @@ def collect_situation(run: Run) -> Situation:
             _mark_abandoned(views)
         deployed = [name for name, view in views.items() if not view.is_new]
         closed_ports = ports.find_closed(run, deployed)
-        error = _wait_for(listing)
-        recovery_hint, project_dir_warning = ("", None) if error else listing.result()
+        error = None
+        try:
+            recovery_hint, project_dir_warning = wait_for_store(
+                run, listing, STORE_TIMEOUT
+            )
+        except OpsError as store_error:
+            error = store_error
+            recovery_hint, project_dir_warning = "", None
         store = _store_health(repository, views, is_listed=not error)
         upkeep = UpkeepRecord.read(config)
         restored_at = datetime.now(UTC) if is_restoring else store.switched_at
@@ -143,18 +149,6 @@ def _read_store(repository: Repository) -> tuple[str, Reason | None]:
     clusters = {backup.cluster for backup in repository.listing().backups}
     recovery_hint, warning = check_project_dir(config, repository.store)
     return recovery_hint if config.cluster.name in clusters else "", warning
-
-
-def _wait_for(listing: Future[Any]) -> OpsError | None:
-    try:
-        listing.result(STORE_TIMEOUT)
-    except TimeoutError:
-        return OpsError(
-            f"no response within {STORE_TIMEOUT:.0f} s", hint="`inv snapshot.list`"
-        )
-    except OpsError as error:
-        return error
-    return None
 
 
 def _store_health(

@@ -24,7 +24,7 @@ from etcdops.recovery.store.archive.file_names import (
     hour_of,
 )
 from etcdops.recovery.store.archive.segments import MAX_SIZE
-from etcdops.recovery.store.store import Store
+from etcdops.recovery.store.store import ReadAhead, Store
 
 BUNDLE_SIZE = 16 * MIB  # a bundle is built in memory
 
@@ -45,8 +45,7 @@ def bundle_segments(store: Store, *wals: WalRange) -> None:
     for bundle, files in chain(*map(already_bundled_segments, wals)):
         with _ignore_concurrent_deletion(store, [bundle, *files]):
             _delete_copies(store, bundle, files)
-    for file in bundled:
-        store.delete(file.path)
+    store.delete(*(file.path for file in bundled))
 
 
 @contextmanager
@@ -65,20 +64,23 @@ def _delete_copies(
     store: Store, bundle: ArchiveFile, files: Sequence[ArchiveFile]
 ) -> None:
     """Delete the segments of which the bundle has an identical copy."""
-    contained = dict(segments_in(bundle, read_archive_file(store, bundle)))
-    for file in files:
-        if (
-            file.name in contained
-            and read_archive_file(store, file) == contained[file.name]
-        ):
-            store.delete(file.path)
+    reader = read_ahead(store, [bundle, *files])
+    contained = dict(segments_in(bundle, read_archive_file(reader, bundle)))
+    copies = [
+        file.path
+        for file in files
+        if file.name in contained
+        and read_archive_file(reader, file) == contained[file.name]
+    ]
+    store.delete(*copies)
 
 
 def _write_bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
     content = io.BytesIO()
+    reader = read_ahead(store, files)
     with tarfile.open(fileobj=content, mode="w") as bundle:
         for file in files:
-            segment = read_archive_file(store, file)
+            segment = read_archive_file(reader, file)
             member = tarfile.TarInfo(file.name)
             member.size = len(segment)
             bundle.addfile(member, io.BytesIO(segment))
@@ -138,10 +140,14 @@ def _split_by_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile
     yield files
 
 
-def read_archive_file(store: Store, file: ArchiveFile) -> bytes:
+def read_ahead(store: Store, files: Iterable[ArchiveFile]) -> ReadAhead:
+    return ReadAhead(store, {file.path: file.size for file in files})
+
+
+def read_archive_file(reader: ReadAhead, file: ArchiveFile) -> bytes:
     if file.size > MAX_SIZE:
         raise OpsError(f"{file.name}: is damaged: it is too large for the WAL archive")
-    return b"".join(store.read(file.path))
+    return reader.read(file.path)
 
 
 def segments_in(file: ArchiveFile, content: bytes) -> Iterator[tuple[str, bytes]]:

@@ -86,6 +86,10 @@ class ArchiveFile:
     def path(self) -> str:
         return f"{ARCHIVE_DIR}/{self.name}"
 
+    @property
+    def is_idle(self) -> bool:
+        return self.end.entry < self.first
+
     def matches(self, entries: Sequence[WalEntry]) -> bool:
         """Return whether ``entries`` match this segment's name."""
         indexes = [entry.index for entry in entries]

@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import cached_property
+from itertools import zip_longest
 from operator import attrgetter
 
 from etcdops.config.settings import Config
@@ -14,7 +16,11 @@ from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.store.age_keys import AgeKeys, NoMatchingKey
 from etcdops.recovery.store.archive import segments
-from etcdops.recovery.store.archive.bundles import read_archive_file, segments_in
+from etcdops.recovery.store.archive.bundles import (
+    read_ahead,
+    read_archive_file,
+    segments_in,
+)
 from etcdops.recovery.store.archive.file_names import (
     ARCHIVE_DIR,
     BUNDLE,
@@ -61,6 +67,10 @@ class ArchiveReader:
     witnesses: list[Witness | AuthWitness] = field(default_factory=list)
     releases: dict[int, str] = field(default_factory=dict)  # by first index
 
+    @cached_property
+    def _keys(self) -> AgeKeys:
+        return AgeKeys(self.config.backup.age, self.config.resolve)
+
     def read_times_around(self, time: datetime) -> None:
         """Read the last file that ends at or before ``time``, and the next one."""
         by_time = attrgetter("end.time")
@@ -70,45 +80,44 @@ class ArchiveReader:
             max(before, key=by_time, default=None),
             min(after, key=by_time, default=None),
         ]
-        for file in filter(None, nearest):
+        files = list(filter(None, nearest))
+        reader = read_ahead(self.store, files)
+        for file in files:
             with suppress(OpsError):  # the replay reports it if it needs this file
-                deque(self._entries_in(file), maxlen=0)
+                deque(self._entries_in(file, read_archive_file(reader, file)), maxlen=0)
 
     def entries_from(self, index: int) -> Iterator[WalEntry]:
         """Yield the entries of every file that contains ``index`` or a later entry.
 
         Entries may be repeated, and an unreadable segment leaves a gap.
         """
-        unread = deque(self.files)
+        unread = deque(_needed_from(index, self.files))
+        reader = read_ahead(self.store, unread)
         while unread:
             file = unread.popleft()
-            if file.end.entry < index:
-                continue
-            if file.end.entry < file.first:
-                # Among the empty segments of an idle period, only the last one matters.
-                if not unread or unread[0].end.entry > file.end.entry:
-                    with suppress(OpsError):
-                        deque(self._entries_in(file), maxlen=0)
-                continue
             try:
-                yield from self._entries_in(file)
+                content = read_archive_file(reader, file)
+                yield from self._entries_in(file, content, skips_idle=True)
             except OpsError as error:
+                if file.is_idle:
+                    continue
                 if file not in (files := self._relist(file.cluster_id)):
-                    unread = deque(files)  # it was bundled in the meantime
-                    index = file.first
+                    # It was bundled in the meantime.
+                    unread = deque(_needed_from(file.first, files))
+                    reader = read_ahead(self.store, unread)
                 elif isinstance(error, HostError | UsageError):
                     raise  # an unreachable store or unusable identity is not a gap
                 else:
                     self.errors.append(error)
 
-    def check(self, file: ArchiveFile, key_since: float = -1) -> None:
+    def check(self, file: ArchiveFile, content: bytes, key_since: float = -1) -> None:
         """Raise ``OpsError`` unless ``file`` has every entry that its name promises.
 
         Entries up to the index ``key_since`` may be encrypted for an earlier key.
         """
         indexes = []
         try:
-            indexes = [entry.index for entry in self._entries_in(file)]
+            indexes = [entry.index for entry in self._entries_in(file, content)]
         except NoMatchingKey as error:
             self.errors.append(error)
         only_key_errors = all(isinstance(error, NoMatchingKey) for error in self.errors)
@@ -127,12 +136,14 @@ class ArchiveReader:
             self.files = [file for file in files if file.cluster_id == id_]
         return self.files
 
-    def _entries_in(self, file: ArchiveFile) -> Iterator[WalEntry]:
-        content = read_archive_file(self.store, file)
+    def _entries_in(
+        self, file: ArchiveFile, content: bytes, *, skips_idle: bool = False
+    ) -> Iterator[WalEntry]:
         if file.kind != BUNDLE:
             yield from self._unpack(file.name, content)
             return
-        for name, stored in segments_in(file, content):
+        members = segments_in(file, content)
+        for name, stored in _without_idle(members) if skips_idle else members:
             try:
                 yield from self._unpack(name, stored)
             except UsageError:
@@ -141,8 +152,9 @@ class ArchiveReader:
                 self.errors.append(type(error)(f"{file.name}: {error}"))
 
     def _unpack(self, name: str, stored: bytes) -> list[WalEntry]:
-        keys = AgeKeys(self.config.backup.age, self.config.resolve)
-        compressed = keys.decrypt(name, stored) if name.endswith(".age") else stored
+        compressed = (
+            self._keys.decrypt(name, stored) if name.endswith(".age") else stored
+        )
         header, entries = segments.unpack(name, compressed)
         parsed = ArchiveFile.parse(name, 0)
         if not parsed or not parsed.matches(entries):
@@ -153,3 +165,33 @@ class ArchiveReader:
         if header.release:
             self.releases[parsed.end.entry + 1] = header.release
         return entries
+
+
+def _needed_from(index: int, files: Sequence[ArchiveFile]) -> Iterator[ArchiveFile]:
+    for file, following in zip_longest(files, files[1:]):
+        if file.end.entry >= index and not _is_superseded(file, following):
+            yield file
+
+
+def _without_idle(members: Iterator[tuple[str, bytes]]) -> Iterator[tuple[str, bytes]]:
+    """Omit the members of a bundle that ``_is_superseded``, to save decrypting them."""
+    idle = None  # held back until the next member is known
+    for member in members:
+        file = ArchiveFile.parse(member[0], 0)
+        if idle and not _is_superseded(idle[0], file):
+            yield idle[1]
+        idle = (file, member) if file and file.is_idle else None
+        if not idle:
+            yield member
+    if idle:
+        yield idle[1]
+
+
+def _is_superseded(file: ArchiveFile, following: ArchiveFile | None) -> bool:
+    """Return whether ``file`` is empty, and not the last of its idle period.
+
+    Each segment repeats the latest witnesses, so a replay needs only the last one.
+    """
+    return (
+        file.is_idle and following is not None and following.end.entry <= file.end.entry
+    )

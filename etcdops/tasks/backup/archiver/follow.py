@@ -16,7 +16,7 @@ from etcdops.output import MIB, format_duration, spinner
 from etcdops.recovery.project_dir.polling import Poller
 from etcdops.recovery.repository.store_health import max_archive_lag
 from etcdops.recovery.store.archive.file_names import ArchiveFile
-from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.factory import store_of
 from etcdops.recovery.store.store import DeletionRefused, Store
 from etcdops.recovery.store.workspace import delete_own_workspaces
 from etcdops.remote.runs.run import Run
@@ -66,10 +66,7 @@ def archive_once(run: Run) -> None:
     """Archive the new WAL entries once and run maintenance, on behalf of upkeep."""
     run.sync.require_recipients()
     _warn_without_age(run)
-    with (
-        open_store(run.config) as store,
-        closing(Archiver(run, store, run.ui.warn)) as archiver,
-    ):
+    with closing(Archiver(run, store_of(run), run.ui.warn)) as archiver:
         *_, newest = archiver.copy()
     run.ui.line(_describe_progress(newest))
     assert archiver.sample
@@ -127,20 +124,19 @@ class FollowLoop:
         Each call rereads credentials, keys and known hosts, as a new process would.
         """
         self._attempt_started = boot_time_seconds()
-        config = self._run.config
         with (
-            closing(self._run.fresh(config)) as run,
-            open_store(config) as store,
-            closing(self._start_or_resume_archiver(run, store)) as archiver,
+            _with_own_connections(self._run) as run,
+            closing(self._start_or_resume_archiver(run)) as archiver,
         ):
             while True:
-                if not self._sync(store):
+                if not self._sync(store_of(run)):
                     return
                 files = archiver.copy()
                 assert archiver.sample
                 self._notifications.stored(_describe_progress(files[-1]))
                 self._maintenance.start_if_due(archiver.sample, files)
-                self._poller.push()
+                with closing(self._run):
+                    self._poller.push()
                 if not self._maintenance.has_failed:  # or a backup may be missing
                     archiver.record_recovery_point(files[-1])
                 # A failure may mean that an update has moved a script.
@@ -155,14 +151,16 @@ class FollowLoop:
 
     def _sync(self, store: Store) -> bool:
         """Fetch a newer project directory; return False if config.yaml has changed."""
-        self._poller.pull(store)
+        with closing(self._run):  # syncs are rare, so do not keep their connection
+            self._poller.pull(store)
         if _current_config(self._run) != self._config:
             return False
         self._notifications.synced(self._run.sync)
         self._run.sync.require_recipients()
         return True
 
-    def _start_or_resume_archiver(self, run: Run, store: Store) -> Archiver:
+    def _start_or_resume_archiver(self, run: Run) -> Archiver:
+        store = store_of(run)
         if self._archiver:
             self._archiver.resume(run, store)
             return self._archiver
@@ -186,6 +184,12 @@ class FollowLoop:
                 return False
             if remaining <= MAX_SLEEP:
                 return True
+
+
+def _with_own_connections(run: Run) -> closing[Run]:
+    other = run.fresh(run.config)
+    other.stores = {}
+    return closing(other)
 
 
 def _current_config(run: Run) -> Config:
@@ -236,7 +240,7 @@ class MaintenanceRunner:
 
     def _maintain(self, sample: MemberSample) -> None:
         """Run maintenance on separate connections: errors close the archiver's."""
-        with closing(self.run.fresh(self.run.config)) as run:
+        with _with_own_connections(self.run) as run:
             maintain_archive(run, sample)
 
     def _handle_result(self, error: BaseException | None) -> None:

@@ -56,10 +56,8 @@ def _bundle(
         for wal in Coverage(timeline, damage).ranges
     ]
     bundle_segments(store, *wals)
-    for path in unfinished_paths(
-        store.files(ARCHIVE_DIR), sample.time - ABANDONED_AFTER
-    ):
-        store.delete(path)
+    before = sample.time - ABANDONED_AFTER
+    store.delete(*unfinished_paths(store.files(ARCHIVE_DIR), before))
 
 
 def _expire(repository: Repository) -> None:

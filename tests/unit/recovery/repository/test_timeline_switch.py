@@ -40,7 +40,7 @@ class Desk:
         self.said = []
         self.ui = SimpleNamespace(warn=self.said.append, line=self.said.append)
         self.patch = monkeypatch.setattr
-        self.patch(repository, "create_store", lambda _: self.store)
+        self.patch(repository, "store_of", lambda _: self.store)
         self.patch(timeline_switch, "query_members", lambda *_, **__: {})
 
     def now(self):

@@ -38,6 +38,14 @@ class Bucket:
         self.errors: dict[tuple[str, str], BaseException] = {}
         self.corrupts = ""
         self.etag = ""
+        self.meta = Mock()
+
+    def get_paginator(self, operation: str) -> Mock:
+        contents = [
+            {"Key": f"prod/{name}", "Size": len(data)}
+            for name, data in self.objects.items()
+        ]
+        return Mock(paginate=lambda **_: [{"Contents": contents}])
 
     def _name(self, operation: str, bucket: str, key: str) -> str:
         prefix, name = key.split("/")

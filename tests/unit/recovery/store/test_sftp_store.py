@@ -78,8 +78,13 @@ class Server:
     def replace(self, old: str, new: str) -> None:
         self.files[self._name(new, "replace")] = self.files.pop(self._name(old))
 
-    def remove(self, path: str) -> None:
-        self.files.pop(self._name(path, "remove"), None)
+    def chunks(self, path: str) -> list[bytes]:
+        return [self.files[self._name(path)]]
+
+    def remove_many(self, paths: list[str]) -> dict[str, OpsError]:
+        for path in paths:
+            self.files.pop(self._name(path, "remove"), None)
+        return {}
 
 
 @pytest.fixture
@@ -150,10 +155,11 @@ def test_interrupted_add_leaves_no_backup(store, server, source) -> None:
 
 
 def test_interrupted_add_keeps_a_backup_of_the_same_name(store, server, source) -> None:
-    server.files |= STORED
+    damaged = {BACKUP.file: DATA, BACKUP.document: b"{"}
+    server.files |= damaged
     with pytest.raises(KeyboardInterrupt):
         store.add(source, BACKUP, Mock(side_effect=KeyboardInterrupt))
-    assert server.files == STORED
+    assert server.files == damaged
 
 
 def test_failed_cleanup_does_not_hide_the_original_error(store, server, source) -> None:

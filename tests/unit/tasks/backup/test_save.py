@@ -46,7 +46,7 @@ def run(tmp_path, monkeypatch):
 def store_is_down(request, tmp_path, monkeypatch):
     store = LocalStore(tmp_path / "store")
     setattr(store, request.param, fail)
-    monkeypatch.setattr(repository, "create_store", lambda _: store)
+    monkeypatch.setattr(repository, "store_of", lambda _: store)
 
 
 def test_plain_backup_fails_and_suggests_a_file(run, store_is_down, tmp_path):

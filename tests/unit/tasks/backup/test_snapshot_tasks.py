@@ -601,14 +601,16 @@ def test_deleted_backups_are_reported_if_the_next_cannot_be_deleted(
         put(path, WHOLE)
         return manifest(WHOLE, taken=datetime.now(UTC))
 
-    def remove(store: LocalStore, old: Manifest) -> None:
-        if old == older:
-            raise OpsError("no permission", hint="look at the folder")
+    def remove_each(store: LocalStore, backups: list[Manifest]):
+        for old in backups:
+            if old == older:
+                raise OpsError("no permission", hint="look at the folder")
+            yield old
 
     run = Run(config, json=True, _fleet=Answering({}))
     oldest, older = (store(run, hours, members=at("192.0.2.1")) for hours in (50, 40))
     monkeypatch.setattr(new_backup, "snapshot_cluster", from_cluster)
-    monkeypatch.setattr(LocalStore, "remove", remove)
+    monkeypatch.setattr(LocalStore, "remove_each", remove_each)
     with pytest.raises(
         OpsError,
         match="the backup is complete, but old backups could not be deleted: no permission",

@@ -13,6 +13,7 @@ from etcdops.recovery.store.archive.bundles import (
     already_bundled_segments,
     bundle_segments,
     plan_bundles,
+    read_ahead,
     read_archive_file,
     segments_in,
 )
@@ -36,7 +37,15 @@ class Memory(dict):
         return [self[path][:3], self[path][3:]]
 
     put = dict.__setitem__
-    delete = dict.__delitem__
+    batch_size = 32
+    cache = property(lambda _: {})
+
+    def prefetch(self, files):
+        return {}
+
+    def delete(self, *paths):
+        for path in paths:
+            del self[path]
 
     def ranges(self):
         return ranges_of(parse_listing(self.files("log")), [])
@@ -113,9 +122,10 @@ def test_segments_are_grouped_by_hour_and_size(files, firsts):
 
 
 def test_a_file_that_is_too_large_is_not_read(store):
-    assert read_archive_file(store, replace(FIRST, size=MAX_SIZE)) == b"first"
+    reader = read_ahead(store, [])
+    assert read_archive_file(reader, replace(FIRST, size=MAX_SIZE)) == b"first"
     with pytest.raises(OpsError, match="is damaged: it is too large"):
-        read_archive_file(store, replace(FIRST, size=MAX_SIZE + 1))
+        read_archive_file(reader, replace(FIRST, size=MAX_SIZE + 1))
 
 
 def test_only_a_plain_tar_file_is_a_bundle(store):

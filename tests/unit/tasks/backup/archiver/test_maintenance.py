@@ -27,7 +27,8 @@ def test_partial_upload_is_deleted_after_a_day(hours: int, is_deleted: bool) -> 
     store = Mock(files={"log": {TO_20.name: 1, TO_20.name + PART: 1}}.get)
     sample = Mock(time=TO_20.end.time + timedelta(hours=hours))
     maintenance._bundle(store, Mock(followed=[]), Mock(), sample)
-    assert store.mock_calls == ([call.delete(TO_20.path + PART)] if is_deleted else [])
+    deleted = [path for each in store.delete.call_args_list for path in each.args]
+    assert deleted == ([TO_20.path + PART] if is_deleted else [])
 
 
 def test_ranges_of_all_followed_timelines_are_bundled(

@@ -44,7 +44,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
     def sleep(seconds: float) -> None:
         world.now += seconds + world.asleep
 
-    for name in ("open_store", "Archiver", "MaintenanceRunner", "StartupState", "gc"):
+    for name in ("store_of", "Archiver", "MaintenanceRunner", "StartupState", "gc"):
         monkeypatch.setattr(follow, name, getattr(world, name))
     monkeypatch.setattr(follow, "time", SimpleNamespace(sleep=sleep))
     monkeypatch.setattr(follow, "boot_time_seconds", lambda: world.now)
@@ -55,11 +55,14 @@ def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
 def test_run_and_store_are_reopened_after_each_error(
     run: Run, world: MagicMock, error
 ) -> None:
-    world.open_store.side_effect = [
-        UsageError("no credentials"),
-        MagicMock(),
-        MagicMock(),
-    ]
+    failures = [UsageError("no credentials")]
+
+    def store_of(run: Run) -> MagicMock:
+        if failures:
+            raise failures.pop()
+        return run.stores.setdefault("store", MagicMock())
+
+    world.store_of.side_effect = store_of
     archiver = world.Archiver.return_value
     archiver.copy.side_effect = [error, KeyboardInterrupt]
     follow.follow(run)
