@@ -180,8 +180,22 @@ class Executor:
         except (HostError, UsageError, DiskFull):
             raise  # a different backup would not help, as when the store is down
         except OpsError as error:
+            self._refuse_if_pruned(backup)
             damage = Damage({backup.name: str(cause(error))})
             raise PlanFailed(damage, [error]) from None
+
+    def _refuse_if_pruned(self, backup: Manifest) -> None:
+        """Raise ``Refused`` if another run has deleted ``backup`` since the listing.
+
+        That run has stored a newer backup, so an older one is no substitute.
+        """
+        is_listed = backup in self.stored.listing.backups
+        if is_listed and backup.document not in self.backups.store.files():
+            raise Refused(
+                f"another run has just deleted {backup.name} from the store",
+                hint="run the same command again",
+                kind="store-changed",
+            )
 
     def later(self, plan: Plan) -> Snapshot | None:
         """Return a snapshot taken at or after the end of the plan, if there is one."""

@@ -382,6 +382,7 @@ def with_applications(run: Run, state: Inspection) -> Inspection:
 def with_store(repository: Repository, state: Inspection) -> Inspection:
     """Add the contents and health of the backup store, or the error from reading it."""
     try:
+        repository.require_store()
         listing = repository.listing()
         return replace(
             state,

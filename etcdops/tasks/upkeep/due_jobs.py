@@ -2,7 +2,8 @@
 
 Each ``*_due`` function returns the reason why its job is due, or '' if it is not. It
 raises ``OpsError`` if the job needs the operator. Some jobs are only such checks, and
-have no action. ``JOBS`` lists all of them in the order in which they run.
+have no action. ``JOBS`` lists all of them in the order in which they run: first the
+``CLUSTER_JOBS``, which need the cluster lock, and then the ``STORE_JOBS``.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from etcdops.recovery.repository.expire import (
 )
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.listing import UnsentRecords
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.repository.scrub import scrub
 from etcdops.recovery.repository.store_health import FOLLOW_HINT, max_archive_lag
@@ -118,14 +119,14 @@ class UpkeepState(Inspection):
         return job in self.done and abs(self.now - self.done[job]) < within
 
 
-def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
-    """Inspect the cluster and the store.
+def read_state(repository: Repository, *, backups_on_hosts: bool = True) -> UpkeepState:
+    """Inspect the cluster, and add the repository's listing of the store.
 
     If ``backups_on_hosts`` is False, consider only the backups in the store.
     """
+    run = repository.run
     cluster = inspection.collect(run, SCHEDULE, WALS, RECORD, REJECTIONS)
-    with open_repository(run) as repository:
-        cluster = inspection.with_store(repository, cluster)
+    cluster = inspection.with_store(repository, cluster)
     state = UpkeepState(
         **vars(cluster),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
@@ -516,13 +517,7 @@ def _delete_old_data(run: Run, state: UpkeepState) -> None:
         set_aside.drop(replace(run, yes=True), name)
 
 
-JOBS = (
-    Job("timeline", timeline_due, _send_records),
-    Job(
-        "collect",
-        collect_due,
-        lambda run, state: collect(run, backups_to_collect(state)),
-    ),
+CLUSTER_JOBS = (
     Job("certificates", certificates_due, _renew_certificates),
     Job("by-hand", unmanaged_files_due, lambda run, state: None),
     Job("expiring", expiring_due, lambda run, state: None),
@@ -530,6 +525,19 @@ JOBS = (
     Job("prometheus", prometheus_due, lambda run, state: None),
     Job("space", space_due, lambda run, state: space(run)),
     Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
+    Job(
+        "old-data",
+        lambda state: summarize_first(expired_data_names(state)),
+        _delete_old_data,
+    ),
+)
+STORE_JOBS = (
+    Job("timeline", timeline_due, _send_records),
+    Job(
+        "collect",
+        collect_due,
+        lambda run, state: collect(run, backups_to_collect(state)),
+    ),
     Job("backup", backup_due, lambda run, state: back_up(run)),
     Job("follower", archiver_due, lambda run, state: None),
     Job("log", archiving_due, lambda run, state: archive_once(run)),
@@ -548,9 +556,5 @@ JOBS = (
         "the age secret key is not on this machine; on the machine that has it, run"
         " `inv snapshot.verify latest --drill`",
     ),
-    Job(
-        "old-data",
-        lambda state: summarize_first(expired_data_names(state)),
-        _delete_old_data,
-    ),
 )
+JOBS = (*CLUSTER_JOBS, *STORE_JOBS)

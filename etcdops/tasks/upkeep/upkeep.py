@@ -22,7 +22,7 @@ from etcdops.errors import (
     join_reasons,
 )
 from etcdops.formats.etcd.cluster_health import check_health
-from etcdops.formats.etcd.running_restore import refuse_during_restore
+from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import error_lines
 from etcdops.output.markup import plain_document
 from etcdops.recovery.lost_writes import rollback
@@ -33,7 +33,7 @@ from etcdops.recovery.plan.recovery_window import (
 )
 from etcdops.recovery.repository.freshness_metric import record_recovery_point
 from etcdops.recovery.repository.last_seen import known_loss
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.record_metrics import exporting_members, record
 from etcdops.remote.hosts import preflight
@@ -42,8 +42,10 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.status.status import backup_line
 from etcdops.tasks.upkeep.due_jobs import (
+    CLUSTER_JOBS,
     JOBS,
     ROUTINE,
+    STORE_JOBS,
     Job,
     UpkeepState,
     read_state,
@@ -76,15 +78,18 @@ def upkeep(run: Run) -> None:
 
     A failed job does not stop the others. Unless the cluster itself has a problem, the
     first job that needs attention determines the exit code.
+
+    Work on the store can take minutes, and must not delay a repair. The lock is
+    therefore released after the jobs that change the cluster.
     """
     if run.dry_run:
-        state = read_state(run)
+        state = read_state(Repository(run))
         _plan(run, state)
         state.hosts.raise_errors()
         resolve_notify_url(run.config)  # lets upkeep.schedule test the timer's access
         return
     try:
-        _wait_for_lock(run)
+        repository = _wait_for_lock(run)
     except Refused:
         raise  # another run is active; the next upkeep will catch up
     except OpsError as error:
@@ -96,15 +101,47 @@ def upkeep(run: Run) -> None:
             results.append(
                 JobResult("sync", "", "failed", stale.text, Unhealthy.exit_code)
             )
-        state = read_state(run)
+        state = read_state(repository)
+        if state.needs_timeline_choice:  # a restore may have ended since the listing
+            repository.forget_listing()
+            state = read_state(repository)
         _plan(run, state)
         # Check each job again just before running it: an earlier job may have made it
         # due, or unnecessary.
-        for job in JOBS:
+        for job in CLUSTER_JOBS:
             if result := _run_if_due(run, job, state):
                 results.append(result)
-                state = read_state(run, backups_on_hosts=False)
-        _report(run, state, results)
+                state = read_state(repository)
+        run.unlock()
+        _report(run, state, _run_store_jobs(run, state, results), results)
+
+
+def _run_store_jobs(
+    run: Run, state: UpkeepState, results: list[JobResult]
+) -> UpkeepState:
+    """Run the jobs that need no lock, add their ``results``, and return the new state.
+
+    Stop if another run starts a restore. It may need files that have expired, and the
+    jobs would report its intermediate states as faults.
+    """
+    for job in STORE_JOBS:
+        result = _run_if_due(run, job, state)
+        if not result:
+            continue
+        current = read_state(Repository(run), backups_on_hosts=False)
+        is_replaced = state.cluster_id and current.cluster_id not in (
+            "",
+            state.cluster_id,
+        )
+        if is_replaced or running_restore(current.answers):
+            run.ui.line(
+                "a restore has started; the next upkeep runs the remaining jobs"
+            )
+            break
+        state = current
+        if result.why != ROUTINE or result.exit_code:
+            results.append(result)
+    return state
 
 
 def _plan(run: Run, state: UpkeepState) -> None:
@@ -134,13 +171,21 @@ def _plan(run: Run, state: UpkeepState) -> None:
     run.record_plan(lines)
 
 
-def _wait_for_lock(run: Run) -> None:
-    """Take the cluster lock, or raise ``Locked`` after ``LOCK_TIMEOUT``."""
+def _wait_for_lock(run: Run) -> Repository:
+    """Take the cluster lock, or raise ``Locked`` after ``LOCK_TIMEOUT``.
+
+    Return the repository, which is listed just before the lock is taken.
+    """
     deadline = time.monotonic() + LOCK_TIMEOUT
     while True:
+        repository = Repository(run)
+        try:
+            repository.listing()
+        except OpsError as error:
+            repository.failure = error  # the backup job reports it
         try:
             run.connect()
-            return
+            return repository
         except Locked as error:
             if time.monotonic() > deadline:
                 raise
@@ -219,8 +264,7 @@ def _finish_record(
 def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
     """Run ``job`` if it is due, and return its result.
 
-    Return None if it is not due, or if it is a routine job that succeeded. The job's
-    output goes to stderr, because it is only progress information for upkeep.
+    The job's output goes to stderr, because it is only progress information for upkeep.
     """
     as_json = run.json
     run.json = False
@@ -232,8 +276,6 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         run.ui.step(f"{job.name}: {why}")
         with redirect_stdout(sys.stderr):
             job.do(run, state)
-        if why == ROUTINE:
-            return None
         code = Unhealthy.exit_code if job.left else 0  # triggers a notification
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:
@@ -253,11 +295,17 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         run.json = as_json
 
 
-def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
-    """Print the results, and raise an error if anything needs the operator."""
+def _report(
+    run: Run, locked: UpkeepState, state: UpkeepState, results: Sequence[JobResult]
+) -> None:
+    """Print the results, and raise an error if anything needs the operator.
+
+    The cluster is judged by the last ``locked`` state, because another run may have
+    been restarting members when the final ``state`` was read.
+    """
     views = state.answers
     # A full quota and an unreachable host both count as unhealthy.
-    health = check_health(run.config.names, views)
+    health = check_health(run.config.names, locked.answers)
     stored = [backup for backup in state.backups if backup.name in state.stored]
     back_to = None
     if store := state.store_health:
@@ -290,11 +338,9 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     run.emit(plain_document(document), show)
     if not health:
         raise Unhealthy(f"the cluster is not healthy: {health}", hint="`inv status`")
-    with open_repository(run) as repository:
-        missing = rollback.find(repository, views, stored)
-    if missing:
+    if missing := rollback.find(Repository(run), views, stored):
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
-    if risks := preflight.restart_safety.of_hosts(state.hosts):
+    if risks := preflight.restart_safety.of_hosts(locked.hosts):
         raise Unhealthy(join_reasons(risk.reason for risk in risks))
     if left := [result for result in results if result.exit_code]:
         error = OpsError(

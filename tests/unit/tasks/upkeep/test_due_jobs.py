@@ -189,13 +189,13 @@ def test_backups_from_the_same_second_are_collected_only_once(
     hosts = HostResults({"etcd01": examined(serving())})
     state = Inspection(config(), hosts, NOW)
     monkeypatch.setattr(due_jobs.inspection, "collect", lambda *_: state)
-    monkeypatch.setattr(Repository, "listing", lambda _: store)
+    monkeypatch.setattr(Repository, "_read_listing", lambda _: store)
     monkeypatch.setattr(
         due_jobs,
         "manifests_by_host",
         lambda run: {"etcd01": twins[:1], "etcd02": twins[1:]},
     )
-    seen = due_jobs.read_state(run_of(FakeFleet()))  # type: ignore[arg-type]
+    seen = due_jobs.read_state(Repository(run_of(FakeFleet())))  # type: ignore[arg-type]
     assert (len(seen.backups), due_jobs.collect_due(seen)) == (1, "")
 
 

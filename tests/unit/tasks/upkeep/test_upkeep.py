@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +18,11 @@ from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
 from tests.unit.build import config
 from tests.unit.snapshots import NOW
 from tests.unit.tasks.upkeep.quiet_cluster import look
+
+
+@pytest.fixture(autouse=True)
+def no_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upkeep, "Repository", Mock())
 
 
 class LockedRun:
