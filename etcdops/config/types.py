@@ -185,13 +185,17 @@ def certificate_name(value: str) -> str:
     return name
 
 
+class MalformedVersion(ValueError):
+    """Text that is not a full version. The message suggests a release."""
+
+
 def _version(value: object) -> object:
     number = "(?:0|[1-9][0-9]{0,4})"
     version = str(value).strip().removeprefix("v")
     match = re.fullmatch(rf"({number}\.{number})\.{number}", version)
     if match is None:
         newest = LATEST_PATCHES.get(version.removesuffix(".x"), LATEST_PATCHES["3.6"])
-        raise ValueError(f"expected a full etcd version, such as {newest}")
+        raise MalformedVersion(f"expected a full etcd version, such as {newest}")
     if match[1] not in SUPPORTED_MINORS:
         raise ValueError(f"only {', '.join(SUPPORTED_MINORS)} are supported")
     return version

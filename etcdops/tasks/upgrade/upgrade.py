@@ -11,7 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from etcdops import paths
 from etcdops.config.settings import Config
-from etcdops.config.types import Version
+from etcdops.config.types import MalformedVersion, Version
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
@@ -166,9 +166,8 @@ def _parse_target(text: str, usage_hint: str) -> str:
     try:
         version: str = TypeAdapter(Version).validate_python(text)
     except ValidationError as error:
-        reason = str(error.errors()[0]["ctx"]["error"])
-        # Omit the hint if the reason suggests a release, as for any malformed version.
-        hint = "" if "such as" in reason else usage_hint
+        reason = error.errors()[0]["ctx"]["error"]
+        hint = "" if isinstance(reason, MalformedVersion) else usage_hint
         raise UsageError(f"--to={text}: {reason}", hint=hint) from None
     return version
 
