@@ -81,7 +81,8 @@ class Installation:
         directory = self.settings.get("data-dir", "/var/lib/etcd")
         hosts.each(
             "useradd --system --user-group etcd; install -o etcd /dev/null"
-            f" /var/log/etcd.log; install -d -o etcd -m 700 /var/lib/etcd {directory}",
+            f" /var/log/etcd.log; install -d -o etcd -m 700 /var/lib/etcd"
+            f" '{directory}'",
             names,
         )
         for name in names:

@@ -172,6 +172,8 @@ def test_host_of_another_cluster_is_refused(
     )
     other.inv("deploy").ok()
     refused(new, {"other-cluster": ["etcd03"]})
+    with new.changed("cluster", data_dir="/var/lib/etcd-second", client_port=12379):
+        refused(new, {"other-cluster": ["etcd03"]})
 
 
 def test_member_with_a_different_token_is_reported(

@@ -27,7 +27,7 @@ from etcdops.formats.etcd.runtime import Runtime
 from etcdops.host_results import HostResults
 from etcdops.host_scripts import HostScript
 from etcdops.paths import STATE_DIR
-from etcdops.remote.hosts import restart_state, runtime_support
+from etcdops.remote.hosts import other_etcd, restart_state, runtime_support
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.hosts.script_report import Report, parse_conf
@@ -172,6 +172,14 @@ class HostFacts:
     next_start: RestartState
     # The previous content of hand-edited CA files that were replaced while etcd ran.
     replaced_ca_files: Mapping[str, str] = field(default_factory=dict, kw_only=True)
+    # The content of etcd.conf, the unit and our drop-in, by path, for a rollback.
+    setting_files: Mapping[str, str] = field(
+        default_factory=dict, kw_only=True, repr=False
+    )
+    # The data directories of other tools' stopped installations, and the units that run
+    # etcd. Both are empty once etcdops has configured or adopted a member here.
+    other_data: tuple[str, ...] = field(default=(), kw_only=True)
+    other_units: tuple[str, ...] = field(default=(), kw_only=True)
 
     @property
     def running_version(self) -> str:
@@ -540,6 +548,13 @@ def parse(
         view=parse_member_view(report, also),
         next_start=restart_state.parse(report),
         replaced_ca_files=report.texts("replaced"),
+        setting_files={
+            path: texts[path]
+            for path in (paths.CONF, paths.UNIT, paths.GUARD)
+            if path in texts
+        },
+        other_data=other_etcd.used_directories(report),
+        other_units=tuple(unit for (unit,) in report.of_kind("other_unit")),
         package_manager=report.get("package_manager", ""),
     )
 

@@ -60,6 +60,9 @@ def refuse_other_members(config: Config, facts: Facts) -> None:
 def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
     """Yield the refusals for a deploy: first per host, then for the whole cluster."""
     for fact in facts.values():
+        # The cluster checks refuse such a host, and any other advice would mislead.
+        if fact.other_data or host.is_in_other_cluster(config, fact):
+            continue
         yield from host.unsuitable_host(config, fact)
         yield from host.differs_from_config(config, fact)
         # Adding a member skips this check, because the others may have yet to move to
@@ -123,6 +126,9 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
         yield from host.member_mismatch(config, fact)
+        # A restore may replace a stopped installation, but not overwrite its binaries.
+        if fact.other_data:
+            yield from host.unmanaged_binaries(fact)
         if not fact.runtime.in_container:  # a container keeps its own settings
             yield from settings.cannot_listen(config, fact)
     yield from cross_host.host_conflicts(config, facts)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Iterator
 from itertools import pairwise
 
@@ -77,19 +78,21 @@ def unsuitable_host(
     yield from state_dir_is_symlink(facts)
     yield from not_enough_space(config, facts)
     yield from read_only_dirs(facts, [*_new_files(facts), *written])
-    yield from _unmanaged_binaries(facts)
+    # Another installation needs its binaries until it is adopted or moved aside.
+    if not (facts.other_data or facts.runs_foreign_etcd):
+        yield from unmanaged_binaries(facts)
     yield from _ports_taken(member, facts)
     if facts.runs_foreign_etcd:
         yield facts.refused(
             f"runs an etcd that etcdops did not set up ({facts.executable},"
             f" {facts.unit.fragment})",
-            "if it belongs to this cluster, run `inv adopt`; otherwise stop it and"
-            " move its unit file and data directory out of the way",
+            "if it belongs to this cluster, run `inv adopt`; otherwise, on that"
+            " host: `systemctl disable --now etcd`",
             kind="foreign-etcd",
         )
 
 
-def _unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
+def unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
     for program in paths.BINARIES:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
@@ -177,6 +180,14 @@ def differs_from_config(config: Config, facts: HostFacts) -> Iterator[Refused]:
     yield from needs_new_wal(config.cluster.version, facts)
 
 
+def is_in_other_cluster(config: Config, facts: HostFacts) -> bool:
+    """Return whether the host's identity names a different cluster.
+
+    It is then pointless to compare the host with config.yaml.
+    """
+    return facts.identity.get("cluster") not in (None, config.cluster.name)
+
+
 def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """Refuse if the host's identity names a different cluster or member."""
     if not facts.identity:
@@ -184,7 +195,9 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     cluster = facts.identity.get("cluster")
     name = facts.identity.get("name")
     if cluster != config.cluster.name:
-        hint = "use another host, or correct cluster.name"
+        hint = (
+            "a host can run only one member: use another host, or correct cluster.name"
+        )
         if not facts.is_running:
             hint += f"; to abandon that member: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
         yield facts.refused(
@@ -199,8 +212,10 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 
 def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
-    """Refuse if the data directory holds unidentified files that may be needed."""
-    if facts.data == "files":
+    """Refuse if the host holds unidentified data or files that may be needed."""
+    if facts.other_data:
+        yield _stopped_installation(facts)
+    elif facts.data == "files":
         yield facts.refused(
             f"{paths.DATA_DIR} contains files that do not belong to etcd",
             MOVE_DATA_HINT,
@@ -213,6 +228,23 @@ def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
             MOVE_DATA_HINT,
             kind="unknown-data",
         )
+
+
+def _stopped_installation(facts: HostFacts) -> Refused:
+    """Refuse to replace another tool's etcd, whose clients would find no keys.
+
+    Its unit must be disabled too, or it would start an empty member at the next boot.
+    """
+    commands = [["systemctl", "disable", "--now", unit] for unit in facts.other_units]
+    commands += [["mv", path, f"{path}.old"] for path in facts.other_data]
+    return facts.refused(
+        "has the data of a stopped etcd that etcdops did not set up"
+        f" ({', '.join(facts.other_data)})",
+        "to keep using it, start it, then run `inv adopt`; otherwise make sure that"
+        " nothing starts it again, and move it aside on that host:"
+        f" `{' && '.join(map(shlex.join, commands))}`",
+        kind="foreign-etcd",
+    )
 
 
 def cannot_join(
@@ -228,12 +260,9 @@ def cannot_join(
     """
     yield from unsuitable_host(config, facts)
     is_current_member = int(str(facts.identity.get("member_id") or "0"), 16) in ids
-    is_same_cluster = (
-        facts.identity.get("cluster", config.cluster.name) == config.cluster.name
-    )
     if facts.view.restore.unfinished:
         yield from interrupted_restore(facts)
-    elif not is_same_cluster or (
+    elif is_in_other_cluster(config, facts) or (
         is_current_member and facts.identity.get("name") != facts.name
     ):
         yield from member_mismatch(config, facts)

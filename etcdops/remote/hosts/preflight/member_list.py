@@ -53,13 +53,13 @@ def token_time(token: str) -> str:
 def hosts_in_cluster(config: Config, facts: Facts) -> list[HostFacts]:
     """Return the hosts that belong to this cluster.
 
-    Other checks report hosts that belong to a different cluster or run a foreign etcd.
+    Other checks report hosts that belong to a different cluster or have a foreign etcd.
     """
     return [
         fact
         for fact in facts.values()
         if fact.identity.get("cluster", config.cluster.name) == config.cluster.name
-        and not fact.runs_foreign_etcd
+        and not (fact.runs_foreign_etcd or fact.other_data)
     ]
 
 

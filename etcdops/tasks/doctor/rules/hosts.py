@@ -131,8 +131,9 @@ def data(cluster: Inspection) -> FindingsAndSummary:
                 name,
                 SAFE_RESET_HINT,
             )
-        yield from findings(preflight.host.differs_from_config(config, fact))
-        yield from findings(preflight.host.data_dir_mismatch(config, fact))
+        if not (fact.other_data or preflight.host.is_in_other_cluster(config, fact)):
+            yield from findings(preflight.host.differs_from_config(config, fact))
+            yield from findings(preflight.host.data_dir_mismatch(config, fact))
     yield from findings(preflight.data.data_of_other_cluster(config, facts))
     yield from findings(preflight.data.member_lost_its_data(config, facts))
     if with_data := sum(fact.has_data for fact in facts.values()):

@@ -527,8 +527,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "etcd02: runs an etcd that etcdops did not set up (/usr/bin/etcd,"
             " /etc/systemd/system/etcd.service); if it belongs to this cluster, run inv"
-            " adopt; otherwise stop it and move its unit file and data directory out of"
-            " the way"
+            " adopt; otherwise, on that host: systemctl disable --now etcd"
         ],
     ),
     "TLS wanted, plain http runs": (
@@ -561,8 +560,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd01: is a member of another cluster, other; use another host, or"
-            " correct cluster.name"
+            "etcd01: is a member of another cluster, other; a host can run only one"
+            " member: use another host, or correct cluster.name"
         ],
     ),
     "a release that may read the log of 3.4 amiss": (
@@ -771,8 +770,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             cut_short("etcd02", identity=identity("etcd02") | {"cluster": "other"}),
         ),
         [
-            "etcd02: is a member of another cluster, other; use another host, or"
-            " correct cluster.name; to abandon that member: rm"
+            "etcd02: is a member of another cluster, other; a host can run only one"
+            " member: use another host, or correct cluster.name; to abandon that"
+            " member: rm"
             f" /etc/etcd/identity.json; {ASIDE}"
         ],
     ),

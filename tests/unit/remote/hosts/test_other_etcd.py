@@ -1,0 +1,95 @@
+"""Stopped installations by other tools: which held data, and how they are refused."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from etcdops import paths
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.crc32c import crc32c
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.other_etcd import is_unused
+from tests.unit.build import config, fresh, identity, path, serving, three
+from tests.unit.wal_files import ZEROS, log
+
+REGISTER = message((2, b"PUT"), (3, b"/0/members/a/attributes"))
+
+
+def history(*requests: bytes) -> bytes:
+    """Return the WAL of a new member that has received these requests."""
+    entries = [message((1, 1), (2, 1), (3, 1), (4, b"member"))]
+    entries += [
+        message((2, 2), (3, index), (4, request))
+        for index, request in enumerate(requests, 2)
+    ]
+    data, crc = b"", 0
+    for entry in entries:
+        crc = crc32c(crc, entry)
+        data += wal.encode_record(wal.ENTRY, entry, crc)
+    assert wal.read(io.BytesIO(data)).end == len(data)
+    return data
+
+
+def test_member_that_only_registered_itself_is_unused() -> None:
+    assert is_unused(history(REGISTER) + ZEROS)
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        history(REGISTER, message((4, message((1, b"key"))))) + ZEROS,
+        history(REGISTER, message((2, b"PUT"), (3, b"/1/service"))) + ZEROS,
+        history(REGISTER, message((2, b"PUT"), (3, b"/2/users/root"))) + ZEROS,
+        history(REGISTER, b"\xff\xff") + ZEROS,
+        history(REGISTER, REGISTER)[:-8],
+        log("3.6.16") + ZEROS,
+        ZEROS,
+        b"",
+    ],
+    ids=["key", "v2 key", "v2 user", "garbage", "longer", "real", "zeros", "missing"],
+)
+def test_member_counts_as_used_unless_its_whole_history_shows_otherwise(
+    start: bytes,
+) -> None:
+    assert not is_unused(start)
+
+
+STOPPED = fresh(
+    "etcd02",
+    other_data=("/srv/kv store/member",),
+    other_units=("kv.service",),
+    paths={f"{paths.BIN_DIR}/etcd": path()},
+)
+
+
+def test_deploy_explains_how_to_adopt_it_or_move_it_aside() -> None:
+    (refusal,) = preflight.for_deploy(config(), three(fresh, STOPPED))
+    assert (refusal.kind, refusal.host) == ("foreign-etcd", "etcd02")
+    assert refusal.hint == (
+        "to keep using it, start it, then run `inv adopt`; otherwise make sure that"
+        " nothing starts it again, and move it aside on that host: `systemctl disable"
+        " --now kv.service && mv '/srv/kv store/member' '/srv/kv store/member.old'`"
+    )
+
+
+def test_new_member_does_not_replace_it() -> None:
+    (refusal,) = preflight.host.cannot_join(config(), STOPPED, (), ())
+    assert refusal.kind == "foreign-etcd"
+
+
+def test_restore_refuses_only_to_overwrite_its_binaries() -> None:
+    (refusal,) = preflight.for_restore(config(), three(fresh, STOPPED))
+    assert refusal.kind == "foreign-program"
+
+
+def test_member_of_another_cluster_is_not_compared_with_the_configuration() -> None:
+    other = serving(
+        "etcd02",
+        identity=identity("etcd02") | {"cluster": "other"},
+        misplaced_data="/var/lib/etcd",
+    )
+    (refusal,) = preflight.for_deploy(config(), three(fresh, other))
+    assert refusal.kind == "other-cluster"
