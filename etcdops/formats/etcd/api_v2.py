@@ -7,6 +7,11 @@ from collections.abc import Mapping
 from etcdops.errors import Reason
 from etcdops.formats.etcd.flags import FlagValue, is_true
 
+MOVE_CLIENTS_HINT = (
+    "first move the v2 clients to v3 (Patroni: the etcd3 section), then delete the"
+    " v2 keys, users and roles: docs/upgrade.md#remove-v2-keys-before-upgrading-to-36"
+)
+
 
 def v2_backup_warning(settings: Mapping[str, FlagValue]) -> Reason | None:
     """Return a warning if clients can write v2 keys, which backups do not include."""

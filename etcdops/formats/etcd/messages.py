@@ -7,6 +7,8 @@ messages from real releases, and `./inv dev.releases` searches new releases for 
 import json
 import re
 
+from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
+
 # Responses to requests
 TIMED_OUT = "context deadline exceeded"
 # The request was sent but its outcome is unknown, so the change may or may not have
@@ -79,10 +81,6 @@ IN_SCRIPTS = {
 }
 
 START = "`inv start`"
-DELETE_V2_KEYS = (
-    "copy and delete them under etcd 3.5:"
-    " docs/upgrade.md#remove-v2-keys-before-upgrading-to-36"
-)
 REPLACE_HOST_HINT = "use another host: `inv replace-member {name} ADDRESS`"
 REPAIR_DISK_HINT = (
     "on the host, check the disk's errors: `journalctl -k`; repair or replace the"
@@ -115,7 +113,7 @@ HINTS = {
         " enable-v2 was set; to return to 3.5, write a Raft snapshot and retry:"
         " `inv upgrade VERSION`"
     ),
-    V2_KEYS: f"it has v2 API keys; {DELETE_V2_KEYS}",
+    V2_KEYS: f"it has v2 API keys, users or roles; under etcd 3.5, {MOVE_CLIENTS_HINT}",
     DISK_IS_FULL: (
         "free up space or inodes (df -i) for /var/lib/etcd on that host, then {start}"
     ),

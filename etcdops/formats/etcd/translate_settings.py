@@ -50,13 +50,13 @@ class Translation:
         settings: The settings for the new release.
         replaced: The replacements for each changed setting; empty if the setting is
             simply removed.
-        reasons: One line for each setting that has no equivalent in the new release.
-            The user must decide what to do about these.
+        reasons: By name, one line for each setting that has no equivalent in the new
+            release. The user must decide what to do about these.
     """
 
     settings: dict[str, FlagValue]
     replaced: dict[str, Pairs] = field(default_factory=dict)
-    reasons: tuple[str, ...] = ()
+    reasons: dict[str, str] = field(default_factory=dict)
 
     @property
     def lines(self) -> list[str]:
@@ -79,12 +79,12 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
     names = flags_of_minor(minor(version))
     switches = [name for name in settings if name in GATES and "feature-gates" in names]
     replaced: dict[str, Pairs] = {}
-    reasons = []
+    reasons = {}
     for name, value in settings.items():
         new = () if name in switches else _successors(name, value, names)
         # A patch release that is newer than our list may have added the flag.
         if new is None and (known(version) or was_removed(name, version)):
-            reasons.append(
+            reasons[name] = (
                 f"etcd {version} has no setting that replaces cluster.settings.{name}:"
                 f" {format_flag_value(value)}"
             )
@@ -106,7 +106,7 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
         for name, value in settings.items()
         for pair in replaced.get(name, ((name, value),))
     )
-    return Translation(translated, replaced, tuple(reasons))
+    return Translation(translated, replaced, reasons)
 
 
 def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | None:

@@ -15,7 +15,7 @@ from enum import Enum, auto
 
 from etcdops import host_scripts
 from etcdops.errors import Reason, Refused
-from etcdops.formats.etcd.messages import DELETE_V2_KEYS
+from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.releases import minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
@@ -193,9 +193,9 @@ def members_with_v2_keys(run: Run, *also_refused: V2Content) -> list[Refused]:
     """Return a refusal for each member that has v2 keys or ``also_refused`` content."""
     return [
         Refused(
-            "it has v2 API keys, which prevent etcd 3.6 from starting",
+            "it has v2 API keys, users or roles, which prevent etcd 3.6 from starting",
             host=name,
-            hint=DELETE_V2_KEYS,
+            hint=MOVE_CLIENTS_HINT,
             kind="v2-data",
         )
         for name, content in run.fleet.all(_v2_content).items()

@@ -9,6 +9,7 @@ from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
+from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.translate_settings import Translation, translate_flags
 from etcdops.remote.cluster import host_changes
@@ -31,10 +32,12 @@ def translate_settings(config: Config, version: str) -> Translation:
     preflight.refuse(
         Refused(
             reason,
-            hint="remove it from config.yaml, if you do not need it",
+            hint=MOVE_CLIENTS_HINT
+            if "enable-v2" in name
+            else "remove it from config.yaml, if you do not need it",
             kind="setting-not-in-release",
         )
-        for reason in translated.reasons
+        for name, reason in translated.reasons.items()
     )
     return translated
 

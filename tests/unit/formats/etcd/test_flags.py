@@ -343,7 +343,7 @@ def test_settings_are_translated_for_the_target_release(
     settings: dict[str, Any], version: str, wanted: dict[str, Any], reasons: list[str]
 ) -> None:
     translated = translate_flags(settings, version)
-    assert list(translated.reasons) == reasons
+    assert list(translated.reasons.values()) == reasons
     assert translated.settings == wanted
     replaced = dict(
         pair
