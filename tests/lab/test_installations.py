@@ -8,12 +8,14 @@ from dataclasses import replace
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
+from etcdops import paths
+from tests.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.lab import guide, installations
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.conftest import NewProject
 from tests.lab.findings import findings
 from tests.lab.installations import (
+    CLUSTER,
     DEBIAN,
     HARD_WAY,
     INSTALLATIONS,
@@ -29,6 +31,7 @@ FIRST = NAMES[0]
 DATABASES = "find /var/lib/etcd /data -path '*/member/snap/db' 2>/dev/null; true"
 OUR_DATABASE = "/var/lib/etcd/default.etcd/member/snap/db"
 PID = "systemctl show -P MainPID etcd"
+STOPPED_ETCD = phrase("has the data of a stopped etcd")
 V2_WARNING = phrase("keys of the v2 API")
 
 
@@ -134,6 +137,7 @@ def test_tasks_warn_when_v2_keys_could_be_lost(
     doctor = ours.inv("doctor", "--json").failed(5)
     assert any(V2_WARNING in text for _, text in findings(doctor, "backup", "warning"))
     ours.inv("config", "cluster.settings.enable-v2", "false").ok()
+    ours.refuses(3, phrase("v2 keys "), kind="no-terminal")
     assert V2_WARNING not in ours.inv("backup").ok().stderr
 
 
@@ -158,3 +162,71 @@ def test_advice_makes_a_default_single_member_adoptable(
     assert opens_port == (kind is HARD_WAY)
     ours.inv("deploy").ok()
     assert old_client_reads(bare, kind)
+
+
+STOPPED = {
+    "by hand": replace(HARD_WAY, version="3.5.30"),
+    "debian": replace(DEBIAN, version="3.5.30"),
+    "rpm": replace(RPM, settings={**CLUSTER, "data-dir": paths.DATA_DIR}),
+    "other unit": replace(
+        HARD_WAY,
+        version="3.5.30",
+        settings={**HARD_WAY.settings, "data-dir": "/data/kv store"},
+        unit="/etc/systemd/system/member.service",
+        yaml="/etc/etcd.yaml",
+        programs="/opt/kube/bin",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", STOPPED)
+def test_stopped_installation_is_refused_until_it_is_moved_aside(
+    project: NewProject, bare: Hosts, name: str
+) -> None:
+    kind = STOPPED[name]
+    ours = project(members=members(FIRST))
+    kind.build(bare, [FIRST])
+    bare.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
+    bare.sh(FIRST, f"systemctl stop {kind.unit_name}")
+
+    checked = ours.inv("check", "--json")
+    assert any(STOPPED_ETCD in text for _, text in findings(checked, "data"))
+    said = ours.refuses(3, "inv adopt").stderr
+    assert ours.refusal_kinds() == {"foreign-etcd": [FIRST]}
+    bare.sh(FIRST, f"systemctl start {kind.unit_name}")
+    assert old_client_reads(bare, kind)
+
+    (move_aside,) = re.findall(r"systemctl disable .*", said)
+    bare.sh(FIRST, move_aside)
+    assert bare.sh(FIRST, f"systemctl is-enabled {kind.unit_name}; true") == "disabled"
+    bare.sh(FIRST, "rm -f /usr/local/bin/etcd*")
+    assert "enable-tls" not in ours.inv("deploy").ok().stderr
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.30", VERSION])
+def test_package_blocks_a_deploy_only_once_it_has_held_data(
+    project: NewProject, bare: Hosts, version: str
+) -> None:
+    """Debian starts etcd when its package is installed."""
+    ours = project(members=members(FIRST))
+    kind = replace(DEBIAN, version=version)
+    kind.build(bare, [FIRST])
+    bare.sh(FIRST, "systemctl restart etcd")
+    (stop,) = re.findall("systemctl disable .*", ours.refuses(3).stderr)
+    bare.sh(FIRST, stop)
+    ours.inv("deploy", "--dry-run").ok()
+
+    write = f"{kind.etcdctl(FIRST)} put /a 1"
+    if version != VERSION:
+        write = "ETCDCTL_API=2 etcdctl set /a 1"
+    bare.sh(FIRST, "cp -a /var/lib/etcd /var/lib/etcd.old")
+    bare.sh(FIRST, f"systemctl start etcd && {write} && systemctl stop etcd")
+    ours.refuses(3, kind="foreign-etcd")
+
+    # Without a unit, this resembles the volume of a stopped container.
+    volume = "/data/containers/storage/volumes/kv/_data"
+    bare.sh(FIRST, f"mkdir -p {volume}; mv /var/lib/etcd/default/member {volume}")
+    ours.refuses(3, volume, kind="foreign-etcd")
+
+    bare.sh(FIRST, "rm -r /data /var/lib/etcd; mv /var/lib/etcd.old /var/lib/etcd")
+    ours.inv("deploy").ok()

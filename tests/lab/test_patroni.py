@@ -174,6 +174,40 @@ def test_primary_survives_adoption_and_tls_changes(by_hand: Project) -> None:
     has_run(by_hand, under_patroni.TAKEOVER)
 
 
+@pytest.mark.third_party
+@pytest.mark.timeout(1800)
+def test_primary_survives_the_advice_for_leaving_the_v2_api(
+    project: NewProject, hosts: Hosts
+) -> None:
+    release = archives(hosts, "3.5.30", VERSION)
+    with hosts.more(5):
+        hosts.each(BARE, ["etcd04", "etcd05"])
+        new = project(version="3.5.30", tls=False, release=release)
+        new.inv("config", "cluster.settings.enable-v2", "true").ok()
+        new.inv("deploy").ok()
+        section = f": {{hosts: '{','.join(f'{at}:2379' for at in guide.ALL)}'}}"
+        postgres = Postgres(new, "etcd04", "etcd05")
+        postgres.install()
+        postgres.start(f"etcd{section}")
+        since = time.time_ns()
+        new.inv("upgrade", VERSION).failed(3, phrase("first move the v2 clients"))
+        new.inv("config", "--unset", "cluster.settings.enable-v2").ok()
+        new.refuses(3, phrase("first move the v2 clients"), kind="no-terminal")
+
+        postgres.patronictl("pause")
+        postgres.configure(f"etcd3{section}")
+        for name in postgres.names:  # the primary first, so that it takes the lock
+            hosts.sh(name, "systemctl restart test-patroni")
+            hosts.eventually(postgres.leads)
+        print(hosts.sh("etcd04", f"{PATRONICTL} list; {PATRONICTL} show-config"))
+        if postgres.is_paused:
+            postgres.patronictl("resume")
+        hosts.sh("etcd01", "ETCDCTL_API=2 /usr/local/bin/etcdctl rm -r /service")
+        new.start("deploy").end(LONG).ok()
+        new.start("upgrade", VERSION).end(2 * LONG).ok()
+        postgres.has_lost_nothing(since)
+
+
 def printed(done: Done, task: str) -> str:
     """Return the last ``task`` command that the run suggested, with its flags."""
     return str(re.findall(rf"inv ({task}(?: --[\w-]+)*)", done.stdout)[-1])

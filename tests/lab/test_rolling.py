@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.hosts import NAMES, PATCH, VERSION, Hosts, Project
+from tests.hosts import NAMES, PATCH, VERSION, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.restarts import PROCESS, THIEF, leader, one_at_a_time
@@ -66,7 +66,7 @@ def test_invalid_setting_is_refused_before_any_member_stops(
 
 
 @pytest.mark.slow
-def test_broken_unit_stops_at_the_first_member_and_deploy_repairs_it(
+def test_broken_unit_is_rolled_back_on_the_first_member(
     cluster: Project, hosts: Hosts
 ) -> None:
     led = leader(cluster)
@@ -80,7 +80,7 @@ def test_broken_unit_stops_at_the_first_member_and_deploy_repairs_it(
             line for line in failed.stderr.splitlines() if line.startswith("error: ")
         ]
         assert len(errors) == 1, failed
-        assert phrase("etcd did not ") + phrase("come back") in errors[0], failed
+        assert "cluster.unit.Service.ExecStartPre" in errors[0], failed
         untouched = [
             name
             for name, process in hosts.each(PROCESS).items()
@@ -88,14 +88,37 @@ def test_broken_unit_stops_at_the_first_member_and_deploy_repairs_it(
         ]
         assert len(untouched) == 2
         assert led in untouched
-        assert (
-            sum(row["healthy"] for row in cluster.inv("health", "--json").json()) == 2
-        )
-        written = len(writer.acknowledged)
-        hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
-        cluster.inv("deploy").ok()
+        cluster.inv("health").ok()
+        writer.goes_on()
     assert writer.lost() == {}
     settled(cluster)
+
+
+# These pass etcd's validation. With the first, it starts but rejects every client.
+LATE_FAILURES = {
+    "client-crl-file": "/etc/passwd",
+    "auth-token": "jwt,priv-key=/etc/passwd,sign-method=RS256",
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("size", "before"),
+    [(1, ""), (1, "configure"), (1, "stop"), (2, "stop")],
+)
+def test_small_cluster_returns_to_its_previous_settings(
+    project: NewProject, size: int, before: str
+) -> None:
+    new = project(members=members(*NAMES[:size]), cluster={"start_timeout": 20})
+    new.inv("deploy").ok()
+    new.inv("put", "/a", "kept").ok()
+    for flag, value in LATE_FAILURES.items():
+        with new.changed("cluster", settings={flag: value}):
+            if before:
+                new.inv(before, "--yes").ok()
+            new.inv("deploy", "--yes").failed(4, flag, phrase("rolled back to"))
+            assert "kept" in new.inv("get", "/a").ok().stdout
+        assert new.inv("deploy", "--json").ok().json()["restarted"] == []
 
 
 @pytest.mark.slow

@@ -22,7 +22,18 @@ WOULD_NOT_WORK = [
     ({"quota-backend-bytes": "2MiB"}, "exceeds-quota"),
     ({"log-outputs": "/var/log/etcd.log"}, "outside-of-sandbox"),
     ({"client-crl-file": "/etc/shadow"}, "config-rejected"),
+    ({"cipher-suites": "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"}, "config-rejected"),
+    ({"cipher-suites": "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"}, "config-rejected"),
+    ({"peer-cert-allowed-cn": "{name}"}, "config-rejected"),
+    ({"peer-cert-allowed-hostname": "etcd01"}, "config-rejected"),
+    ({"client-cert-allowed-hostname": "localhost"}, "config-rejected"),
 ]
+RESTRICTED = {
+    "cipher-suites": "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "tls-max-version": "TLS1.2",
+    "peer-cert-allowed-cn": ",".join(NAMES),
+    "enable-grpc-gateway": False,
+}
 
 
 def test_unworkable_settings_are_refused_and_drift_is_reported(
@@ -38,7 +49,7 @@ def test_unworkable_settings_are_refused_and_drift_is_reported(
         with ours.changed("cluster", settings=settings):
             dry = ours.refuses(3, task=("deploy", "--dry-run"), kind=kind)
             print(dry.stderr)
-            ours.refuses(3, kind=kind)
+            ours.refuses(3, task=("deploy", "--yes"), kind=kind)
 
     hosts.each(
         "echo ETCD_MAX_TXN_OPS=1024 >>/etc/etcd/etcd.conf; sed -i '/^Type=/a"
@@ -56,6 +67,39 @@ def test_unworkable_settings_are_refused_and_drift_is_reported(
     running = "tr '\\0' '\\n' </proc/$(systemctl show -P MainPID etcd)/environ"
     kept = hosts.each(f"{running} | grep TXN")
     assert kept == dict.fromkeys(NAMES, "ETCD_MAX_TXN_OPS=1024")
+
+
+def test_restrictions_need_confirmation_and_bind_later_certificates(
+    project: NewProject,
+) -> None:
+    ours = project()
+    ours.inv("deploy").ok()
+    with ours.changed("cluster", settings=RESTRICTED):
+        for task in ("deploy", "configure"):
+            ours.refuses(3, "cipher-suites", task=[task], kind="no-terminal")
+        ours.inv("deploy", "--yes").ok()
+        ours.inv("deploy").ok()
+        ours.config["pki"] = {"key": "rsa-2048"}
+        ours.write()
+        ours.refuses(3, task=["rotate-certs"], kind="config-rejected")
+    ours.inv("deploy").ok()  # lifting the restrictions locks nobody out
+
+
+def test_v2_is_turned_off_without_a_question_only_if_it_has_no_keys(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project(version="3.5.30", members=members("etcd01"))
+    v2 = (
+        "cd /etc/etcd/ssl; ETCDCTL_API=2 /usr/local/bin/etcdctl --ca-file=ca.pem"
+        " --endpoints=https://127.0.0.1:2379 --cert-file=client.pem"
+        " --key-file=client-key.pem"
+    )
+    with ours.changed("cluster", settings={"enable-v2": True}):
+        ours.inv("deploy").ok()
+    hosts.sh("etcd01", f"{v2} set /service/leader a")
+    ours.refuses(3, phrase("v2 keys ") + "exist", kind="no-terminal")
+    hosts.sh("etcd01", f"{v2} rm --recursive /service")
+    ours.inv("deploy").ok()
 
 
 def test_reboot_markers_of_rhel_and_suse_are_detected(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import subprocess
 import urllib.request
@@ -299,19 +300,22 @@ def test_members_recorded_as_removed_block_the_upgrade_to_3_6(
     goes(new, hosts, "upgrade", VERSION)
 
 
-def call_v2(project: Project, method: str, path: str) -> None:
+def call_v2(project: Project, method: str, path: str, **body: str) -> None:
     address = project.config["members"][0]["address"]
     request = urllib.request.Request(f"http://{address}:2379{path}", method=method)
+    if body:
+        request.data = json.dumps(body).encode()
+    request.add_header("Authorization", "Basic cm9vdDpzZWNyZXQ=")  # root:secret
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     direct.open(request, timeout=10).close()
 
 
 @contextmanager
-def v2_enabled(project: Project) -> Iterator[None]:
+def v2_enabled(project: Project, *flags: str) -> Iterator[None]:
     with project.changed("cluster", settings={"enable-v2": True}):
         project.inv("deploy").ok()
         yield
-    project.inv("deploy").ok()
+    project.inv("deploy", *flags).ok()
 
 
 def upgrade_keeps_writes(project: Project, hosts: Hosts) -> None:
@@ -357,13 +361,28 @@ def test_v2_keys_block_the_upgrade_until_they_are_deleted(
     project: NewProject, hosts: Hosts, old: str
 ) -> None:
     new = single_member(project, hosts, old)
-    with v2_enabled(new):
+
+    def is_blocked() -> None:
+        done = new.inv("upgrade", VERSION)
+        assert "v2-data" in new.refusal_kinds()
+        # An older etcdutl finds the keys only after a restart.
+        has_restarted = phrase("to start a new WAL") in done.stderr
+        assert done.code == (1 if has_restarted else 3)
+        assert (phrase("nothing was changed") in done.stderr) != has_restarted
+        assert old in hosts.sh(ONLY, RUNS)
+
+    with v2_enabled(new, "--yes"):
         call_v2(new, "PUT", "/v2/keys/app/a?value=1")
-    new.inv("upgrade", VERSION).failed(3)
-    assert "v2-data" in new.refusal_kinds()
-    assert old in hosts.sh(ONLY, RUNS)
+        call_v2(new, "PUT", "/v2/auth/users/root", user="root", password="secret")
+        call_v2(new, "PUT", "/v2/auth/enable")
+        new.inv("upgrade", VERSION).failed(3, phrase("first move the v2 clients"))
+    is_blocked()
     with v2_enabled(new):
         call_v2(new, "DELETE", "/v2/keys/app?recursive=true")
+    is_blocked()
+    with v2_enabled(new):
+        for path in ("enable", "users/root", "roles/guest"):
+            call_v2(new, "DELETE", f"/v2/auth/{path}")
     upgrade_keeps_writes(new, hosts)
 
 

@@ -35,6 +35,8 @@ class Rollback:
         undo: Restores the previous state.
         verify: Raises if the member has restarted but is not in the expected state.
         rollback_blocker: Returns why the member must not be rolled back, or ''.
+        hint: What to correct if the member starts again after the rollback. By default,
+            the hint comes from the member's error.
         cancel_hint: How to cancel the entire change.
     """
 
@@ -44,6 +46,7 @@ class Rollback:
     undo: Callable[[], None]
     verify: Callable[[], None] = lambda: None
     rollback_blocker: Callable[[], str] = lambda: ""
+    hint: str = ""
     cancel_hint: str = ""
 
 
@@ -89,7 +92,7 @@ def restart_all(
     run: Run,
     reasons: Mapping[str, str],
     changes: Changes,
-    rollbacks: Mapping[str, Rollback] = {},
+    rollbacks: Mapping[str, Rollback | None] = {},
 ) -> None:
     """Restart the members in ``reasons`` one at a time.
 
@@ -119,9 +122,11 @@ def restart_member(
     """
     wait_until_safe(run, name)
     failure_phrase = "could not be prepared for"
+    hint = ""
     try:
         prepare()
         failure_phrase = "did not come back with"
+        hint = rollback.hint if rollback else ""
         restart_and_wait(run, name)
         if rollback:
             rollback.verify()
@@ -137,7 +142,7 @@ def restart_member(
             failed = restart_error(run, name, error)
         else:
             message = f"{failure_phrase} {rollback.new}: {cause(error).message}"
-            failed = roll_back(run, name, message, _hint(error), rollback)
+            failed = roll_back(run, name, message, hint or _hint(error), rollback)
         if remaining:
             failed.message += f"; {', '.join(remaining)} not changed"
         raise failed from None

@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from etcdops import paths
 from etcdops.config.notify_url import why_unreadable
@@ -51,7 +51,12 @@ from etcdops.remote.hosts.unmanaged_files import UnmanagedFile
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines, plan_lines, run_steps
-from etcdops.tasks.deploy import trust_changes, unused_settings
+from etcdops.tasks.deploy import (
+    client_access,
+    settings_rollback,
+    trust_changes,
+    unused_settings,
+)
 
 # Returns the step that updates a systemd timer on these hosts to match config.yaml.
 TimerUpdate = Callable[[Run, Sequence[str]], Step]
@@ -68,7 +73,8 @@ def deploy(
     Return whether this created a new, empty cluster.
 
     Args:
-        rollbacks: By member name, how to roll back if the member fails to restart.
+        rollbacks: By member name, how to roll back if the member fails to restart. By
+            default, only a change of settings is rolled back.
         before_first: Called before any change if no host has data yet.
         timers: The update function for each timer, by the path of its unit file.
     """
@@ -90,15 +96,17 @@ def deploy(
         warn_of_config(run, facts)
         return False
     change_hosts(run, plan)
-    start_stopped_members(run, plan)
-    # Hosts without data were skipped. Now that the other members are serving, the
-    # health check can report what those hosts need.
-    if len(facts) < len(run.names):
-        views = query_members(run)
-        raise Unhealthy(str(check_health(run.config.names, views)))
-    restart_members(run, plan, rollbacks)
-    plan.firewall.remove.do()
-    check_cluster(run, plan)
+    stopped = {name: facts[name] for name in plan.start}
+    with settings_rollback.for_stopped(run, stopped, plan.changes):
+        start_stopped_members(run, plan)
+        # Hosts without data were skipped. Now that the other members are serving, the
+        # health check can report what those hosts need.
+        if len(facts) < len(run.names):
+            views = query_members(run)
+            raise Unhealthy(str(check_health(run.config.names, views)))
+        restart_members(run, plan, rollbacks)
+        plan.firewall.remove.do()
+        check_cluster(run, plan)
     run_steps(plan.timers)
     report(run, plan, started, is_checked=True)
     warn_of_config(run, facts)
@@ -143,6 +151,7 @@ class DeployPlan:
         not_compared: The result of ``skipped_comparisons``.
         with_newer_certificates: The hosts that keep their certificates because they are
             newer than those in pki.dir.
+        configured: The desired state of the hosts, if the plan covers their settings.
     """
 
     facts: Facts
@@ -157,6 +166,7 @@ class DeployPlan:
     timers: Sequence[Step] = ()
     not_compared: Sequence[str] = ()
     with_newer_certificates: Sequence[str] = ()
+    configured: Mapping[str, desired.DesiredHost] = field(default_factory=dict)
 
     @property
     def joining(self) -> list[str]:
@@ -260,7 +270,8 @@ def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Deplo
     sends_certificates = desired.distribute in groups
     starts = desired.start in groups
     restarts = groups == desired.GROUPS
-    if desired.configure in groups:
+    configures = desired.configure in groups
+    if configures:
         preflight.refuse(preflight.settings.invalid_settings(run.config, facts))
     token = host_changes.find_token(run.config, facts)
     wanted = host_changes.desired_states(run, facts, token)
@@ -278,6 +289,8 @@ def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Deplo
         require_matching_pki_dir(
             wanted, restarts=restarts, sends_certificates=sends_certificates
         )
+    if (sends_certificates or configures) and not is_missing_pki:
+        preflight.refuse(client_access.unworkable_settings(wanted))
     changes = host_changes.changes_for(wanted, *groups)
     preflight.refuse(
         reason
@@ -314,6 +327,7 @@ def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Deplo
         restart,
         by_hand=by_hand,
         with_newer_certificates=newer if sends_certificates else (),
+        configured=wanted if configures else {},
     )
 
 
@@ -459,6 +473,7 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
     host_changes.warn_of_drift(run, plan.reconfigured, plan.by_hand)
     host_changes.confirm_lockout(run, plan.by_hand)
+    client_access.confirm_restrictions(run, plan.configured)
     if plan.restart:
         closes = closed_client_ports(run.config, plan.facts)
         run.announce(
@@ -586,8 +601,14 @@ def restart_members(
     if not plan.restart:
         return
     warn_of_drop_ins(run, plan.facts)
+    defaults = {
+        name: settings_rollback.for_members(run, {name: plan.facts[name]}, plan.changes)
+        for name in plan.restart
+    }
     with running_canary(run):
-        rolling_restart.restart_all(run, plan.restart, plan.deferred_changes, rollbacks)
+        rolling_restart.restart_all(
+            run, plan.restart, plan.deferred_changes, {**defaults, **rollbacks}
+        )
 
 
 def warn_of_drop_ins(run: Run, facts: Facts) -> None:
@@ -639,7 +660,12 @@ def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> N
         "seconds": round(seconds, 1),
     }
     run.emit(document, text)
-    stages = {name: tls_stage.of_host(fact) for name, fact in plan.facts.items()}
+    # The facts predate the run, which has replaced any etcd.conf without a member.
+    stages = {
+        name: tls_stage.of_host(fact)
+        for name, fact in plan.facts.items()
+        if fact.has_data
+    }
     if unfinished := tls_stage.unfinished_change(stages, run.config.cluster.tls):
         run.ui.line(f"transport: {unfinished}")
 

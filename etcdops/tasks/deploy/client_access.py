@@ -1,0 +1,213 @@
+"""Refuse or confirm the etcd settings that decide who can connect.
+
+A healthy cluster does not show that applications still have access, because the health
+check uses only etcdctl with our own certificate. A value that cannot work with the
+members' certificates is refused. Any other new restriction needs confirmation, because
+etcdops cannot know what the clients support.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from fnmatch import fnmatch
+from typing import NamedTuple
+
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+
+from etcdops import host_scripts, paths
+from etcdops.config.settings import listeners
+from etcdops.config.types import ANY_ADDRESS
+from etcdops.errors import Reason, Refused, reason_lines
+from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
+from etcdops.formats.etcd.flags import flags_of_minor
+from etcdops.pki.read_certificate import PemError, inspect, read_certificate
+from etcdops.remote.hosts import effective_settings
+from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.deploy.unused_settings import ONLY_WITH_TLS
+
+# For each flag, a pattern for its harmless values, and whom other values lock out.
+RESTRICTIONS = {
+    "cipher-suites": ("", "clients that support none of its suites"),
+    "tls-min-version": ("|TLS1.2", "clients that support only TLS 1.2"),
+    "tls-max-version": ("|TLS1.3", "clients that require TLS 1.3"),
+    "client-cert-allowed-hostname": ("", "clients whose certificate has no such name"),
+    "client-crl-file": (f"|{paths.REVOKED}", "the clients that this file revokes"),
+    "auth-token": ("|simple.*|.*priv-key=.*", "clients that log in with a password"),
+    "enable-grpc-gateway": ("(?i)|true|t|1", "JSON gateway clients, such as Patroni"),
+    "host-whitelist": (r"|\*", "plain HTTP clients that use a different host name"),
+    "cors": (r"|\*", "web pages from other origins"),
+    # Removing this flag also moves the HTTP API, so the pattern matches nothing.
+    "listen-client-http-urls": (
+        "(?!)",
+        "HTTP clients, such as Patroni, at the old URL",
+    ),
+}
+# Lists the top-level v2 keys. In this mode, etcdctl has other names for its TLS flags.
+LIST_V2_KEYS = host_scripts.CLIENT.then(
+    'ETCDCTL_API=2 etcdctl --no-sync --endpoints="$ENDPOINT" $(echo "$SECURE" |'
+    r" sed -E 's/--(ca|cert|key)(cert)?=/--\1-file=/g') ls /"
+)
+
+
+class Identity(NamedTuple):
+    """What etcd's settings can require of the certificate in the file ``path``."""
+
+    path: str
+    common_name: str
+    sans: Collection[str]
+    is_rsa: bool
+
+
+def _old_and_new(target: DesiredHost) -> tuple[EffectiveSettings, EffectiveSettings]:
+    """Return the settings that a member runs or would start with, and the new ones."""
+    state = target.facts.next_start
+    new = effective_settings.read([], parse_conf(etcd_conf(target).decode()), None)
+    return state.running if state.running.values else state.settings, new
+
+
+def unworkable_settings(wanted: Mapping[str, DesiredHost]) -> Iterator[Refused]:
+    """Refuse settings that reject the certificates that the members will have.
+
+    An existing conflict is tolerated, so that it does not block a renewal.
+    """
+    targets = [target for target in wanted.values() if target.pki]
+    planned = [identity for target in targets for identity in _planned(target)]
+    installed = []
+    with suppress(PemError):  # a damaged certificate is about to be replaced
+        for target in targets:
+            for path, pem in target.facts.certificates.items():
+                installed.append(_identity(path, pem.encode()))
+    for target in targets:
+        old, new = _old_and_new(target)
+        existing = dict(conflicts(old, installed))
+        for flag, hint in dict(conflicts(new, planned)).items():
+            if flag not in existing:
+                yield target.facts.refused(
+                    f"cluster.settings.{flag} cannot work with the members'"
+                    " certificates",
+                    hint,
+                    kind="config-rejected",
+                )
+
+
+def _identity(path: str, pem: bytes) -> Identity:
+    info = inspect(pem)
+    is_rsa = isinstance(read_certificate(pem).public_key(), RSAPublicKey)
+    return Identity(path, info.common_name, info.sans, is_rsa)
+
+
+def _planned(target: DesiredHost) -> Iterator[Identity]:
+    """Yield a member's certificates, including those that have yet to be issued."""
+    pki = target.pki
+    assert pki
+    is_rsa = target.config.pki.key.startswith("rsa")
+    for path, pair, sans in (
+        (paths.SERVER, pki.server, pki.names),
+        (paths.PEER, pki.peer, pki.names),
+        (paths.CLIENT, pki.client, ()),
+    ):
+        if pair:
+            yield _identity(path, pair.certificate_pem)
+        else:
+            yield Identity(path, target.member.name, sans, is_rsa)
+
+
+def conflicts(
+    settings: EffectiveSettings, identities: Iterable[Identity]
+) -> Iterator[tuple[str, str]]:
+    """Yield each flag that rejects one of the ``identities``, with a hint."""
+    suites = settings.get("cipher-suites")
+    for path, common_name, sans, is_rsa in identities:
+        key = "RSA" if is_rsa else "ECDSA"
+        # HTTP/2 requires an AES-128-GCM suite; etcd exits late in its start without it.
+        has_suite = f"_{key}_" in suites and re.search(r"ECDHE\w+AES_128_GCM", suites)
+        if suites and not has_suite and path != paths.CLIENT:
+            yield "cipher-suites", f"add TLS_ECDHE_{key}_WITH_AES_128_GCM_SHA256 to it"
+        names = settings.urls("peer-cert-allowed-cn")
+        if names and common_name not in names and path == paths.PEER:
+            yield "peer-cert-allowed-cn", f"add {common_name} to it, or remove it"
+        # The JSON gateway connects to the client port with the server certificate.
+        flag = f"{'peer' if path == paths.PEER else 'client'}-cert-allowed-hostname"
+        names = settings.urls(flag)
+        if names and not any(
+            fnmatch(name.lower(), san.lower()) for name in names for san in sans
+        ):
+            yield flag, f"remove it, or use a name that is in {path} on every host"
+
+
+def restrictions(old: EffectiveSettings, new: EffectiveSettings) -> Iterator[Reason]:
+    """Yield the changes from ``old`` to ``new`` that may lock out clients."""
+    for flag, (harmless, who) in RESTRICTIONS.items():
+        before = set(old.urls(flag))
+        # A longer list admits more clients, unless it lists a JWT's options.
+        is_wider = before and before < set(new.urls(flag)) and flag != "auth-token"
+        has_no_effect = ONLY_WITH_TLS.fullmatch(flag) and not new.get("cert-file")
+        is_harmless = is_wider or has_no_effect or re.fullmatch(harmless, new.get(flag))
+        if before != set(new.urls(flag)) and not is_harmless:
+            yield Reason(f"the change of {flag} locks out {who}")
+
+
+def closed_addresses(old: EffectiveSettings, new: EffectiveSettings) -> list[str]:
+    """Return the addresses on which a member stops listening for clients."""
+    before, after = (
+        {listener.host for listener in listeners(settings.get("listen-client-urls"))}
+        for settings in (old, new)
+    )
+    return [] if ANY_ADDRESS in after else sorted(before - after)
+
+
+def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
+    """Return whether v2 is turned off, or switched to a different keyspace."""
+    emulation = "experimental-enable-v2v3"
+    is_kept = new.is_true("enable-v2") and old.get(emulation) == new.get(emulation)
+    return old.is_true("enable-v2") and not is_kept
+
+
+def confirm_restrictions(run: Run, wanted: Mapping[str, DesiredHost]) -> None:
+    """Warn about each new setting that may lock out clients, and ask to continue."""
+    reasons: list[Reason] = []
+    losing_v2 = []
+    for name, target in wanted.items():
+        old, new = _old_and_new(target)
+        if not (target.facts.has_data and old.values):
+            continue
+        reasons += restrictions(old, new)
+        # `inv adopt` has already listed the addresses that the takeover closes.
+        if not target.facts.runtime.is_adopted:
+            reasons += [
+                Reason(
+                    f"stops listening on {address}, locking out its clients", host=name
+                )
+                for address in closed_addresses(old, new)
+                if address in {ANY_ADDRESS, *target.facts.addresses}
+            ]
+        if hides_v2_keys(old, new):
+            losing_v2.append(name)
+    # Since 3.6, etcd ignores enable-v2.
+    if losing_v2 and "enable-v2" in flags_of_minor(run.config.cluster.minor):
+        reasons += _v2_keys(run, losing_v2)
+    for line in reason_lines(dict.fromkeys(reasons)):
+        run.ui.warn(line)
+    if reasons:
+        run.confirm(
+            "The new settings may lock out clients",
+            hint="once the clients are prepared, add --yes",
+        )
+
+
+def _v2_keys(run: Run, names: Collection[str]) -> Iterator[Reason]:
+    """Yield a warning unless the members confirm that they have no v2 keys."""
+    listings = run.fleet.try_all(
+        lambda host: host.run_with_credentials(LIST_V2_KEYS).stdout.strip(), names
+    )
+    if not listings or any(listings.values()):
+        state = "exist" if listings else "could not be listed, but may exist"
+        yield Reason(
+            f"this locks out the clients of the v2 API, and v2 keys {state}",
+            MOVE_CLIENTS_HINT,
+        )

@@ -1,0 +1,191 @@
+"""Settings that decide who can connect: which are refused, and which are confirmed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import HostError, Refused
+from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.keystore import MemberPki
+from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
+from etcdops.remote.hosts.effective_settings import read
+from etcdops.remote.hosts.restart_state import RestartState
+from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.deploy import client_access
+from tests.unit.build import NAMES, TOKEN, config, serving
+from tests.unit.fleet import Answering
+from tests.unit.keystore import NOW
+
+ECDSA_128 = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
+ECDSA_256 = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
+RSA_128 = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
+V2 = {"enable-v2": True}
+
+
+def change(
+    old: dict[str, Any], new: dict[str, Any], **cluster: Any
+) -> dict[str, DesiredHost]:
+    """Return members that run with the settings ``old`` and are to get ``new``.
+
+    Their certificates have yet to be issued.
+    """
+    before = config("3.5.30", settings=old, **cluster)
+    after = config("3.5.30", settings=new, **cluster)
+    wanted = {}
+    for name in NAMES:
+        pki = MemberPki(None, None, None, None, names=frozenset({name, "localhost"}))
+        running = DesiredHost(before, before.member(name), serving(name), TOKEN, pki)
+        settings = read([], parse_conf(etcd_conf(running).decode()), None)
+        facts = serving(name, next_start=RestartState(running=settings))
+        wanted[name] = replace(running, config=after, facts=facts)
+    return wanted
+
+
+def hints(wanted: dict[str, DesiredHost]) -> set[str]:
+    return {refusal.hint for refusal in client_access.unworkable_settings(wanted)}
+
+
+@pytest.mark.parametrize(
+    ("flag", "value", "hint"),
+    [
+        ("cipher-suites", RSA_128, f"add {ECDSA_128} to it"),
+        ("cipher-suites", ECDSA_256, f"add {ECDSA_128} to it"),
+        ("cipher-suites", f"{ECDSA_256},{RSA_128}", ""),
+        ("peer-cert-allowed-cn", "etcd01,etcd03", "add etcd02"),
+        ("peer-cert-allowed-cn", "{name}", "add etcd0"),
+        ("peer-cert-allowed-cn", ",".join(NAMES), ""),
+        ("peer-cert-allowed-hostname", "etcd01", paths.PEER),
+        ("peer-cert-allowed-hostname", "LocalHost", ""),
+        ("client-cert-allowed-hostname", "localhost", paths.CLIENT),
+    ],
+)
+def test_setting_must_accept_the_members_certificates(
+    flag: str, value: str, hint: str
+) -> None:
+    found = hints(change({}, {flag: value}))
+    assert bool(found) == bool(hint)
+    assert all(hint in text for text in found)
+
+
+def test_supplied_certificates_count_instead_of_the_default_ones() -> None:
+    ca = CA.create("company", "ecdsa-p256", timedelta(days=9), NOW)
+    request = LeafRequest("peer", "shared", ("*.example.net",))
+    pair = ca.issue(request, "rsa-2048", timedelta(days=1), NOW)
+    settings = {
+        "cipher-suites": RSA_128,
+        "peer-cert-allowed-cn": "shared",
+        "client-cert-allowed-hostname": "app.example.net",
+    }
+    pki = MemberPki(None, None, pair, pair, client=pair)
+    wanted = change({}, settings)
+    assert len(hints(wanted)) == 3
+    assert not hints({name: replace(host, pki=pki) for name, host in wanted.items()})
+
+
+@pytest.mark.parametrize(
+    ("installed", "is_refused"), [("rsa-2048", True), ("ecdsa-p256", False)]
+)
+def test_renewal_is_refused_only_if_it_creates_the_conflict(
+    installed: Any, is_refused: bool
+) -> None:
+    ca = CA.create("company", "ecdsa-p256", timedelta(days=9), NOW)
+    pair = ca.issue(LeafRequest("server", "a"), installed, timedelta(days=1), NOW)
+    settings = {"cipher-suites": RSA_128}
+    host = change(settings, settings)["etcd01"]
+    certificates = {paths.SERVER: pair.certificate_pem.decode()}
+    host = replace(host, facts=replace(host.facts, certificates=certificates))
+    assert bool(hints({"etcd01": host})) == is_refused
+
+
+def asks(wanted: dict[str, DesiredHost], v2_keys: Any = "") -> bool:
+    """Return whether a run without a terminal stops for a confirmation."""
+    run = Run(Path("config.yaml"))
+    run.config = wanted["etcd01"].config
+    run._fleet = Answering(dict.fromkeys(NAMES, v2_keys))
+    try:
+        client_access.confirm_restrictions(run, wanted)
+    except Refused as refusal:
+        assert refusal.kind == "no-terminal"
+        return True
+    return False
+
+
+@pytest.mark.parametrize(
+    ("flag", "wide", "narrow"),
+    [
+        ("cipher-suites", "", ECDSA_128),
+        ("cipher-suites", f"{ECDSA_256},{ECDSA_128}", ECDSA_128),
+        ("tls-min-version", "TLS1.2", "TLS1.3"),
+        ("tls-max-version", "TLS1.3", "TLS1.2"),
+        ("client-cert-allowed-hostname", "", "app"),
+        ("client-crl-file", "", "/etc/etcd/company.crl"),
+        ("auth-token", "jwt,priv-key=/a,sign-method=RS256", "jwt,pub-key=/a"),
+        ("enable-grpc-gateway", True, False),
+        ("host-whitelist", "*", "etcd.example.net"),
+        ("cors", "https://a.example,https://b.example", "https://a.example"),
+    ],
+)
+def test_only_a_new_restriction_needs_confirmation(
+    flag: str, wide: Any, narrow: Any, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert asks(change({flag: wide}, {flag: narrow}))
+    assert capsys.readouterr().err.count(flag) == 1
+    assert not asks(change({flag: narrow}, {flag: narrow}))
+    assert not asks(change({flag: narrow}, {flag: wide}))
+
+
+def test_moving_the_http_api_needs_confirmation_in_both_directions() -> None:
+    moved = {"listen-client-http-urls": "https://{address}:2382"}
+    assert asks(change({}, moved))
+    assert asks(change(moved, {}))
+
+
+def test_tls_setting_of_a_plain_cluster_needs_no_confirmation() -> None:
+    assert not asks(change({}, {"tls-min-version": "TLS1.3"}, tls=False))
+
+
+def test_new_member_has_no_clients_to_lock_out() -> None:
+    host = change({}, {"tls-min-version": "TLS1.3"})["etcd01"]
+    assert not asks({"etcd01": replace(host, facts=replace(host.facts, data=""))})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_closed"),
+    [
+        (["0.0.0.0"], [], True),
+        (["::1"], [], True),
+        (["192.0.2.9"], [], False),
+        ([], ["0.0.0.0"], False),
+    ],
+)
+def test_closing_a_listen_address_needs_confirmation(
+    old: list[str], new: list[str], is_closed: bool
+) -> None:
+    after = config("3.5.30", listen=new)
+    host = change({}, {}, listen=old)["etcd01"]
+    host = replace(host, config=after, member=after.member("etcd01"))
+    assert asks({"etcd01": host}) == is_closed
+
+
+@pytest.mark.parametrize(
+    ("new", "keys", "needs_confirmation"),
+    [
+        ({}, "/service", True),
+        ({"enable-v2": False}, "/service", True),
+        ({**V2, "experimental-enable-v2v3": "/v2"}, "/service", True),
+        ({}, HostError("connection refused"), True),
+        ({}, "", False),
+        (V2, "/service", False),
+    ],
+)
+def test_turning_off_v2_needs_confirmation_unless_it_has_no_keys(
+    new: dict[str, Any], keys: Any, needs_confirmation: bool
+) -> None:
+    assert asks(change(V2, new), keys) == needs_confirmation
