@@ -228,3 +228,17 @@ def test_network_share_failure_is_not_treated_as_damage(
     stale = OSError(errno.ESTALE, "Stale file handle")
     with patch.object(Path, "open", side_effect=stale), pytest.raises(HostError):
         place.store.manifests()
+
+
+def test_upload_never_replaces_an_intact_backup(place: Place, tmp_path: Path) -> None:
+    """A repeated upload could fail halfway, and age produces different bytes each time."""
+    store = place.store
+    manifest = make(tmp_path / "one", 100)
+    added = store.add(tmp_path / "one", manifest, no_progress)
+    before = {name: (place.directory / name).read_bytes() for name in names(place)}
+    with pytest.raises(OpsError, match="already contains"):
+        store.add(tmp_path / "one", manifest, no_progress)
+    assert {
+        name: (place.directory / name).read_bytes() for name in names(place)
+    } == before
+    assert store.manifests() == [added]

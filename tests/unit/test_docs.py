@@ -328,6 +328,7 @@ def test_every_json_field_is_documented(step: Any) -> None:
         now=Clock().now,
         config=config(),
         fleet=Answering(views),
+        stores={},
         emit=lambda value, show: seen.append(value),
     )
     with pytest.raises(OpsError):

@@ -361,3 +361,18 @@ def test_uncompacted_history_starts_at_revision_1(backups, monkeypatch) -> None:
     info = replace(snapshots.info(), compact_revision=None)
     monkeypatch.setattr(backups, "find", lambda _: Snapshot("a", Path(), info, None))
     assert Executor.of_store(backups).plan(AtRevision(1, Backup("a"))).end.revision == 1
+
+
+def test_backup_pruned_during_a_restore_is_not_replaced_by_an_older_one(
+    tmp_path: Path,
+) -> None:
+    archive = Archive(tmp_path, {})
+    archive.back_up(30)
+    planned = archive.back_up(1)
+    with open_backups(archive.run) as backups:
+        executor = Executor.of_store(backups)
+        archive.back_up(0)
+        backups.store.remove(planned)
+        with pytest.raises(Refused) as refusal:
+            executor.fetch(planned)
+    assert refusal.value.kind == "store-changed"

@@ -17,6 +17,7 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import atomic_file
+from etcdops.atomic_file import create_private, create_secret_dir
 from etcdops.errors import OpsError, Refused
 from etcdops.recovery.store import local as stores
 from etcdops.recovery.store.factory import open_store
@@ -489,3 +490,24 @@ def test_unfinished_manifest_condemns_the_file_that_it_names(
     monkeypatch.setattr(Path, "glob", lambda *_: [*parts, vanished])
     store._delete_unfinished()
     assert os.listdir(directory) == [".a.part"]
+
+
+def test_share_that_rejects_chmod_works_as_a_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reject(*_: object, **__: object) -> None:
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    for name in ("chmod", "fchmod"):
+        monkeypatch.setattr(os, name, reject)
+    directory = tmp_path / "nas/etcd"
+    store = LocalStore(directory)
+    with workspace(directory) as work:
+        with create_private(work / "snapshot.db") as snapshot:
+            snapshot.write(b"keys")
+        stored = store.add(work / "snapshot.db", manifest(b"keys"), no_progress)
+    store.put("log/a.gz", b"a")
+    assert store.manifests() == [stored]
+    assert (directory / stored.file).stat().st_mode & 0o777 == 0o600
+    with pytest.raises(OpsError, match="Operation not permitted"):
+        create_secret_dir(tmp_path / "pki")

@@ -201,3 +201,30 @@ def test_source_that_becomes_unreadable_leaves_no_backup(store, bucket, source) 
     ):
         store.add(source, BACKUP, no_progress)
     assert bucket.objects == {}
+
+
+@pytest.mark.parametrize("is_readable", [False, True], ids=["denied", "damaged"])
+def test_failed_upload_keeps_a_backup_whose_manifest_is_unusable(
+    store, bucket, source, is_readable: bool
+) -> None:
+    """With a disabled KMS key, an intact backup can be neither read nor written."""
+    before = STORED | {BACKUP.document: b"{"}
+    bucket.objects |= before
+    if not is_readable:
+        bucket.errors["get", BACKUP.document] = OpsError("the key is disabled")
+    bucket.errors["upload", BACKUP.file] = HostError("timed out")
+    with pytest.raises(OpsError):
+        store.add(source, BACKUP, no_progress)
+    assert bucket.objects == before
+    assert (("upload", BACKUP.file) in bucket.log) is is_readable
+
+
+def test_refused_deletion_does_not_orphan_the_other_snapshots(store, bucket) -> None:
+    others = [manifest(DATA, revision=revision) for revision in (1, 2)]
+    for backup in (BACKUP, *others):
+        bucket.objects |= {backup.file: DATA, backup.document: backup.dump()}
+    bucket.errors["delete", BACKUP.document] = OpsError("locked")
+    removed = []
+    with pytest.raises(DeletionRefused):
+        removed += store.remove_each([others[0], BACKUP, others[1]])
+    assert (removed, bucket.objects) == (others, STORED)

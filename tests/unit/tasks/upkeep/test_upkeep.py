@@ -195,3 +195,50 @@ def test_dry_run_without_a_cluster_fails_like_a_real_run(
     run: Any = SimpleNamespace(dry_run=True)
     with pytest.raises(Unhealthy, match="there is no cluster on these hosts"):
         upkeep.upkeep(run)
+
+
+@pytest.mark.parametrize(
+    ("after_scrub", "expected"),
+    [
+        ({}, ["defrag", "unlock", "scrub", "prune"]),
+        ({"cluster_id": ""}, ["defrag", "unlock", "scrub", "prune"]),
+        ({"cluster_id": "c2"}, ["defrag", "unlock", "scrub"]),
+        ({"answers": "restoring"}, ["defrag", "unlock", "scrub"]),
+    ],
+    ids=["undisturbed", "members are down", "after a restore", "during a restore"],
+)
+def test_store_jobs_run_without_the_lock_and_yield_to_a_restore(
+    monkeypatch: pytest.MonkeyPatch, written, after_scrub: dict, expected: list[str]
+) -> None:
+    events = []
+
+    def job(name: str, why: str = "due") -> Job:
+        return Job(name, lambda state: why, lambda run, state: events.append(name))
+
+    def read_state(repository, **_):
+        usual = {"cluster_id": "c1", "answers": "", "needs_timeline_choice": False}
+        return SimpleNamespace(**usual | (after_scrub if "scrub" in events else {}))
+
+    report = Mock()
+    replacements = {
+        "CLUSTER_JOBS": [job("defrag")],
+        "STORE_JOBS": [job("scrub", upkeep.ROUTINE), job("prune")],
+        "read_state": read_state,
+        "running_restore": bool,
+        "_plan": Mock(),
+        "_report": report,
+    }
+    for name, replacement in replacements.items():
+        monkeypatch.setattr(upkeep, name, replacement)
+    run = Mock(dry_run=False, config=config(), sync=SyncState(), now=lambda: NOW)
+    run.unlock = lambda: events.append("unlock")
+    upkeep.upkeep(run)
+    assert events == expected
+    reported = [result.job for result in report.call_args.args[-1]]
+    assert reported == [name for name in expected if name in ("defrag", "prune")]
+
+
+def test_only_jobs_that_do_not_change_the_cluster_run_without_the_lock() -> None:
+    locked = {job.name for job in upkeep.CLUSTER_JOBS}
+    assert {"certificates", "space", "defrag", "old-data"} <= locked
+    assert not locked & {"collect", "backup", "log", "scrub", "prune", "drill"}
