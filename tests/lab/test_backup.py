@@ -519,6 +519,18 @@ def test_backup_deletes_stale_work_directories(
         hosts.each("rm -rf /var/tmp/.etcdops-snapshot.* /dev/shm/.etcdops-snapshot.*")
 
 
+@pytest.mark.slow
+def test_restore_keys_refuses_to_restore_nothing(cluster: Project) -> None:
+    cluster.inv("put", "/changed", "old").ok()
+    revision = f"--revision={kept.revision(cluster)}"
+    cluster.inv("put", "/changed", "new").ok()
+    refusal = cluster.inv("restore-keys", "/changed", revision).failed(3).stderr
+    assert "all-keys-kept" in cluster.refusal_kinds()
+    cluster.inv(*shlex.split(refusal.rpartition("inv ")[2]), "--yes").ok()
+    assert cluster.inv("get", "/changed").ok().stdout == "old"
+    cluster.inv("del", "/changed").ok()
+
+
 def test_restore_keys_restores_deleted_keys(cluster: Project, store: Path) -> None:
     """The source is first a backup, then the cluster's own history."""
     lost = {"/lost/a": b"\0\xff\n", '/lost/it\'s "$(id)"\n\\': b"old"}

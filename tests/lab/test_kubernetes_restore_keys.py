@@ -203,7 +203,7 @@ def test_new_volume_is_kept_until_the_operator_deletes_it(
     directory = shop.get(f"pv/{volume}")["spec"]["hostPath"]["path"]
     hosts.sh(HOST, f"echo 3 >{directory}/price")
 
-    kept = shop.undo(shop.flag).ok().stderr
+    kept = shop.undo(shop.flag).failed(3).stderr
     assert "--overwrite" not in kept
     way_out = line_with(volume, kept)
     assert phrase("the old volume no longer exists") in way_out
@@ -395,7 +395,7 @@ def test_old_pod_does_not_displace_the_current_pod(shop: Shop) -> None:
     before = shop.delete("pods --all")
     shop.deploy()
     pods = shop.kubectl("get pods --output=name")
-    shop.undo(f"/registry/pods/{shop.name}/", before).ok()
+    shop.undo(f"/registry/pods/{shop.name}/", before).failed(3)
     assert shop.kubectl("get pods --output=name") == pods
 
 

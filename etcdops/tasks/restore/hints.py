@@ -38,6 +38,11 @@ class RestoreHints:
         """The command that repeats this run, without --overwrite."""
         return self._restore_keys(self.selection)
 
+    @property
+    def overwrite(self) -> str:
+        """The command that repeats this run with --overwrite."""
+        return self._restore_keys(self.selection, overwrite=True)
+
     def with_family(
         self, k8s_object: KubernetesObject, *, overwrite: bool = False
     ) -> str:

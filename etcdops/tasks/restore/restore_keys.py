@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -149,17 +150,26 @@ def restore_keys(
     objects = objects_among(client, old.values()) if target == start else {}
     relations = with_current_owners(client, objects)
     backup = which or (None if wanted else source)
-    commands = RestoreHints(selection.arguments, backup, wanted, raw, in_hex)
+    arguments = selection.arguments
+    if target != start:
+        arguments += " " + shlex.quote(f"--to={to}")
+    commands = RestoreHints(arguments, backup, wanted, raw, in_hex)
     restorer = KeyRestorer(run, client, relations, source, commands, start, "key")
     plan = restorer.plan(differences.wanted(overwrite=overwrite))
     write_objects.refuse_without_namespace(relations, plan)
     if differences.changed and not overwrite:
-        restorer.warn_kept(
+        restorer.report_kept(
             differences,
             plan,
             f"kept {count(len(differences.changed), 'key')} with a different value",
             f"use --overwrite to restore the values from {source}; to list later"
             " values: `inv snapshot.changes KEY`",
+        )
+    if differences.leased and not (
+        differences.same or differences.wanted(overwrite=True)
+    ):
+        raise write_objects.nothing_restored(
+            "all of them have or had a lease", "let the application write them again"
         )
     _restore(restorer, plan, in_hex)
 
@@ -222,4 +232,6 @@ def _restore(restorer: KeyRestorer, plan: WritePlan, in_hex: bool) -> None:
     if not entries:
         if root := restorer.old.objects.get(restorer.root_key):
             write_objects.refuse_if_root_omitted(root, plan)
+        if plan.left_out:
+            raise write_objects.nothing_restored("all that differ were skipped")
         run.ui.result("nothing to do")

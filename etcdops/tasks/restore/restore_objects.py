@@ -89,10 +89,10 @@ def restore_objects(
     differences = compare([keys[k8s_object.key] for k8s_object in family], current)
     run.ui.line(f"{source} has {count(len(family), 'object')}: {differences}")
     plan = restorer.plan(differences.wanted(overwrite=overwrite))
+    write_objects.refuse_if_root_omitted(root, plan)
     if differences.changed and not overwrite:
         kept = f"kept unchanged: {summary(old.in_keys(differences.changed))}"
-        restorer.warn_kept(differences, plan, kept, "use --overwrite to replace them")
-    write_objects.refuse_if_root_omitted(root, plan)
+        restorer.report_kept(differences, plan, kept, "use --overwrite to replace them")
     lines = write_objects.by_kind(old.in_keys(plan.entries))
     for line in () if run.dry_run else lines:
         run.ui.line(line)

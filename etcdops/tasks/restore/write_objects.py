@@ -58,13 +58,13 @@ class KeyRestorer:
     def _plan(self, wanted: Sequence[KeyValue]) -> WritePlan:
         return make_plan(self.client, self.old, wanted, self.root_key)
 
-    def warn_kept(
+    def report_kept(
         self, differences: KeyDifferences, chosen: WritePlan, kept: str, advice: str
     ) -> None:
-        """Warn that the ``chosen`` plan does not overwrite the changed keys.
+        """Report that the ``chosen`` plan does not overwrite the changed keys.
 
         ``kept`` is the warning. Append ``advice`` if overwriting would work, and list
-        any objects that it would harm.
+        any objects that it would harm. Raise ``Refused`` if the plan writes nothing.
         """
         if self.old.in_keys(chosen.entries):  # restored objects may depend on the kept
             advice = (
@@ -78,6 +78,9 @@ class KeyRestorer:
         self.run.ui.warn(f"{kept}; {advice}" if works else kept)
         for line in reason_lines(self._refusals(plan.harmful)):
             self.run.ui.line(line)
+        if not chosen.entries:
+            hint = f"to replace the current values: {self.commands.overwrite}"
+            raise nothing_restored("existing keys are kept", hint if works else "")
 
     def plan(self, wanted: Sequence[KeyValue]) -> WritePlan:
         """Return the write plan and report what it omits.
@@ -272,6 +275,12 @@ class KeyRestorer:
                     " `inv snapshot.changes`"
                 ),
             )
+
+
+def nothing_restored(why: str, hint: str = "") -> Refused:
+    return Refused(
+        f"no key was restored, because {why}", hint=hint, kind="all-keys-kept"
+    )
 
 
 def refuse_if_root_omitted(root: KubernetesObject, plan: WritePlan) -> None:

@@ -272,15 +272,15 @@ def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
         " owns and stores: `kubectl delete --namespace=blog deployments/web`; then"
         " `inv restore-keys --namespace=blog --object=deployments/web --revision=591`"
     )
-    cluster.restore("blog", "deployment/web")
+    assert "--overwrite" not in errors(cluster, "blog", "deployment/web")
     said = capsys.readouterr().err
     assert plain(why) in said and "--overwrite" not in said
     assert why in errors(cluster, "blog", "deployment/web", overwrite=True)
     assert not cluster.written
 
     del cluster.keys[b"/registry/pods/blog/a"]
-    cluster.restore("blog", "deployment/web")
-    assert "use --overwrite to replace them" in capsys.readouterr().err
+    refusal = errors(cluster, "blog", "deployment/web")
+    assert "--object=deployment/web --revision=591 --overwrite`" in refusal
     cluster.restore("blog", "deployment/web", overwrite=True)
     assert len(cluster.written) == 3
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdops.errors import OpsError, UsageError
+from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
 from etcdops.formats.etcd_files.read_keys import count_keys, read_changes
 from etcdops.recovery.execution import executor
@@ -190,6 +190,29 @@ def restore(
     run = run_of(Fleet(ended("")))
     run.yes = True
     call(run, **given)
+
+
+@pytest.mark.parametrize(
+    ("to", "flags"), [(None, ""), ("/old copy/", " '--to=/old copy/'")]
+)
+def test_keeping_every_changed_key_is_refused(
+    monkeypatch: pytest.MonkeyPatch, to: str | None, flags: str
+) -> None:
+    cluster = Cluster(at(f"{to or '/'}a", "new", 9), at(f"{to or '/'}b", "2", 3))
+    with pytest.raises(Refused) as refused:
+        restore(monkeypatch, cluster, [at("/a", "1"), at("/b", "2")], to=to)
+    command = f"`inv restore-keys /{flags} --snapshot=latest --overwrite`"
+    assert refused.value.hint.endswith(command)
+    assert cluster.requests == 0
+
+
+def test_skipping_every_key_for_its_lease_is_refused(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    leader = at("/leader", "me", 5, lease=77)
+    with pytest.raises(Refused, match="lease"):
+        restore(monkeypatch, Cluster(), [leader])
+    restore(monkeypatch, Cluster(at("/a", "1")), [leader, at("/a", "1")])
 
 
 def test_only_missing_keys_are_written(
@@ -608,8 +631,8 @@ def test_changed_key_is_overwritten_or_reported_as_kept(
     restorer.plan.assert_called_once_with(
         [at("/a", "backup", 9)] * (differs and overwrite)
     )
-    assert restorer.warn_kept.called is (differs and not overwrite)
-    for (differences, plan, _, _), _ in restorer.warn_kept.call_args_list:
+    assert restorer.report_kept.called is (differs and not overwrite)
+    for (differences, plan, _, _), _ in restorer.report_kept.call_args_list:
         assert (len(differences.changed), plan) == (1, restorer.plan.return_value)
     assert ("try another" in parts.run.ui.line.call_args.args[0]) is not differs
 
