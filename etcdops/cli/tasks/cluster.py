@@ -205,7 +205,7 @@ def distribute(run: Run) -> None:
     deploy.change_files(run, desired.distribute)
 
 
-@task("dry_run", "without")
+@task("dry_run", "without", "yes")
 def configure(run: Run) -> None:
     """Write etcd.conf and etcd.service on every host.
 

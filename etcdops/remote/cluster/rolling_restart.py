@@ -231,6 +231,7 @@ def _require_quorum_without(run: Run, views: Views, name: str) -> None:
 
 
 def restart_and_wait(run: Run, name: str) -> None:
+    run.restarted.add(name)
     is_ready = run.fleet.on(
         name, lambda host: apply.control_etcd(host, "restart", seconds=run.timeout)
     )

@@ -73,6 +73,7 @@ def restart_unresponsive(run: Run, names: Collection[str]) -> None:
     """
     for name in names:
         run.ui.step(f"Restart {name}, where etcd is not responding")
+        run.restarted.add(name)
         start_members(run, {name: "restart"}, [name])
 
 

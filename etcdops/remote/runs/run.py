@@ -96,6 +96,8 @@ class Run:
     left_to_do: list[Reason] = field(default_factory=list)
     # The open stores, by location (see ``store_of``). Shared with derived runs.
     stores: dict[Hashable, OpenStore] = field(default_factory=dict)
+    # The members that this run has restarted. Shared with derived runs.
+    restarted: set[str] = field(default_factory=set)
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
@@ -320,7 +322,7 @@ class Run:
         )
         error: BaseException | None = None
         try:
-            with self.interrupts:
+            with self.interrupts, self._refusal_after_restart_as_error():
                 yield
             if self._loaded:
                 # The user may not be allowed to write to the project directory.
@@ -338,6 +340,18 @@ class Run:
         if self.operation:
             self.operation.unlock()
             self.operation = None
+
+    @contextmanager
+    def _refusal_after_restart_as_error(self) -> Iterator[None]:
+        """Keep a late preflight check from claiming that nothing was changed."""
+        try:
+            yield
+        except Refused as refusal:
+            if not (self.restarted and refusal.reasons):
+                raise
+            names = ", ".join(sorted(self.restarted))
+            message = f"the run stopped after it had restarted {names}"
+            raise OpsError(message, reasons=refusal.reasons) from None
 
     @property
     def cluster_name(self) -> str:

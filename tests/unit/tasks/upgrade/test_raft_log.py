@@ -142,6 +142,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             timeout=9,
             check_canary=lambda: None,
             said=said,
+            restarted=set(),
             interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
             announce=lambda *effects: None,
             ui=SimpleNamespace(step=lambda text: None, warn=said.append),
