@@ -31,6 +31,7 @@ FORMAT = 1
 # Applies before and after decompression. The archiver writes far less, so a larger
 # segment is damaged.
 MAX_SIZE = 128 * MIB
+READ_SIZE = 32 << 10
 ENTRY_HEADER = struct.Struct(">QQI")
 RELEASE = re.compile(r"3\.[0-9]{1,3}\.[0-9]{1,3}")
 
@@ -147,7 +148,8 @@ def unpack(name: str, compressed: bytes) -> tuple[SegmentHeader, list[WalEntry]]
 def _decompress(compressed: bytes) -> bytes:
     content = bytearray()
     with gzip.GzipFile(fileobj=io.BytesIO(compressed)) as stream:
-        while chunk := stream.read(MIB):
+        # Most segments are tiny, and each read allocates its full size.
+        while chunk := stream.read(READ_SIZE):
             content += chunk
             if len(content) > MAX_SIZE:
                 raise ValueError("it is too large for a segment")
