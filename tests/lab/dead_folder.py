@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd_files import bbolt, wal
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
@@ -128,8 +127,7 @@ class History:
             assert not target.exists()
         else:
             revision = named_revision(done)
-            bump = BUMP if phrase("revision was bumped") in done.stdout else 0
-            assert keys_in(target) == (revision + bump, self.states[revision])
+            assert keys_in(target) == (bumped_revision(done), self.states[revision])
         return done
 
 
@@ -142,6 +140,12 @@ def restored(done: subprocess.CompletedProcess[str], programs: Path, at: Path) -
 
 def named_revision(done: subprocess.CompletedProcess[str]) -> int:
     (revision,) = re.findall(rf"^\S+{phrase(': revision')} (\d+)", done.stdout)
+    return int(revision)
+
+
+def bumped_revision(done: subprocess.CompletedProcess[str]) -> int:
+    (revision,) = re.findall(rf"{phrase('revision was bumped to')} (\d+)", done.stdout)
+    assert int(revision) > named_revision(done)
     return int(revision)
 
 

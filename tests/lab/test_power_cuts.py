@@ -53,6 +53,8 @@ def outcome(recording: Recording, directory: Path, truth: State) -> str:
     is_exact = State.of(result) == truth
     if phrase("(unconfirmed)") in done.stdout:
         assert NOTHING_LOST not in done.stdout
+        if is_exact and phrase("a compaction may have just") in done.stderr:
+            return "exact, just compacted"
         return "exact, unconfirmed" if is_exact else "wrong, unconfirmed"
     return "exact, confirmed" if is_exact else "wrong, confirmed"
 
@@ -83,5 +85,7 @@ def test_a_wrong_result_is_never_confirmed(
     outcomes = measure(recording, tmp_path, commits, restarts=restarts)
     assert not outcomes["wrong, confirmed"]
     if commits == 1 and not restarts:  # damage to the last commit is repairable
-        exact = outcomes["exact, confirmed"] + outcomes["exact, unconfirmed"]
-        assert exact >= 0.95 * CUTS
+        # Right after a compaction, a lost page can be undetectable.
+        exact = outcomes["exact, confirmed"] + outcomes["exact, just compacted"]
+        assert exact + outcomes["exact, unconfirmed"] >= 0.95 * CUTS
+        assert exact >= 0.6 * CUTS

@@ -16,13 +16,20 @@ from urllib.request import urlopen
 
 import pytest
 
-from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from tests.compatibility import stored
 from tests.hosts import OLD, VERSION, Hosts
 from tests.lab import dead_folder as dead
 from tests.lab import kept
 from tests.lab.conftest import NewProject
-from tests.lab.dead_folder import History, inv, keys_in, keys_of, named_revision
+from tests.lab.dead_folder import (
+    History,
+    bumped_revision,
+    inv,
+    keys_in,
+    keys_of,
+    named_revision,
+)
 from tests.lab.plain_etcd import until
 from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import held_in, put
@@ -62,11 +69,6 @@ def contents(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def raised(state: tuple[int, dead.Keys]) -> tuple[int, dead.Keys]:
-    revision, keys = state
-    return revision + BUMP, keys
-
-
 def test_damaged_data_directory_is_rebuilt_into_a_snapshot(
     history: History, tmp_path: Path
 ) -> None:
@@ -83,7 +85,7 @@ def test_damaged_data_directory_is_rebuilt_into_a_snapshot(
     assert (tmp_path / "new.db").stat().st_mode & 0o777 == 0o600
     etcd = dead.restored(done, history.etcd.programs, tmp_path)
     with etcd.running():
-        assert keys_of(etcd) == (history.last, history.states[history.last])
+        assert keys_of(etcd) == (bumped_revision(done), history.states[history.last])
         refused = inv(tmp_path, "snapshot.rebuild", "restored", "other.db")
     assert refused.returncode == 3
     assert phrase("a running etcd is using") in refused.stderr
@@ -216,12 +218,12 @@ def test_deletion_is_undone_after_the_first_wal_file_is_purged(tmp_path: Path) -
     changes = run("snapshot.changes", "data.tgz", "--base=base.db").stdout
     assert re.search(r"deleted 30 .*/shop/", changes)
     _, _, _, *words = shlex.split(changes.splitlines()[-1])
-    run(*words)
-    assert keys_in(tmp_path / f"revision-{before[0]}.db") == raised(before)
+    bumped = bumped_revision(run(*words))
+    assert keys_in(tmp_path / f"revision-{before[0]}.db") == (bumped, before[1])
 
     rebuild = "snapshot.rebuild", "--data=data/member"
-    run(*rebuild, "--to=recent.db", f"--revision={recent[0]}")
-    assert keys_in(tmp_path / "recent.db") == raised(recent)
+    bumped = bumped_revision(run(*rebuild, "--to=recent.db", f"--revision={recent[0]}"))
+    assert keys_in(tmp_path / "recent.db") == (bumped, recent[1])
     causes = {
         before[0]: phrase("taken before that revision"),
         999: phrase("reaches only"),
@@ -394,7 +396,10 @@ def test_rebuild_replays_auth_an_upgrade_and_an_uncommitted_write(
     dead.lose_database(etcd.data)
     dead.lose_last_commit(etcd.data, b"/new")
     done = History(etcd, {revision: keys}).rebuild(tmp_path)
-    assert f"--revision={revision - 1} " in done.stderr
+    assert named_revision(done) == revision
+    assert (
+        phrase("were committed") not in done.stderr and "--revision" not in done.stderr
+    )
     assert held_in(tmp_path / "new.db") == held_in(tmp_path / "truth.db")
 
 
@@ -417,7 +422,8 @@ def test_unprivileged_user_rebuilds_from_the_wal_of_a_follower(
 
     etcd = unpack(VERSION, tmp_path / "release") / "etcd"
     words = "snapshot.rebuild", "data.tgz", "new.db", f"--etcd={etcd}"
-    assert FIRST in inv(tmp_path, *words, via=NOT_ROOT).stdout
-    revision, rebuilt = keys_in(tmp_path / "new.db")
-    assert revision == kept.revision(cluster) + BUMP  # other members may be ahead
+    done = inv(tmp_path, *words, via=NOT_ROOT)
+    assert FIRST in done.stdout and phrase("other members") in done.stderr
+    assert named_revision(done) == kept.revision(cluster)
+    _, rebuilt = keys_in(tmp_path / "new.db")
     assert {key.decode(): rebuilt[key][0].decode() for key in rebuilt} == keys

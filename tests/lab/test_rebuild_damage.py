@@ -106,9 +106,7 @@ def test_the_previous_commit_repairs_and_checks_the_latest(
     data = recording.copy(-1, tmp_path / "data")
     said = rebuild(recording, data)
     assert phrase("confirmed: replaying from ") + LATEST in said
-    assert (
-        phrase("nothing is lost") in said and phrase("revision was bumped") not in said
-    )
+    assert phrase("nothing is lost") in said and phrase("revision was bumped") in said
     copy_small_leaf_to(data, root_of(data, b"key"))
     said = rebuild(recording, data)
     assert phrase(", from ") + PREVIOUS in said
@@ -216,6 +214,17 @@ def test_allow_damage_finds_keys_that_no_commit_references(
     assert result(data).users == recording.state(-1).users
 
 
+def test_interrupted_copy_is_reported_as_such(recording: Recording, data: Path) -> None:
+    os.truncate(data / DATABASE, 100 * PAGE)
+    said = rebuild(recording, data, code=3)
+    assert phrase("the file is too short") in said and phrase("stop etcd and") in said
+    os.truncate(data / DATABASE, 0)
+    shutil.rmtree(data / "member/wal")
+    (data / "member/wal").symlink_to("elsewhere")
+    said = rebuild(recording, data, code=3)
+    assert phrase("the file is empty") in said and "--wal-dir" in said
+
+
 def test_keys_reads_a_database_without_meta_pages(data: Path) -> None:
     dead.lose_meta_pages(data)
     done = inv(data, "keys", f"--snapshot={DATABASE}", "--allow-damage")
@@ -288,7 +297,7 @@ def test_a_base_is_not_recommended_over_later_writes(
     said = rebuild(recording, data, base, code=3)
     assert (
         phrase("the database contains later writes") in said
-        and phrase("restore it as is") not in said
+        and phrase("is newer than the data directory") not in said
     )
     rebuild(recording, data, base, "--allow-damage")
     assert result(data).values == recording.state(-1).values

@@ -121,6 +121,20 @@ def can_bump_revision(version: str) -> bool:
     return number >= (3, 5, 10) or (3, 4, 27) <= number < (3, 5)
 
 
+def unused_revision(known_revision: int, now: float) -> int:
+    """Return the revision at which restored data should continue.
+
+    Watchers must never see the same revision twice, so the result is the current time
+    in microseconds. No cluster writes that fast, which makes it higher than any
+    revision after an earlier restore, even if no record of those is left.
+
+    ``known_revision`` is the highest revision known from any source. It can exceed the
+    time only if a clock is or was wrong, and is then used as the base instead.
+    """
+    time = int(now * 1_000_000)
+    return time if time > known_revision else known_revision + BUMP
+
+
 def restore_tool(version: str) -> str:
     """Return the binary that provides `snapshot restore` in this release."""
     return "etcdctl" if parse_version(version) < (3, 5) else "etcdutl"

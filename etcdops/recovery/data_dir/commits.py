@@ -28,6 +28,7 @@ from etcdops.output import count
 from etcdops.recovery.data_dir.last_changes import puts_in
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.replay_input import WRITE_KINDS
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
 
 # The buckets, other than `key`, whose contents survive a restore.
@@ -92,6 +93,20 @@ def unverified_values(
         for put in puts_in(entry):
             unverified.pop((put.key, hash(put.value)), None)
     return [(key, suspect) for (key, _), suspect in unverified.items()]
+
+
+def sign_of_damage(base: Snapshot, wal: ScannedWal) -> str:
+    """Return why a --base copied from a member's disk seems damaged, or ''."""
+    if not base.info.raw:
+        return ""
+    with Database(base.path) as db:
+        commit = db.meta
+    try:
+        require_readable(base.path, commit)
+    except DamagedData as damage:
+        return f"{base.name} is damaged: {damage.message}"
+    suspects = unverified_values(base.path, commit, wal)
+    return describe(suspects)[0] if suspects else ""
 
 
 def is_after_compaction(entry: int, wal: ScannedWal) -> bool:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 from etcdops.errors import OpsError, Refused, UsageError
@@ -19,23 +20,37 @@ from etcdops.recovery.store import unpack
 
 EXAMPLES = "such as /var/lib/etcd or /var/lib/rancher/k3s/server/db/etcd"
 BROKEN = ".broken"  # suffix of the original that etcd keeps when it repairs a WAL file
+# A database that the leader has sent, named after its last entry. etcd renames it to
+# `db` when it applies it.
+RECEIVED_SNAPSHOT = re.compile(r"([0-9a-f]{16})\.snap\.db")
 
 
 @dataclass(frozen=True)
 class MemberFiles:
-    """A member's database (None if missing) and its WAL files, oldest first."""
+    """The files of a member.
+
+    Attributes:
+        database: The database, or None if it is missing.
+        wal_files: The WAL files, oldest first.
+        received: The names of snapshots from the leader, keyed by their last entry.
+    """
 
     database: Path | None
     wal_files: list[Path]
+    received: dict[int, str] = field(default_factory=dict)
 
     @classmethod
     def of_member(cls, member: Path) -> MemberFiles:
         database = member / "snap/db"
         wal = member / "wal"
         files = sorted(wal.iterdir()) if wal.is_dir() else []
+        snapshots = (
+            RECEIVED_SNAPSHOT.fullmatch(file.name) for file in member.glob("snap/*")
+        )
         return cls(
             database if database.is_file() else None,
             [file for file in files if FILE_NAME.fullmatch(file.name)],
+            {int(match[1], 16): match[0] for match in snapshots if match},
         )
 
     @property
@@ -130,8 +145,8 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
 
     def target_of(name: str, start: bytes) -> Path | None:
         path = PurePosixPath(name)
-        if path.parts[-2:] == ("snap", "db"):
-            target = member / "snap/db"
+        if path.parts[-2:] == ("snap", "db") or RECEIVED_SNAPSHOT.fullmatch(path.name):
+            target = member / "snap" / path.name
         elif path.parent.name == "wal" and FILE_NAME.fullmatch(
             path.name.removesuffix(BROKEN)
         ):

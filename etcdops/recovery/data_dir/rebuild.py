@@ -22,6 +22,7 @@ from etcdops.recovery.data_dir.comparison import (
     have_same_state,
 )
 from etcdops.recovery.data_dir.replay_plan import plan_data_dir
+from etcdops.recovery.data_dir.snapshot_position import PositionVerdict, check_position
 from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.data_dir.start_points import (
     BEST_EFFORT_HINT,
@@ -51,6 +52,8 @@ class RebuildResult:
         confirming_start: A second starting point that produced the same state.
         disagreement: If a second starting point produced a different state, a message
             that explains why this result was preferred.
+        is_in_step: Whether the starting point's last write is where it belongs in the
+            WAL. This is checked only if nothing else confirms the result.
     """
 
     saved: SavedData
@@ -60,6 +63,7 @@ class RebuildResult:
     findings: tuple[str, ...] = ()
     confirming_start: StartPoint | None = None
     disagreement: str = ""
+    is_in_step: bool = False
 
     @property
     def reproduces_database(self) -> bool:
@@ -79,13 +83,12 @@ class RebuildResult:
             doubts.append("the two starting points disagree")
         elif self.comparison.different:
             doubts.append("the database has records that differ from the result")
-        if not doubts and not self.reproduces_database:
-            # If no write lies between two commits, they share all pages that hold keys,
-            # so their agreement shows nothing.
+        # If no write lies between two commits, they share all pages that hold keys, so
+        # their agreement shows nothing.
+        if not (doubts or self.reproduces_database or self.is_in_step):
             doubts.append(
-                "the database has no checksums, and there is no independent starting"
-                " point to check its keys against; pass a snapshot as --base to provide"
-                " one"
+                "the database has no checksums, and there is nothing to verify its keys"
+                " against; pass a snapshot as --base to check them"
             )
         return doubts
 
@@ -98,10 +101,10 @@ def rebuild(source: DataDirSource, revision: int | None) -> RebuildResult:
         source.locator.find(source.release)  # report a missing etcd only once
     result = _replay_best_start(source, plan.to_replay, wanted)
     if result and revision in (None, result.saved.info.revision):
-        return result
+        return _check_against_wal(source, result)
     by_trust = sorted(plan.to_rewind, key=_risk_rank)
     if rewound := next(_results(source, by_trust, partial(_rewind, wanted)), None):
-        return rewound
+        return _check_against_wal(source, rewound)
     if result:
         why = source.wal.problem_after(result.saved.last_entry) or "the WAL ends there"
         raise Refused(
@@ -118,6 +121,27 @@ def rebuild(source: DataDirSource, revision: int | None) -> RebuildResult:
         hint="pass a snapshot taken before that revision as --base",
         kind="no-earlier-backup",
     )
+
+
+def _check_against_wal(source: DataDirSource, result: RebuildResult) -> RebuildResult:
+    """Try to confirm a result by finding its starting point's last write in the WAL.
+
+    That is enough only for a commit whose pages have all been checked for damage.
+    """
+    start = result.start
+    is_checked = start.is_member_database and not source.is_forced
+    is_logged = any(start.entry in entries for entries in source.wal.ranges)
+    if not (start.snapshot and is_checked and is_logged and result.doubts):
+        return result
+    verdict = check_position(
+        source.wal, start.entry, start.snapshot, source.locator.work
+    )
+    # An idle cluster, or one whose clients repeat their puts, has no write that
+    # identifies the position. That matters only if later writes were replayed, because
+    # the commit may already have included them.
+    if verdict is PositionVerdict.UNKNOWN:
+        return replace(result, is_in_step=result.saved.info.revision <= start.revision)
+    return replace(result, is_in_step=verdict is PositionVerdict.VERIFIED)
 
 
 def start_for_history(source: DataDirSource) -> StartPoint:

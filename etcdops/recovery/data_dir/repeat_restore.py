@@ -37,7 +37,7 @@ from etcdops.remote.hosts.local_binaries import ENVIRONMENT
 from etcdops.remote.ssh import timeout_for_size
 
 DATABASE = "member/snap/db"
-MAX_REVISION = 1 << 48  # clients use higher values to mean "any revision"
+MAX_REVISION = 1 << 56  # clients use higher values to mean "any revision"
 
 
 def highest_referenced_revision(wal: ScannedWal) -> int:

@@ -17,7 +17,7 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS, minor
 from etcdops.formats.etcd_files.bbolt import NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase
-from etcdops.recovery.data_dir.files import open_data_dir
+from etcdops.recovery.data_dir.files import MemberFiles, open_data_dir
 from etcdops.recovery.data_dir.local_etcd import LocalEtcdLocator
 from etcdops.recovery.data_dir.start_points import (
     StartPoint,
@@ -51,6 +51,8 @@ class DataDirSource:
         release: The etcd release to use for the most recent data.
         is_forced: Whether the member's database was itself passed as --base, which
             forces its use even if it seems damaged.
+        newer_snapshot: A message that names a snapshot in the directory which no replay
+            reaches, or ''.
     """
 
     database: Path | None
@@ -60,6 +62,7 @@ class DataDirSource:
     base: Snapshot | None = None
     release: str = ""
     is_forced: bool = False
+    newer_snapshot: str = ""
 
     @property
     def starts(self) -> list[StartPoint]:
@@ -67,6 +70,20 @@ class DataDirSource:
         if not self.candidates.usable:
             raise self.candidates.refusal
         return self.candidates.usable
+
+    @property
+    def member_count(self) -> int:
+        """The number of members at the end of the WAL, or 0 if it is not recorded."""
+        wal = self.wal
+        is_complete = wal.last_reachable_from(0) == wal.last > 0
+        if is_complete and not wal.last_member_change:
+            return 1
+        counts = (
+            len(start.snapshot.info.members)
+            for start in self.candidates.usable
+            if start.snapshot and start.entry >= wal.last_member_change
+        )
+        return max(counts, default=0)
 
 
 def parse_path_argument(argument: str, flag: str) -> Path:
@@ -87,6 +104,11 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
         run.ui.step(f"Read {flags.data}")
         wal = ScannedWal.read(directory.wal_files)
         run.ui.line(str(wal))
+        if not wal.files:
+            run.ui.warn(
+                "found no WAL files; if etcd ran with --wal-dir, or member/wal is a"
+                " symbolic link, copy those files into the directory's member/wal"
+            )
         is_forced = False
         snapshot = None
         if base:
@@ -104,9 +126,30 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
             directory, wal, snapshot, locator, is_forced=is_forced
         )
         release = release or LATEST_PATCHES[SUPPORTED_MINORS[-1]]
+        if newer := _newer_snapshot(directory, wal, starts):
+            run.ui.warn(f"{newer}; to use it, pass it as --base")
         yield DataDirSource(
-            directory.database, wal, starts, locator, snapshot, release, is_forced
+            directory.database,
+            wal,
+            starts,
+            locator,
+            snapshot,
+            release,
+            is_forced,
+            newer,
         )
+
+
+def _newer_snapshot(
+    directory: MemberFiles, wal: ScannedWal, starts: StartPoints
+) -> str:
+    """Describe a snapshot from the leader that no replay reaches, or return ''."""
+    entry = max(directory.received, default=0)
+    reached = (wal.last_reachable_from(start.entry) for start in starts.usable)
+    if entry <= max(reached, default=0):
+        return ""
+    name = directory.received[entry]
+    return f"member/snap/{name} is a newer snapshot that the leader sent to this member"
 
 
 def _last_release(database: Path | None, wal: ScannedWal, base: Snapshot | None) -> str:

@@ -24,6 +24,7 @@ from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.data_dir import commits
 from etcdops.recovery.data_dir.files import MemberFiles
 from etcdops.recovery.data_dir.repeat_restore import (
+    highest_referenced_revision,
     restore_again,
     seems_bumped,
     unreached_revision,
@@ -43,6 +44,11 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 LATEST = "the database's latest commit"
 PREVIOUS = "the database's previous commit"
 BEST_EFFORT_HINT = "run snapshot.rebuild with --allow-damage for a best-effort snapshot"
+OTHER_SOURCES_HINT = (
+    "if the directory was copied while etcd was running, stop etcd and copy it again;"
+    " otherwise, pass your newest snapshot or another member's database as --base, or"
+    f" {BEST_EFFORT_HINT}"
+)
 # Excludes 3.0, which a new cluster reports until all of its members have started.
 MINOR_VERSION = re.compile(r"3\.[1-9][0-9]?")
 
@@ -68,6 +74,14 @@ class StartPoint:
     @property
     def revision(self) -> int:
         return self.snapshot.info.revision if self.snapshot else 1
+
+    @property
+    def term(self) -> int:
+        """The Raft term of ``entry``, or 0 if it is not recorded, as in etcd 3.4."""
+        if not self.snapshot:
+            return 0
+        with Database(self.snapshot.path) as db:
+            return int.from_bytes(dict(db.bucket(b"meta")).get(b"term", b""))
 
     @property
     def is_member_database(self) -> bool:
@@ -114,6 +128,8 @@ class StartPoint:
             self.release(wal),
             wal.entries_from,
             releases=releases,
+            # Whatever the cluster's size, what matters to a replay is whether this
+            # member received every request.
             has_one_member=len(wal.members) == 1,
         )
 
@@ -146,7 +162,8 @@ def find_start_points(
     empty cluster, except that unverified starting points go last. With ``is_forced``,
     the latest commit is used even if some of its data appears to be lost.
 
-    Raise ``Refused`` if ``base`` is from a different cluster.
+    Raise ``Refused`` if ``base`` is from a different cluster, or is newer than
+    everything in the directory.
     """
     ui = locator.run.ui
     starts = _from_member_database(
@@ -162,9 +179,10 @@ def find_start_points(
                 f" {wal.first}"
             )
     if base:
-        outcome = _from_base(base, directory, wal, locator)
+        end = max([wal.last, *(start.entry for start in starts)])
+        outcome = _from_base(base, directory, wal, locator, end)
         if isinstance(outcome, StartPoint):
-            starts.append(outcome)
+            starts.append(replace(outcome, doubt=commits.sign_of_damage(base, wal)))
         else:
             refusal = outcome
             if starts or (wal.beginning.is_empty and wal.first == 1):
@@ -181,8 +199,20 @@ def no_start_point_error() -> Refused:
     return Refused(
         "cannot rebuild the exact state: the database has no usable commit, and the WAL"
         " does not go back to an empty cluster",
-        hint=f"pass your newest snapshot as --base, or {BEST_EFFORT_HINT}",
+        hint=OTHER_SOURCES_HINT,
         kind="no-earlier-backup",
+    )
+
+
+def newer_base_error(base: Snapshot) -> Refused:
+    return Refused(
+        f"{base.name} (revision {base.info.revision}) is newer than the data directory",
+        hint=(
+            f"restore {base.name} instead; to bump its revision first, pass the"
+            " uncompressed file as --data, without --base; if the cluster was restored"
+            " after that snapshot was taken, keep the data directory and omit --base"
+        ),
+        kind="log-does-not-reach",
     )
 
 
@@ -191,7 +221,7 @@ def _too_old_error(start: StartPoint, wal: ScannedWal) -> Refused:
         "the database is intact but too old for the WAL: it ends at entry"
         f" {start.entry} (revision {start.revision}), and {wal}; it can be restored as"
         " is, but all writes in the WAL would be lost",
-        hint=f"to keep them, pass a newer snapshot as --base, or {BEST_EFFORT_HINT}",
+        hint=OTHER_SOURCES_HINT,
         kind="no-earlier-backup",
     )
 
@@ -226,8 +256,10 @@ def _from_member_database(
         return []
     with Database(database) as db:
         metas = db.commits()
+    size = database.stat().st_size
     if not metas:
-        ui.warn("cannot use the database: both of its meta pages are damaged")
+        why = "both of its meta pages are damaged" if size else "the file is empty"
+        ui.warn(f"cannot use the database: {why}")
     starts: list[StartPoint] = []
     for name, meta in zip([LATEST, PREVIOUS], metas, strict=False):
         copy = locator.work / f"commit-{len(starts)}.db"
@@ -235,7 +267,16 @@ def _from_member_database(
             starts.append(_from_commit(name, database, meta, copy, wal, is_forced))
         except DamagedData as damage:
             copy.unlink(missing_ok=True)
-            ui.warn(f"cannot use {name}: {damage.message}")
+            why = damage.message
+            if size < meta.size:
+                why = (
+                    f"the file is too short ({size:,} of {meta.size:,} bytes); if it is"
+                    " a copy, copy it again"
+                )
+            # An intact file need not have a previous commit: a defragmentation leaves
+            # none, and etcd may already have reused its pages.
+            if not starts:
+                ui.warn(f"cannot use {name}: {why}")
         if is_forced:
             break
     if len(starts) == 2:
@@ -277,7 +318,11 @@ def _from_commit(
 
 
 def _from_base(
-    snapshot: Snapshot, directory: MemberFiles, wal: ScannedWal, locator: EtcdLocator
+    snapshot: Snapshot,
+    directory: MemberFiles,
+    wal: ScannedWal,
+    locator: EtcdLocator,
+    end: int,
 ) -> StartPoint | Refused:
     """Locate ``snapshot`` in the WAL and return it as a starting point.
 
@@ -285,9 +330,9 @@ def _from_base(
     no proof either, because both repeat when a cluster is recreated or restored at the
     same addresses. The real test is to find the snapshot's last write in the WAL.
 
-    Raise ``Refused`` if the snapshot is from a different cluster. If the WAL merely
-    does not continue from it, return the error instead, so that the caller can fall
-    back to another starting point.
+    Raise ``Refused`` if the snapshot is from a different cluster, or is newer than the
+    directory, whose last entry is ``end``. If the WAL merely does not continue from it,
+    return the error instead, so that the caller can try another starting point.
     """
     base = StartPoint(snapshot, last_entry_in(snapshot.path))
     members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
@@ -309,7 +354,7 @@ def _from_base(
             kind="snapshot-of-other-cluster",
         )
     if not _is_reached(base, wal):
-        return _unreachable_base_error(base, wal, directory.database)
+        return _unreachable_base_error(base, wal, directory.database, end)
     return replace(
         base,
         unverified_assumption=(
@@ -370,26 +415,25 @@ def _is_reached(base: StartPoint, wal: ScannedWal) -> bool:
 
 
 def _unreachable_base_error(
-    base: StartPoint, wal: ScannedWal, database: Path | None
+    base: StartPoint, wal: ScannedWal, database: Path | None, end: int
 ) -> Refused:
+    """Return the error for a base outside the WAL, or raise it if the base is newer."""
+    assert base.snapshot
     message = f"the WAL does not continue from {base}: {wal}"
     if wal.tail_problem and wal.files:
         message += f"; {wal.tail_problem}"
     reached = 0
     if database:
-        with suppress(NotADatabase):  # needed only to add detail to the message
+        with suppress(NotADatabase):  # rely on the WAL alone
             reached = find_readable(database).info.revision
     if reached > base.revision:
         message += f"; the database contains later writes, up to revision {reached}"
+    # A restore renumbers the entries, so the revisions must also show that it is newer.
+    seen = max(reached, highest_referenced_revision(wal))
+    if base.entry > end and base.revision >= seen:
+        raise newer_base_error(base.snapshot)
     hint = (
         "restoring this snapshot would lose writes that are still readable; pass a"
         f" newer snapshot as --base, or {BEST_EFFORT_HINT}"
     )
-    if base.entry > wal.last and reached <= base.revision:
-        hint = (
-            "keep the data directory; if the cluster was restored after this snapshot"
-            " was taken, the WAL contains later writes: pass a newer snapshot, or omit"
-            f" --base and {BEST_EFFORT_HINT}; otherwise, nothing readable is newer than"
-            " the snapshot, and you can restore it as is"
-        )
     return Refused(message, hint=hint, kind="log-does-not-reach")

@@ -33,7 +33,10 @@ class ScannedWal:
         versions: The cluster's minor versions, keyed by the first entry to which each
             applies.
         members: The low 16 bits of the IDs of the WAL's own member and of each member
-            that received a request.
+            that received a request. The cluster may have had more members.
+        terms: The first readable entry of each Raft term.
+        last_member_change: The last entry that changes the cluster's members, or 0. The
+            entry that adds the first member of a new cluster does not count.
         tail_problem: Why entries may be missing after the last one, or ''.
         is_torn: Whether the WAL ends with a partially written record.
         damaged_files: The names of the files that contain a damaged region.
@@ -50,6 +53,8 @@ class ScannedWal:
     is_torn: bool = False
     damaged_files: set[str] = field(default_factory=set)
     compactions: list[int] = field(default_factory=list)
+    terms: dict[int, int] = field(default_factory=dict)
+    last_member_change: int = 0
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> ScannedWal:
@@ -82,6 +87,11 @@ class ScannedWal:
     @property
     def last(self) -> int:
         return self.ranges[-1][-1] if self.ranges else 0
+
+    def term_at(self, entry: int) -> int:
+        """Return the term of the last readable entry up to ``entry``, or 0."""
+        terms = (term for term, first in self.terms.items() if first <= entry)
+        return max(terms, default=0)
 
     def last_reachable_from(self, entry: int) -> int:
         """Return the last entry that a replay can reach after applying ``entry``."""
@@ -189,6 +199,10 @@ class ScannedWal:
             ranges[-1] = range(ranges[-1].start, entry.index + 1)
         elif entry.index > self.last:
             ranges.append(range(entry.index, entry.index + 1))
+        if entry.term not in self.terms:
+            self.terms[entry.term] = entry.index
+        elif not entry.data:  # a leader's own empty entry is the first of its term
+            self.last_member_change = entry.index
         if not (request := parse_request(entry)):
             return
         self.members.add(request.member)

@@ -1,8 +1,7 @@
 """The ``snapshot.rebuild`` task: create a snapshot from a member's data directory.
 
 ``recovery.data_dir`` does the rebuilding. This module validates the arguments, bumps
-the revision if clients may have seen writes that the result omits, and reports how far
-the result can be trusted.
+the revision, and reports how far the result can be trusted.
 """
 
 from __future__ import annotations
@@ -11,7 +10,8 @@ import shlex
 from pathlib import Path
 
 from etcdops.errors import Refused, UsageError
-from etcdops.formats.etcd.releases import BUMP
+from etcdops.formats.etcd.releases import unused_revision
+from etcdops.formats.etcd_files.wal import Position
 from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.formats.etcd_state.state import NOSPACE
 from etcdops.output import Reporter, count
@@ -25,6 +25,7 @@ from etcdops.recovery.data_dir.source import (
     open_source,
     parse_path_argument,
 )
+from etcdops.recovery.data_dir.start_points import newer_base_error
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.etcd_locator import EtcdFailed, ReplaySite
 from etcdops.recovery.replay.etcd_replayer import SavedData
@@ -61,27 +62,30 @@ def rebuild_snapshot(
                 else rebuild(source, target_revision)
             )
         saved = result.saved
+        if not target_revision:
+            _require_not_behind(saved, source.base)
         site = source.locator.find(saved.release)
-        is_bumped = bool(target_revision) or _may_be_behind_clients(result, source.wal)
-        verify_and_move(
-            _bump_revision(site, saved) if is_bumped else saved.path, target
-        )
+        now = run.now().timestamp()
+        bumped_revision = unused_revision(saved.info.revision, now)
+        verify_and_move(_bump_revision(site, saved, bumped_revision), target)
         tool = source.locator.restore_tool(site)
+        position = _last_position(result, source.wal)
     ui = run.ui
     if isinstance(result, SalvageResult):
         _show_salvaged(ui, to, result)
     else:
-        _show_rebuilt(ui, to, result, source.wal, target_revision)
-    if len(source.wal.members) > 1 and not target_revision:
-        ui.warn(
-            "the cluster had other members, whose data directories may contain later"
-            " writes"
-        )
+        _show_rebuilt(ui, to, result, source, target_revision)
+    if not target_revision:
+        _show_position(ui, position, source.member_count)
     _show_alarms(ui, target)
-    if is_bumped:
-        ui.result(
-            f"the snapshot's revision was bumped to {saved.info.revision + BUMP} and"
-            " its history marked as compacted, so that clients reload all their data"
+    ui.result(
+        f"the snapshot's revision was bumped to {bumped_revision} and its history"
+        " marked as compacted, so that clients reload all their data"
+    )
+    if bumped_revision > now * 1_000_000:
+        ui.warn(
+            "this machine's clock is behind the data's revision, so a second rebuild"
+            " would reuse the same revisions; correct the clock before you repeat it"
         )
     ui.result(
         "to restore it, add the member's --name, --initial-cluster and"
@@ -129,23 +133,23 @@ def _omits_readable_writes(result: RebuildResult, wal: ScannedWal) -> bool:
     return is_behind_database or saved.last_entry < wal.last or bool(result.findings)
 
 
-def _may_be_behind_clients(
-    result: RebuildResult | SalvageResult, wal: ScannedWal
-) -> bool:
-    """Return whether a client may have seen a write that is missing from the result."""
-    if isinstance(result, SalvageResult):
-        return True
-    return bool(result.doubts or _lost_writes(result, wal)) or len(wal.members) > 1
+def _require_not_behind(saved: SavedData, base: Snapshot | None) -> None:
+    """Refuse a result that is older than --base, whatever their WAL entries suggest.
+
+    A restore renumbers the entries, so only the result's revision can reveal this.
+    """
+    if base and base.info.revision > saved.info.revision:
+        raise newer_base_error(base)
 
 
-def _bump_revision(site: ReplaySite, saved: SavedData) -> Path:
-    """Return a copy of the snapshot with a bumped revision.
+def _bump_revision(site: ReplaySite, saved: SavedData, expected: int) -> Path:
+    """Return a copy of the snapshot at revision ``expected``, marked as compacted.
 
-    The bump has to be in the file, because k3s, RKE2 and Talos restore without
-    --bump-revision.
+    Every result needs this, because a directory cannot show which writes clients saw
+    after it was copied. The bump has to be in the file, because k3s, RKE2 and Talos
+    restore without --bump-revision.
     """
     info = saved.info
-    expected = info.revision + BUMP
     snapshot = Snapshot("the result", saved.path, info, None)
     bumped = restore_again(site, snapshot, "raised.db", expected - info.stored_revision)
     if (bumped.info.revision, bumped.info.compact_revision) != (expected, expected):
@@ -176,7 +180,7 @@ def _show_rebuilt(
     ui: Reporter,
     to: str,
     result: RebuildResult,
-    wal: ScannedWal,
+    source: DataDirSource,
     target_revision: int | None,
 ) -> None:
     saved = result.saved
@@ -186,20 +190,21 @@ def _show_rebuilt(
         f" {result.start}, written by etcd {saved.release}{label}"
     )
     _show_confirmation(ui, result)
-    _show_uncommitted(ui, result, wal)
+    if source.member_count != 1:
+        _show_uncommitted(ui, result)
     if target_revision:
         ui.result(
             f"all writes after revision {target_revision} are omitted, as requested"
         )
         return
-    if lost := _lost_writes(result, wal):
+    if lost := _lost_writes(result, source):
         ui.warn(lost)
     elif not result.doubts:
         ui.result(
-            "nothing is lost from the WAL: the result includes it up to its last entry,"
-            f" {wal.last}"
+            "nothing is lost from the WAL, but it cannot show whether the cluster"
+            " accepted writes after this directory was last used or copied"
         )
-    if _omits_readable_writes(result, wal):
+    if _omits_readable_writes(result, source.wal):
         ui.warn(
             "the data directory contains readable writes that appear to be missing from"
             " this result; to include them in a best-effort snapshot, add"
@@ -221,6 +226,11 @@ def _show_confirmation(ui: Reporter, result: RebuildResult) -> None:
         ui.warn(
             f"the result is unconfirmed: {'; '.join(result.doubts)}; {KEEP_DATA_HINT}"
         )
+    elif result.is_in_step:
+        ui.result(
+            "confirmed against the WAL: the database shows no sign of damage, and"
+            " matches the logged writes"
+        )
     elif result.confirming_start:
         ui.result(
             f"confirmed: replaying from {result.confirming_start} produces the same"
@@ -237,25 +247,47 @@ def _show_confirmation(ui: Reporter, result: RebuildResult) -> None:
         )
 
 
-def _show_uncommitted(ui: Reporter, result: RebuildResult, wal: ScannedWal) -> None:
-    revision = result.saved.info.revision
-    if revision == result.committed:
-        return
-    text = (
-        f"the WAL does not record that the writes after revision {result.committed}"
-        " were committed, so their clients may not have received a response; the result"
-        " includes them"
-    )
-    if len(wal.members) > 1:
-        text += ", although a new leader may have dropped them"
-    ui.warn(f"{text}; --revision={result.committed} omits them")
+def _show_uncommitted(ui: Reporter, result: RebuildResult) -> None:
+    """Warn about writes that the other members may never have accepted.
+
+    Do not suggest omitting them: a WAL records a commit only with its next entry, so
+    most such writes were acknowledged.
+    """
+    # etcd applies only committed entries to its database.
+    committed = max(result.committed, result.comparison.last_equal)
+    if result.saved.info.revision > committed:
+        ui.warn(
+            f"the WAL does not record that the writes after revision {committed} were"
+            " committed; the result includes them, because they may have been"
+            " acknowledged, but a later leader may have dropped them"
+        )
 
 
-def _lost_writes(result: RebuildResult, wal: ScannedWal) -> str:
+def _last_position(result: RebuildResult | SalvageResult, wal: ScannedWal) -> Position:
+    """Return the last entry in a result, by which the results of members are ranked."""
+    if isinstance(result, SalvageResult):
+        return Position(wal.term_at(wal.last), wal.last)
+    index = result.saved.last_entry
+    return Position(max(wal.term_at(index), result.start.term), index)
+
+
+def _show_position(ui: Reporter, position: Position, member_count: int) -> None:
+    ui.result(f"last entry: term {position.term or 'unknown'}, index {position.index}")
+    if member_count != 1:
+        had = "had" if member_count else "may have had"
+        ui.warn(
+            f"the cluster {had} other members, whose data directories may contain later"
+            " writes; rebuild each one, and use the result with the highest term, then"
+            " the highest index, ranking incomplete results last"
+        )
+
+
+def _lost_writes(result: RebuildResult, source: DataDirSource) -> str:
     """Return a warning about later writes that the result may be missing, or ''."""
+    wal = source.wal
     revision = result.saved.info.revision
     reached = result.comparison.reached
-    trouble = wal.problem_after(result.saved.last_entry)
+    trouble = source.newer_snapshot or wal.problem_after(result.saved.last_entry)
     if reached > revision:
         return (
             f"the writes from revision {revision + 1} to at least {reached} are lost:"

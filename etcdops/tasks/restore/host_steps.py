@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from etcdops import host_scripts
-from etcdops.formats.etcd.releases import BUMP, can_bump_revision
+from etcdops.formats.etcd.releases import can_bump_revision, unused_revision
 from etcdops.output import Progress
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
@@ -21,19 +21,8 @@ READ_TIMEOUT = 100  # seconds to read a database, plus an allowance for its size
 
 
 def first_revision(version: str, known_revision: int, now: float) -> int:
-    """Return the starting revision of a restored cluster, or 0 if etcd cannot bump it.
-
-    Watchers must never see the same revision twice, so the result is the current time
-    in microseconds. No cluster writes that fast, which makes it higher than any
-    revision after an earlier restore, even if no record of those is left.
-
-    ``known_revision`` is the highest revision known from any source. It can exceed the
-    time only if a clock is or was wrong, and is then used as the base instead.
-    """
-    if not can_bump_revision(version):
-        return 0
-    time = int(now * 1_000_000)
-    return time if time > known_revision else known_revision + BUMP
+    """Return a restored cluster's starting revision, or 0 if etcd cannot bump it."""
+    return unused_revision(known_revision, now) if can_bump_revision(version) else 0
 
 
 def stored_revision(host: Host, size: int) -> int:

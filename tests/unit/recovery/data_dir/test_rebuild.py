@@ -159,10 +159,43 @@ def test_result_is_cross_checked_against_the_latest_commit_only(scenario) -> Non
     assert (found.saved.release, found.saved.last_entry) == (BASE, 3)
 
 
-def test_latest_commit_does_not_confirm_itself(scenario) -> None:
+def test_latest_commit_is_not_compared_with_itself(scenario) -> None:
     found = scenario.rebuild(scenario.start(LATEST, b"abc"))
     assert (scenario.replayed, found.confirming_start) == ([LATEST], None)
-    assert found.doubts and not found.comparison.equal
+    assert found.is_in_step and not found.comparison.equal
+
+
+@pytest.mark.parametrize(
+    ("requests", "values", "index", "is_confirmed"),
+    [
+        pytest.param([A, B, C], b"abc", 3, True, id="last write found"),
+        pytest.param([A, B, C], b"ab", 2, True, id="later writes replayed"),
+        pytest.param([NOOP], b"ab", 1, True, id="idle since a restore"),
+        pytest.param([A, B, A, B], b"abab", 4, True, id="puts repeat"),
+        pytest.param([A, B, A, B], b"abab", 2, False, id="puts applied twice"),
+        pytest.param([NOOP, A, B], b"ab", 1, False, id="entry is too early"),
+        pytest.param([A, B, C], b"ac", 1, False, id="last write comes later"),
+        pytest.param([A], b"abc", 3, False, id="WAL ends too early"),
+        pytest.param([], b"abc", 3, False, id="no WAL"),
+    ],
+)
+def test_single_commit_is_confirmed_if_it_is_in_step_with_the_wal(
+    scenario, requests, values, index, is_confirmed
+) -> None:
+    scenario.wal = scan(scenario.work, requests)
+    found = scenario.rebuild(scenario.start(LATEST, values, entry=index))
+    assert (not found.doubts) == is_confirmed
+
+
+def test_rewound_commit_is_confirmed_by_the_wal(scenario) -> None:
+    assert not scenario.rebuild(scenario.start(LATEST, b"abc"), revision=2).doubts
+
+
+def test_wal_does_not_confirm_a_database_with_unchecked_or_suspect_pages(scenario):
+    assert scenario.rebuild(scenario.start(RAW, b"abc")).doubts
+    latest = scenario.start(LATEST, b"abc")
+    assert scenario.rebuild(latest, is_forced=True).doubts
+    assert scenario.rebuild(replace(latest, doubt="zeros")).doubts == ["zeros"]
 
 
 def test_disagreement_with_the_latest_commit_is_recorded(scenario) -> None:

@@ -54,6 +54,7 @@ def rebuild_with(monkeypatch, errors: dict[StartPoint, Exception]) -> RebuildRes
         return result(start)
 
     monkeypatch.setattr(rebuild, "_replay", replay)
+    monkeypatch.setattr(rebuild, "_check_against_wal", lambda _, found: found)
     return rebuild.rebuild(source_with(NEW, OLD), None)
 
 
@@ -106,11 +107,13 @@ def test_a_disagreement_names_the_start_and_the_reason(earlier, latest, used, wh
         (result(BASE), ""),
         (result(StartPoint(None)), ""),
         (result(OLD, comparison=REPRODUCED), ""),
-        (result(NEW), "no independent starting point"),
+        (result(NEW), "no checksums"),
+        (result(NEW, is_in_step=True), ""),
+        (result(NEW, is_in_step=True, findings=("a lease",)), "a lease"),
         # No key was written between the commits, so they share all key pages.
         (
             result(OLD, comparison=RecordComparison(3, 4), confirming_start=NEW),
-            "no independent starting point",
+            "no checksums",
         ),
         (result(OLD, comparison=REPRODUCED, findings=("a lease",)), "a lease"),
         (result(replace(OLD, doubt="zeros"), comparison=REPRODUCED), "zeros"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -283,7 +284,6 @@ def test_start_that_skips_a_single_entry_is_unverified(member) -> None:
         pytest.param([GAP, NOOP], ROTATED, 2, [f"{BASE}?"], id="at the end of the WAL"),
         pytest.param([NOOP, NOOP], CREATED, 2, [EMPTY, f"{BASE}?"], id="goes last"),
         pytest.param([GAP, GAP, GAP, C], ROTATED, 2, [], id="too old"),
-        pytest.param([A, B], ROTATED, 3, [], id="too new"),
         pytest.param([A, C], RESTORED, 2, [f"restored {BASE}?"], id="index repeats"),
         pytest.param(
             [NOOP, C], RESTORED, 1, [f"restored {BASE}?"], id="before any put"
@@ -293,7 +293,6 @@ def test_start_that_skips_a_single_entry_is_unverified(member) -> None:
         ),
         pytest.param([A, B, A, B], RESTORED, 4, [f"{BASE}?"], id="puts repeat"),
         pytest.param([NOOP, NOOP], RESTORED, 2, [f"restored {BASE}?"], id="no puts"),
-        pytest.param([A, B], RESTORED, 9, [], id="includes the entire WAL"),
         pytest.param([C, GAP, C], RESTORED, 2, [f"{BASE}?"], id="after a gap"),
     ],
 )
@@ -334,47 +333,90 @@ def test_base_from_a_different_cluster_is_refused(
 
 
 @pytest.mark.parametrize(
-    ("requests", "beginning", "has_database", "is_ignored"),
-    [
-        ([A], ROTATED, True, True),
-        ([A], CREATED, False, True),
-        ([A], ROTATED, False, False),
-        ([GAP, A], CREATED, False, False),
-    ],
+    ("beginning", "has_database", "is_ignored"),
+    [(ROTATED, True, True), (CREATED, False, True), (ROTATED, False, False)],
 )
 def test_unreachable_base_is_ignored_only_if_there_is_another_start(
-    member, requests, beginning, has_database, is_ignored
+    member, beginning, has_database, is_ignored
 ) -> None:
     if has_database:
         member.add_database(history(b"a"), entry=1)
-    found = member.find(member.wal(requests, beginning), member.base(b"ab", 9))
+    wal = member.wal([A, GAP, GAP, C], beginning)
+    found = member.find(wal, member.base(b"ab", 2))
     assert bool(found.usable) == is_ignored
     assert any("--base" in warning for warning in member.warnings) == is_ignored
 
 
-@pytest.mark.parametrize(
-    ("index", "values", "is_newest"),
-    [(9, None, True), (9, b"ab", True), (9, b"abc", False), (1, None, False)],
-)
-def test_restoring_an_unreachable_base_is_suggested_only_if_nothing_is_newer(
-    member, index, values, is_newest
-) -> None:
+@pytest.mark.parametrize("beginning", [ROTATED, CREATED, RESTORED])
+@pytest.mark.parametrize("values", [None, b"a", b"ab"])
+def test_base_that_is_newer_than_the_directory_is_refused(member, beginning, values):
     if values:
-        member.add_database(history(values), entry=3)
-    refusal = member.find(member.wal([GAP, GAP, C]), member.base(b"ab", index)).refusal
-    assert ("restore it as is" in refusal.hint) == is_newest
-    assert BASE in refusal.message
+        member.add_database(history(values), entry=len(values))
+    with pytest.raises(Refused, match="is newer than the data directory") as caught:
+        member.find(member.wal([A, B], beginning), member.base(b"ab", 3))
+    assert caught.value.kind == "log-does-not-reach"
+    assert caught.value.hint.startswith(f"restore {BASE}")
+
+
+@pytest.mark.parametrize(
+    ("requests", "values", "index"),
+    [
+        pytest.param([GAP, GAP, C], b"abc", 3, id="later revision in the database"),
+        pytest.param([GAP, GAP, compact(4)], None, 0, id="later revision in the WAL"),
+        pytest.param([], b"ab", 9, id="same entry in the database"),
+    ],
+)
+def test_base_beyond_the_wal_is_not_always_newer(member, requests, values, index):
+    if values:
+        member.add_database(history(values), entry=index)
+    refusal = member.find(member.wal(requests), member.base(b"ab", 9)).refusal
+    assert f"does not continue from {BASE}" in refusal.message
     assert ("up to revision" in refusal.message) == (values == b"abc")
 
 
-@pytest.mark.parametrize("has_wal", [False, True])
-def test_unreachable_base_is_refused_even_if_all_files_are_damaged(member, has_wal):
+def test_unreachable_base_is_refused_even_if_all_files_are_damaged(member) -> None:
     member.database = member.work / "db"
     member.database.write_bytes(b"garbage")
-    wal = replace(member.wal([A]), tail_problem="cut") if has_wal else ScannedWal([])
-    refusal = member.find(wal, member.base(b"ab", 9)).refusal
+    wal = replace(member.wal([GAP, GAP, C]), tail_problem="cut")
+    refusal = member.find(wal, member.base(b"ab", 1)).refusal
     assert BASE in refusal.message
-    assert refusal.message.endswith(wal.tail_problem) == has_wal
+    assert refusal.message.endswith("cut")
+
+
+@pytest.mark.parametrize(
+    ("pages", "why"), [(0, "the file is empty"), (3, "the file is too short")]
+)
+def test_truncated_database_is_reported_as_such(member, pages, why) -> None:
+    os.truncate(member.add_database(history(b"a"), entry=1), pages * PAGE_SIZE)
+    assert not member.find(member.wal([A])).usable
+    assert member.warnings and all(why in warning for warning in member.warnings)
+
+
+def test_previous_commit_is_not_missed_if_the_latest_is_usable(member) -> None:
+    member.database = member.work / "db"
+    write_commits(member.database, (history(b"a"), 1), ([INVALID], 1))
+    assert (names(member.find(member.wal([A]))), member.warnings) == ([LATEST], [])
+
+
+@pytest.mark.parametrize(
+    ("records", "is_raw", "doubt"),
+    [
+        (history(b"ab"), True, ""),
+        ([record(2, bytes(99)), record(3, b"b")], True, "zero bytes"),
+        ([record(2, bytes(99)), record(3, b"b")], False, ""),
+        ([record(3, b"b")], True, "missing changes"),
+    ],
+)
+def test_base_without_a_checksum_is_checked_for_damage(member, records, is_raw, doubt):
+    base = write_snapshot(member.work / BASE, records, entry=2)
+    base = replace(base, info=replace(base.info, raw=is_raw))
+    (start,) = member.find(member.wal([GAP, B]), base).usable
+    assert doubt in start.doubt and bool(start.doubt) == bool(doubt)
+
+
+def test_term_is_read_from_the_database(member) -> None:
+    snapshot = member.base(b"a", 1, meta=[(b"term", (7).to_bytes(8))])
+    assert (StartPoint(snapshot).term, StartPoint(None).term) == (7, 0)
 
 
 @pytest.mark.parametrize(

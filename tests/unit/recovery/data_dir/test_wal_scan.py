@@ -173,6 +173,14 @@ def test_scan_records_members_compactions_and_versions(tmp_path: Path) -> None:
     assert (log.versions, log.committed, log.last) == ({5: "3.6"}, 3, 4)
 
 
+def test_scan_records_terms_and_membership_changes(tmp_path: Path) -> None:
+    """Entries without data change the members, unless they start a term."""
+    records = [entry(1), entry(2), entry(3, term=2), entry(4, sent_to(2), term=2)]
+    log = read(tmp_path, encode(*records, entry(5, term=4)) + PADDING)
+    assert [log.term_at(index) for index in range(7)] == [0, 1, 1, 2, 2, 4, 4]
+    assert log.last_member_change == 2
+
+
 def test_beginning_is_read_from_the_first_file(tmp_path: Path) -> None:
     files = [tmp_path / "0.wal", tmp_path / "1.wal"]
     for index, file in enumerate(files, 1):

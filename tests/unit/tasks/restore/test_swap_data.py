@@ -17,6 +17,7 @@ import pytest
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.releases import BUMP
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.desired import DesiredHost
@@ -428,7 +429,7 @@ def test_first_revision_exceeds_every_known_one_if_etcd_can_bump_it(
     monkeypatch.setattr(swap_data.host_changes, "desired_states", lambda *_: {})
     data = Mock(info=Mock(revision=revisions["snapshot"], stored_revision=1))
     new = DataSwap.plan(swap.run, swap.old, swap.snapshot, revisions["known"], data)
-    assert new.bump == (FUTURE + host_steps.BUMP - 1 if version == "3.6.16" else 0)
+    assert new.bump == (FUTURE + BUMP - 1 if version == "3.6.16" else 0)
 
 
 @pytest.mark.parametrize("in_container", [False, True])
