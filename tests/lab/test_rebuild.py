@@ -400,7 +400,11 @@ def test_rebuild_replays_auth_an_upgrade_and_an_uncommitted_write(
     assert (
         phrase("were committed") not in done.stderr and "--revision" not in done.stderr
     )
-    assert held_in(tmp_path / "new.db") == held_in(tmp_path / "truth.db")
+    rebuilt, truth = (held_in(tmp_path / name) for name in ("new.db", "truth.db"))
+    assert {part for part in truth if rebuilt[part] != truth[part]} == {
+        "revision",
+        "hash",
+    }
 
 
 @pytest.mark.slow

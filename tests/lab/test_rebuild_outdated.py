@@ -90,6 +90,19 @@ def test_repeated_rebuilds_are_confirmed_and_never_reuse_a_revision(
     assert len(keys_in(tmp_path / "new.db")[1]) == 15
 
 
+def test_revision_beyond_the_clock_is_bumped_with_a_warning(tmp_path: Path) -> None:
+    etcd = Etcd(unpack(VERSION, tmp_path / "release"), tmp_path / "data")
+    with etcd.running():
+        write(etcd, "old", 1)
+        etcd.save(tmp_path / "old.db")
+    shutil.rmtree(etcd.data)
+    etcd.flags += [f"--bump-revision={2**53}", "--mark-compacted"]
+    etcd.restore(tmp_path / "old.db")
+    done = rebuild(etcd, "data")
+    assert dead.bumped_revision(done) > 2**53
+    assert phrase("clock is behind") in done.stderr
+
+
 def test_newer_snapshot_is_never_ignored(tmp_path: Path) -> None:
     etcd = Etcd(unpack(VERSION, tmp_path / "release"), tmp_path / "data")
     newer = tmp_path / "newer.db"
