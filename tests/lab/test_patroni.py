@@ -199,9 +199,7 @@ def test_primary_survives_the_advice_for_leaving_the_v2_api(
         for name in postgres.names:  # the primary first, so that it takes the lock
             hosts.sh(name, "systemctl restart test-patroni")
             hosts.eventually(postgres.leads)
-        print(hosts.sh("etcd04", f"{PATRONICTL} list; {PATRONICTL} show-config"))
-        if postgres.is_paused:
-            postgres.patronictl("resume")
+        postgres.patronictl("resume")
         hosts.sh("etcd01", "ETCDCTL_API=2 /usr/local/bin/etcdctl rm -r /service")
         new.start("deploy").end(LONG).ok()
         new.start("upgrade", VERSION).end(2 * LONG).ok()
