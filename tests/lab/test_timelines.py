@@ -34,7 +34,7 @@ SFTP = "sftp://etcd-backup@backup.example.net/prod"
 BY_UPKEEP = {"keep": "7d", "every": "6h"}
 
 
-def spoil(path: Path) -> None:
+def corrupt_file(path: Path) -> None:
     content = bytearray(path.read_bytes())
     content[len(content) // 2] ^= 0xFF
     path.write_bytes(content)
@@ -68,6 +68,11 @@ def recipe_for_a_lost_folder(replacements: dict[str, str]) -> list[list[str]]:
 def test_restore_after_a_total_loss_skips_a_damaged_backup(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
+    """The manual's recipe recovers every write from only the store and the age key.
+
+    Keys are written before, between and after two backups. The newer backup is then
+    corrupted, so the restore must replay the archived WAL onto the older one.
+    """
     store = tmp_path / "store"
     key = age(tmp_path)
     backup = {"dir": str(store), "continuous": CONTINUOUS, "age": key.model_dump()}
@@ -75,19 +80,22 @@ def test_restore_after_a_total_loss_skips_a_damaged_backup(
     old.inv("deploy").ok()
     kept.fill(old, "before")
     older = old.inv("backup", "--json").ok().json()
+    older_revision = kept.revision(old)
     with ArchiverProcess(old, store) as archiver:
         archiver.catches_up()
         kept.fill(old, "between")
         between = f"--at={archiver.catches_up():%FT%TZ}"
+        between_revision = kept.revision(old)
         newest = old.inv("backup", "--json").ok().json()
         kept.fill(old, "after")
         archiver.catches_up()
         archiver.process.signal(signal.SIGTERM)
         archiver.process.end().failed(130)
     promised = old.inv("status", "--json").ok().json()
-    assert promised["recovery_point"]["revision"] == kept.revision(old)
+    last_revision = kept.revision(old)
+    assert promised["recovery_point"]["revision"] == last_revision
     last = everything(old)
-    spoil(store / newest["file"])
+    corrupt_file(store / newest["file"])
     hosts.bare()
 
     (tmp_path / "empty").mkdir()
@@ -107,11 +115,11 @@ def test_restore_after_a_total_loss_skips_a_damaged_backup(
         assert re.findall(r"inv (\w+)", said.stderr)[0] == "restore", said
 
     by_name = new.inv("restore", older["name"], "--dry-run").ok().stderr
-    assert " 8 " + phrase("stored write") in by_name
+    assert f" {last_revision - older_revision} " + phrase("stored write") in by_name
     assert hinted(by_name, "restore") == [*restore, f"--timeline={older['cluster_id']}"]
-    assert plans_revision(9, new, *restore, between)
+    assert plans_revision(between_revision, new, *restore, between)
     end = f"--at={promised['stored_log'][-1]['to']}"
-    assert plans_revision(13, new, "restore", end)
+    assert plans_revision(last_revision, new, "restore", end)
     done = new.inv(*restore, "--yes").ok()
     print(done.stderr, new.inv("status").stdout)
     newest_name = newest["name"]
@@ -120,7 +128,8 @@ def test_restore_after_a_total_loss_skips_a_damaged_backup(
     assert everything(new) == last
     first, second = records(store)
     assert (first["cause"], first["chosen"]) == ("deploy", True)
-    assert (second["parent"], second["fork_revision"]) == (first["cluster_id"], 13)
+    assert second["parent"] == first["cluster_id"]
+    assert second["fork_revision"] == last_revision
 
 
 def test_empty_cluster_replaces_the_timeline_only_on_request(
@@ -239,7 +248,7 @@ def test_upkeep_and_test_restore_find_damage_in_an_old_segment(
         kept.fill(cluster, mark)
         cluster.inv("backup").ok()
     damaged = next(file for file in stored_files(store) if file.end.revision > 1)
-    spoil(store / damaged.path)
+    corrupt_file(store / damaged.path)
     cluster.inv("upkeep").failed(5, damaged.name)
     cluster.inv("status").failed(5, damaged.name)
     cluster.inv("snapshot.verify", "--drill").failed(3, damaged.name)
