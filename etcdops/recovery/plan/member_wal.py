@@ -75,21 +75,31 @@ class MemberWal:
 
 
 def _parse_wals(report: Report) -> list[MemberWal]:
-    wals = (_parse_wal(*fields) for fields in report.of_kind("log"))
+    rows = (dict(field.split("=", 1) for field in row) for row in report.of_kind("log"))
+    wals = (_parse_wal(**fields) for fields in rows)
     return [member_wal for member_wal in wals if member_wal]
 
 
 def _parse_wal(
-    aside: str, directory: str, listing: str, records: str, *heads: str
+    *,
+    aside: str,
+    directory: str,
+    listing: str,
+    cluster: str,
+    history: str,
+    compacted: str,
+    oldest_head: str,
+    newest_head: str,
 ) -> MemberWal | None:
-    """Parse the probe's fields for one WAL, or return None if it is unusable.
+    """Parse one row from member-wals.sh, or return None if that WAL is unusable.
 
     Args:
         listing: Modification times and names, as in '1798259417 NAME,1798259420 NAME,'.
-        records: A cluster ID, followed by the times of its first revision record that
-            is still in etcd's history and of its first compacted one.
-        heads: The first bytes of the oldest file, which may be damaged, and of the
-            newest file, in base64.
+        cluster: The ID of the cluster whose revision times the host has recorded.
+        history: The time of the first record that is still in etcd's history.
+        compacted: The time of the first record that was compacted.
+        oldest_head: The first bytes of the oldest file, in base64. It may be damaged.
+        newest_head: The first bytes of the newest file, in base64.
     """
     times = {
         name: datetime.fromtimestamp(int(seconds), UTC)
@@ -103,7 +113,8 @@ def _parse_wal(
         ]
     )
     oldest, newest = (
-        wal.read_beginning(io.BytesIO(base64.b64decode(head))) for head in heads
+        wal.read_beginning(io.BytesIO(base64.b64decode(head)))
+        for head in (oldest_head, newest_head)
     )
     beginning = oldest if oldest.cluster_id else wal.WalBeginning(newest.cluster_id)
     if not files or not beginning.cluster_id:
@@ -111,10 +122,9 @@ def _parse_wal(
     # A file's last write happened when the next file was started.
     since = files[0].written
     if beginning.has_first_entry and files[0].number == 0:
-        # The parent directory is as old as the member, or as the first links to its
-        # WAL.
+        # The parent directory's mtime is when the member was created, or when its WAL
+        # files were first hard-linked.
         since = min(since, times.get("..", since) - PERIOD)
-    cluster, history, compacted, *_ = records.split(",")
     if cluster != str(beginning.cluster_id):  # in the first minute after a restore
         history = compacted = ""
     history_since = optional_time(history)
