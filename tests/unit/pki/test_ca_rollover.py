@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -337,3 +338,21 @@ def test_cas_of_a_later_rotation_are_recognized_by_name_and_date(
     assert is_generated_ca(ca) is is_generated
     assert cas_created_after(issuers, to_pem([ca])) == to_pem([ca] * is_newer)
     assert cas_created_after(issuers, b"corrupt") == b""
+
+
+def test_copy_of_an_old_ca_has_its_key_once_it_has_its_certificate(
+    tmp_path: Path,
+) -> None:
+    """A repeated run skips a copy with a certificate, and then replaces the key."""
+    for at in range(1, 30):
+        store = own(tmp_path / str(at))
+        was_killed = killed(
+            at, partial(CaRollover(store).add_new_cas, LATER), "replace"
+        )
+        for stem in CA_STEMS:
+            if f"old/{stem}.pem" in files(store):
+                assert f"old/{stem}-key.pem" in files(store)
+        if not was_killed:
+            break
+    assert not was_killed
+    assert "old/ca.pem" in files(store)

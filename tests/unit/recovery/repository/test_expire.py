@@ -17,6 +17,7 @@ from etcdops.recovery.repository.last_seen import FellBehind
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import Retention
 from etcdops.recovery.store.key_check import KeyCheck
+from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.tasks.backup.prune import prune
@@ -166,3 +167,23 @@ def test_backup_that_records_a_longer_retention_is_kept(tmp_path: Path) -> None:
         result.kept[theirs.name]
         == "it records the longer retention of another project directory"
     )
+
+
+def test_window_is_trimmed_before_its_segments_are_deleted(
+    archive: Archive, successor: Manifest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise, a longer ``keep`` after an interrupted run would report them lost."""
+    keeps_everything = Archive(archive.directory, {"continuous": {"keep": "24h"}})
+    repository = Repository(keeps_everything.run, ID)
+    repository.remember_window(repository.catalog())
+    delete = LocalStore.try_delete
+
+    def delete_and_die(store: LocalStore, names: list[str]) -> None:
+        delete(store, names)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(LocalStore, "try_delete", delete_and_die)
+    with pytest.raises(KeyboardInterrupt):
+        prune(archive.run, ID, keep=2)
+    assert archive.stored_entries() == {4, 5, 6, 7}
+    assert keeps_everything.health().shortfall is None

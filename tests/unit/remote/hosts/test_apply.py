@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import hashlib
 import io
+import os
+import signal
 import subprocess
 import tarfile
 from collections.abc import Sequence
@@ -255,3 +257,28 @@ def test_systemd_retry_does_not_hide_why_the_start_failed() -> None:
         control_etcd(cast(Any, Retrying(ended(1))), "start", seconds=30)
     assert caught.value.message == "etcd did not start: panic: invalid database"
     assert caught.value.hint == "its data is damaged: `inv replace-member etcd01`"
+
+
+def test_overwritten_file_is_saved_and_recorded_before_it_is_replaced(
+    tmp_path: Path,
+) -> None:
+    """A run that is killed between two renames must not lose the operator's file."""
+    conf = tmp_path / "etc/etcd/notes.conf"
+    conf.parent.mkdir(parents=True)
+    conf.write_text("the operator's")
+    ours = File(str(conf), b"ours", 0o644, f"{os.getuid()}:{os.getgid()}")
+    stream = b"".join(_tar_stream(changes(ours), None, "3.6.16", None))
+    script = host_scripts.APPLY.text
+    for directory in ("/opt", "/etc/etcd"):
+        script = script.replace(directory, f"{tmp_path}{directory}")
+    die_after_replacing = (
+        f'mv() {{ command mv "$@"; [ "$4" != {conf} ] || kill -9 $$; }}\n'
+    )
+    done = subprocess.run(
+        ["sh", "-c", die_after_replacing + script], input=stream, timeout=60
+    )
+    assert (done.returncode, conf.read_text()) == (-signal.SIGKILL, "ours")
+    (copy,) = conf.parent.glob("notes.conf.before-*Z")
+    assert copy.read_text() == "the operator's"
+    digest = hashlib.sha256(b"ours").hexdigest()
+    assert digest in (conf.parent / "written.sha256").read_text()

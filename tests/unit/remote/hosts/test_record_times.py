@@ -57,10 +57,11 @@ def record(
     now: int,
     cluster: int = 1,
     percent: int = 25,
+    etcdctl_script: str = ETCDCTL,
 ) -> list[str]:
     """Run the script and return the lines of the times file."""
     etcdctl = directory / "etcdctl"
-    etcdctl.write_text(ETCDCTL)
+    etcdctl.write_text(etcdctl_script)
     etcdctl.chmod(0o755)
     file = directory / "times"
     file.write_text("".join(f"{line}\n" for line in before))
@@ -250,3 +251,13 @@ def test_highest_revision_is_recorded_and_a_rollback_is_marked(tmp_path: Path) -
     assert reached[3] == reached[2]
     record(tmp_path, [], 1, 7, cluster=2)  # a restore creates a new cluster
     assert (tmp_path / "times.reached").read_text() == "1 7\n"
+
+
+def test_applied_index_is_read_before_the_revision(tmp_path: Path) -> None:
+    """The recorded revision must include every write up to the recorded entry."""
+    # Before it responds, this cluster commits one more write, at entry 2 * revision.
+    writes = f"echo >>{tmp_path}/writes; NOW=$((NOW + $(wc -l <{tmp_path}/writes)))\n"
+    busy = ETCDCTL.replace("\n", f"\n{writes}", 1)
+    record(tmp_path, HOUR, 100, 160, etcdctl_script=busy)
+    _time, revision, entry = (tmp_path / "times.applied").read_text().split()
+    assert int(entry) <= 2 * int(revision)

@@ -1419,3 +1419,27 @@ def test_private_key_passed_as_the_config_is_not_quoted() -> None:
     key = "-----BEGIN PRIVATE KEY-----\nMIIB\nsecret==\n-----END PRIVATE KEY-----\n"
     with pytest.raises(UsageError, match="must have the keys 'cluster' and 'members'"):
         ExistingConfig(FILE, key).parse()
+
+
+@pytest.mark.parametrize("name", ["ca-key.pem", "config.yaml", "inv"])
+def test_no_member_is_adopted_until_the_local_files_are_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    """A deploy could otherwise take a member over without its CA or its settings."""
+    rename = Path.replace
+    adopted: list[str] = []
+
+    def rename_or_die(path: Path, target: Path) -> None:
+        if target.name == name:
+            raise KeyboardInterrupt
+        rename(path, target)
+
+    monkeypatch.setattr(Path, "replace", rename_or_die)
+    monkeypatch.setattr(
+        adopt, "_write_record", lambda host, content: adopted.append(host.name)
+    )
+    with pytest.raises(KeyboardInterrupt):
+        adopt_with(
+            monkeypatch, tmp_path / "config.yaml", three(running("etcd01", keys=KEY))
+        )
+    assert adopted == []

@@ -432,3 +432,39 @@ def test_backup_succeeds_while_the_quota_is_full(tmp_path: Path) -> None:
     member = Member(tmp_path)
     member.set_answer("status", status(IDS[0], IDS[0], "memberID:1 alarm:NOSPACE "))
     member.backs_up()
+
+
+def test_backup_is_synced_and_renamed_before_an_old_one_is_deleted(
+    tmp_path: Path,
+) -> None:
+    """The manifest is renamed last, because it is what makes the files a backup."""
+    member = Member(tmp_path)
+    for period in (0, 3):
+        member.at(period)
+        member.backs_up()
+    oldest = str(min(member.dir.glob("*.db")))
+    for program in ("sync", "mv", "rm"):
+        member.program(
+            program,
+            f'#!/bin/sh\necho {program} "$@" >>"$FAKE/calls"\n'
+            f'exec /bin/{program} "$@"\n',
+        )
+    member.at(6)
+    member.backs_up()
+    new = max(member.dir.glob("*.db"))
+    calls = [line.split() for line in (tmp_path / "calls").read_text().splitlines()]
+
+    def position(program: str, path: object) -> int:
+        return next(
+            index
+            for index, (name, *arguments) in enumerate(calls)
+            if name == program and str(path) in arguments
+        )
+
+    rename_snapshot = position("mv", new)
+    rename_manifest = position("mv", new.with_suffix(".json"))
+    for rename in (rename_snapshot, rename_manifest):
+        *_, temporary_file, _target = calls[rename]
+        assert position("sync", temporary_file) < rename_snapshot
+    assert rename_snapshot < rename_manifest < position("sync", member.dir)
+    assert position("sync", member.dir) < position("rm", oldest)

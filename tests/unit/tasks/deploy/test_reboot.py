@@ -15,7 +15,7 @@ from etcdops.errors import ConnectionLost, Refused
 from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.runs.interrupts import Interrupted
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import plan_lines
+from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.deploy import reboot
 from etcdops.tasks.deploy.reboot import pending_hosts
@@ -161,3 +161,25 @@ def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
         else:
             restart(run)
     assert f"`inv stop`; then {then}" in caught.value.hint
+
+
+def test_markers_exist_from_before_the_first_reboot_until_after_the_last(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Without them, a resumed run cannot tell which hosts have already rebooted."""
+    done: list[str] = []
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=done.append))
+    monkeypatch.setattr(reboot, "running_canary", lambda run: nullcontext())
+    monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run: None)
+    monkeypatch.setattr(
+        reboot, "rolling_step", lambda *_: Step([], lambda: done.append("reboots"))
+    )
+    plan = reboot.RebootPlan(run, three(serving), if_needed=False, before="")
+    run_steps(plan.steps(run.names))
+    assert done == [
+        *(reboot.WRITE_MARKER for _ in run.names),
+        "reboots",
+        *(reboot.DELETE_MARKER for _ in run.names),
+    ]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.errors import HostError, Refused
+from etcdops.errors import HostError, HostsFailed, Refused
 from etcdops.host_scripts import CLEAN_HOST, REMOVE_SCHEDULE
 from etcdops.output.markup import plain
 from etcdops.paths import BACKUP_FILES, BACKUP_TIMER, CONF, CURRENT, IDENTITY
@@ -15,6 +15,7 @@ from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.members.clean_host import skip_reason
 from tests.unit.build import ACTIVE, config, fresh, identity, serving, silent
+from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
 from tests.unit.snapshots import NOW
 
@@ -124,3 +125,22 @@ def test_cleaned_host_has_the_facts_of_a_fresh_host() -> None:
     fields = "identity conf ca_files data misplaced_data wal_path unit running view"
     for field in fields.split():
         assert getattr(after, field) == getattr(fresh(), field)
+
+
+@pytest.mark.linux
+def test_identity_is_deleted_after_everything_that_could_start_etcd(
+    fake_hosts: FakeHosts,
+) -> None:
+    """Without identity.json, the unit would start an empty member."""
+    host = fake_hosts["etcd01"]
+    for path in clean_host.MEMBER_FILES:
+        host.put(path)
+    # This rm deletes its arguments in order, and fails when it reaches identity.json.
+    host.program(
+        "rm",
+        "for path; do case $path in -*) ;; */identity.json) exit 1 ;;"
+        ' *) "$FAKE/real/rm" -rf -- "$path" ;; esac; done',
+    )
+    with pytest.raises(HostsFailed):
+        clean_host.remove_member(fake_hosts.run(), "etcd01")
+    assert list(host.files()) == [IDENTITY]

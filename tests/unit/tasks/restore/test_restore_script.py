@@ -241,3 +241,64 @@ def test_blocked_etcd_error_suggests_the_next_task(
     assert text.startswith(message)
     assert all(hint in text for hint in hints)
     assert ("restore-undo" in text) == (id_ != "recover")
+
+
+def record_syncs(host: FakeHost, *watched: str) -> None:
+    """Make each `sync` print its arguments, and which of ``watched`` exist by then."""
+    checks = "; ".join(f'[ ! -e {path} ] || printf " +%s" {path}' for path in watched)
+    host.program("sync", f'printf "%s" "$*"; {checks}; echo')
+
+
+def test_swap_is_durably_recorded_before_the_old_data_moves(
+    host: FakeHost, ssh: Host
+) -> None:
+    """After a power failure, an undo relies on `swapping`, and that on host.tar."""
+    put_all(host, MEMBER)
+    stage(host)
+    record_syncs(host, f"{RESTORE}/swapping", f"{RESTORE}/old/default.etcd")
+    assert step(ssh, "swap", ID).splitlines()[:2] == [
+        "-- old/host.tar old",
+        f"-- swapping . +{RESTORE}/swapping",
+    ]
+
+
+def test_etcd_is_blocked_before_it_is_stopped(host: FakeHost, ssh: Host) -> None:
+    """A reboot in between would start the member again, with the old data."""
+    put_all(host, MEMBER)
+    host.start("etcd.service")
+    host.program("sync", "exit 1")
+    with pytest.raises(HostError):
+        step(ssh, "halt", ID)
+    assert host.is_active("etcd.service")
+
+
+def test_interrupted_undo_keeps_data_that_etcd_has_served(
+    host: FakeHost, ssh: Host
+) -> None:
+    """Once etcd is blocked again, nothing else shows that clients may have written."""
+    put_all(host, MEMBER)
+    swap_data(host, ssh)
+    step(ssh, "release")
+    host.program("mv", '"$FAKE/real/mv" "$@"; exit 1')  # fails after blocking etcd
+    with pytest.raises(HostError):
+        step(ssh, "undo", ID)
+    host.program("mv", 'exec "$FAKE/real/mv" "$@"')
+    step(ssh, "undo", ID)
+    assert host.files()[f"/var/lib/etcd/aside-{ID}-undone/default.etcd/db"] == "new"
+
+
+def test_interrupted_commit_cannot_be_undone(host: FakeHost, ssh: Host) -> None:
+    """`swapping` without `sealed` would make the next run undo the restore."""
+    put_all(host, MEMBER)
+    swap_data(host, ssh)
+    step(ssh, "seal", ID)
+    # The script is killed when it has deleted one file of the restore's directory.
+    host.program(
+        "rm",
+        '[ "$1" = -rf ] || exec "$FAKE/real/rm" "$@"\n'
+        f'"$FAKE/real/rm" {RESTORE}/sealed; kill -9 $PPID',
+    )
+    with pytest.raises(HostError):
+        step(ssh, "commit", ID)
+    state = query_member(ssh).restore
+    assert (state.swapped, state.sealed) == ((), ())

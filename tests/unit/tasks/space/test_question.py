@@ -1,4 +1,4 @@
-"""When `space` asks for confirmation before it discards the history."""
+"""What `space` does before it discards the history: confirmation and a backup."""
 
 from __future__ import annotations
 
@@ -38,3 +38,21 @@ def test_space_asks_on_a_terminal_while_clients_can_still_write(
     unwrap(task.body)(run)
     calls = [name for name, _, _ in run.mock_calls if not name.startswith("ui.")]
     assert calls == expected
+
+
+def test_backup_precedes_the_compaction_and_the_alarm_is_cleared_last(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Only the backup keeps the history, and a full database raises the alarm again."""
+    run = Mock(dry_run=False)
+    run.sync.has_removed_recipient = False
+    databases = {"etcd01": SimpleNamespace(share=1.0)}
+    monkeypatch.setattr(space, "_inspect_databases", lambda run: (databases, ["full"]))
+    monkeypatch.setattr(space, "read_databases", lambda run: databases)
+    monkeypatch.setattr(space, "defrag_order", lambda run, names: names)
+    order = ["backup", "compact", "defragment_members", "_clear_alarm"]
+    steps = Mock()
+    for name in order:
+        monkeypatch.setattr(space, name, getattr(steps, name))
+    unwrap(task.body)(run)
+    assert [name for name, _, _ in steps.mock_calls] == order

@@ -141,3 +141,24 @@ def test_the_segments_of_a_damaged_bundle_stay(store):
     with pytest.raises(OpsError, match=f"{BOTH.name}: is damaged"):
         bundle_segments(store, *store.ranges())
     assert len(store) == 4
+
+
+def test_every_bundle_is_stored_before_a_deletion_can_be_refused(store):
+    """A locked bucket refuses deletions, which must not stop the bundling."""
+    store.update({file(7, 8, -0.5).path: b"a", file(9, 9, -1).path: b"b"})
+    store.delete = refuse
+    with pytest.raises(OpsError, match="refused"):
+        bundle_segments(store, *store.ranges())
+    assert len([path for path in store if path.endswith(".tar")]) == 2
+
+
+def test_leftover_segments_are_deleted_before_newly_bundled_ones(store):
+    """The object locks of the older segments expire first."""
+    bundle_segments(store, *store.ranges())
+    store[FIRST.path] = b"first"
+    store.update({file(7, 8, -0.5).path: b"a", file(9, 9, -1).path: b"b"})
+    delete = store.delete
+    store.delete = lambda *paths: refuse() if PRESENT.path in paths else delete(*paths)
+    with pytest.raises(OpsError, match="refused"):
+        bundle_segments(store, *store.ranges())
+    assert FIRST.path not in store

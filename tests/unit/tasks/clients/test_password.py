@@ -1,0 +1,67 @@
+"""An application's password is saved before etcd starts to require it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops.errors import HostError
+from etcdops.pki.keystore import Keystore
+from etcdops.tasks.clients import users_and_roles
+from etcdops.tasks.clients.add import add
+from etcdops.tasks.clients.password import renew_password
+from etcdops.tasks.clients.users_and_roles import Access
+from tests.unit.build import config, serving
+from tests.unit.keystore import NOW, make_ca
+
+
+class Etcd:
+    """A fake etcd that sets the user's password, but whose response is lost."""
+
+    def __init__(self) -> None:
+        self.password = ""
+
+    def read(self, run: object, names: object) -> tuple[str, Access]:
+        return "etcd01", Access(users={"app": ["app"]} if self.password else {})
+
+    def change(self, run: object, member: str, commands: object, password: str) -> None:
+        self.password = password
+        raise HostError("connection lost")
+
+
+@pytest.fixture
+def etcd(monkeypatch: pytest.MonkeyPatch) -> Etcd:
+    etcd = Etcd()
+    monkeypatch.setattr(users_and_roles, "read", etcd.read)
+    monkeypatch.setattr(users_and_roles, "change", etcd.change)
+    return etcd
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Mock:
+    run = Mock(config=config(), dry_run=False, now=lambda: NOW)
+    run.keystore = Keystore(tmp_path, run.config.pki)
+    run.fleet.on = lambda name, work: serving(name, ca_files={})
+    make_ca(run.keystore, NOW)
+    return run
+
+
+def saved_password(run: Mock) -> str:
+    return (run.keystore.directory / "clients/app/password").read_text().strip()
+
+
+def test_first_password_is_saved_before_it_is_set(run: Mock, etcd: Etcd) -> None:
+    with pytest.raises(HostError):
+        add(run, "app", "/app/", "patroni")
+    assert saved_password(run) == etcd.password
+
+
+def test_renewed_password_is_saved_before_it_is_set(run: Mock, etcd: Etcd) -> None:
+    with pytest.raises(HostError):
+        add(run, "app", "/app/", "patroni")
+    old_password = etcd.password
+    with pytest.raises(HostError):
+        renew_password(run, "app")
+    assert saved_password(run) == etcd.password != old_password
