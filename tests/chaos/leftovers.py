@@ -22,7 +22,7 @@ OURS = {".etcdops", ".gitignore"}  # permanent files in the project directory
 SEARCH = r"""
 find /etc /opt /usr/local /var/lib /var/tmp /tmp /root /run /dev/shm -xdev \
     \( -path '/var/lib/etcd/*/member' -o -path /var/lib/systemd -o -path '/tmp/systemd-private-*' \
-    -o -path '/run/systemd' -o -path '/run/credentials' -o -path /root/saved \) -prune \
+    -o -path '/run/systemd' -o -path '/run/credentials' -o -path /root/saved.old \) -prune \
     -o \( -name '*.etcdops-*' -o -name '.etcdops*' -o -name 'etcdops*' -o -name '*.part' -o -name 'restore-*' \
     -o -name restoring -o -name 'etcd-v*' \) -print 2>/dev/null |
     grep -vxE '/(usr/local/lib|run|var/lib)/etcdops|/etc/systemd/system/.*etcdops-times\.[a-z]*'

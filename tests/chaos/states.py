@@ -14,7 +14,8 @@ from typing import Any
 from tests.hosts import Project
 from tests.lab.members import FIVE, reread
 
-SAVED = "/root/saved"
+# With this suffix, deploy treats the saved data as set aside, not as a stopped etcd.
+SAVED = "/root/saved.old"
 
 # Everything that a task may change on a host. Releases are saved separately as hard
 # links, because an installed release is never modified.
@@ -97,23 +98,23 @@ class State:
     name: str
     directory: Path
     members: Sequence[str]  # hosts that run a member
+    hosts: Sequence[str]  # hosts whose state is saved
 
     @classmethod
-    def save(cls, project: Project, name: str) -> State:
+    def save(cls, project: Project, name: str, hosts: Sequence[str] = FIVE) -> State:
         """Save the current state as ``name``, stopping the members for the copy."""
         directory = project.directory.parent / "saved" / name
         shutil.copytree(project.directory, directory, symlinks=True)
-        active = project.hosts.each("systemctl is-active etcd; true", FIVE)
+        active = project.hosts.each("systemctl is-active etcd; true", hosts)
         for script in (STOP, SAVE, START):
-            _each(project, script, name)
-        return cls(
-            name, directory, [host for host, text in active.items() if text == "active"]
-        )
+            _each(project, script, name, hosts)
+        members = [host for host, text in active.items() if text == "active"]
+        return cls(name, directory, members, hosts)
 
     def come_back(self, project: Project) -> None:
         """Return to this state, and wait until its cluster, if any, can commit."""
         for script in (END, COME_BACK, START):
-            _each(project, script, self.name)
+            _each(project, script, self.name, self.hosts)
         shutil.rmtree(project.directory)
         shutil.copytree(self.directory, project.directory, symlinks=True)
         reread(project)
@@ -140,8 +141,8 @@ def commit(project: Project, names: Sequence[str]) -> None:
     )
 
 
-def _each(project: Project, script: str, name: str) -> None:
-    project.hosts.each(script.replace("STATE", name), FIVE)
+def _each(project: Project, script: str, name: str, hosts: Sequence[str]) -> None:
+    project.hosts.each(script.replace("STATE", name), hosts)
 
 
 def portrait(project: Project) -> Portrait:
