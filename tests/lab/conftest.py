@@ -5,18 +5,21 @@ from __future__ import annotations
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 import pytest
 
-from tests.hosts import BARE, NAMES, Hosts, Project, install, members
+from tests.hosts import BARE, NAMES, VERSION, Hosts, Project, install, members
 from tests.lab import kept
+from tests.lab.long_lived import LongLivedCluster, SavedCluster
 from tests.lab.notifications import Listener
 from tests.lab.random_requests import Etcd
 from tests.lab.recorded import Recorded, programs_of, sites_in
+from tests.parts_plugin import is_slow
 
 NewProject = Callable[..., Project]
+LongLived = Callable[..., LongLivedCluster]
 
 # A host is a container, so its loop device nodes must be created by hand.
 MOUNT = r"""
@@ -38,6 +41,29 @@ def project(hosts: Hosts, tmp_path: Path) -> NewProject:
     """
     hosts.bare()
     return partial(Project, hosts, tmp_path)
+
+
+@pytest.fixture(scope="session")
+def _saved_clusters(
+    hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
+) -> Callable[[str], SavedCluster]:
+    @cache
+    def of_release(version: str) -> SavedCluster:
+        return SavedCluster(hosts, tmp_path_factory.mktemp("long-lived"), version)
+
+    return of_release
+
+
+@pytest.fixture
+def long_lived(
+    _saved_clusters: Callable[[str], SavedCluster], request: pytest.FixtureRequest
+) -> LongLived:
+    """Return a function that starts a cluster with a long history (long_lived.py).
+
+    Call ``long_lived()``, or ``long_lived(version)`` for a different etcd release.
+    """
+    assert is_slow(request.node), "the cluster is slow to build; mark the test as slow"
+    return lambda version=VERSION: _saved_clusters(version).start()
 
 
 @pytest.fixture

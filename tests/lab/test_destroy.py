@@ -12,7 +12,7 @@ from etcdops.tasks.lab.host_kind import ENTERPRISE
 from tests.hosts import NAMES, START_FIREWALLD, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import CONTINUOUS, hinted
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived, NewProject
 from tests.lab.members import address
 from tests.lab.writer import Writer
 from tests.phrases import phrase
@@ -80,9 +80,19 @@ def test_no_write_is_lost_and_other_disks_are_emptied(
     assert {*writer.acknowledged} <= kept.keys(new).keys()
 
 
-def test_stopped_members_are_backed_up_first(project: NewProject, hosts: Hosts) -> None:
-    new = project(backup={"continuous": CONTINUOUS})
-    for task in ("deploy", "snapshot.schedule", "upkeep"):
+def test_stopped_members_are_backed_up_first(
+    long_lived: LongLived, hosts: Hosts
+) -> None:
+    """The members are killed during writes, so the store is behind their WAL.
+
+    destroy must keep the data while the store is unusable. Once it has succeeded, the
+    store alone must be enough to restore every acknowledged write.
+    """
+    cluster = long_lived()
+    new = cluster.project
+    new.config["backup"]["continuous"] = CONTINUOUS
+    new.write()
+    for task in ("snapshot.schedule", "upkeep"):
         new.inv(task).ok()
     with Writer(new) as writer:
         writer.goes_on()
@@ -96,8 +106,11 @@ def test_stopped_members_are_backed_up_first(project: NewProject, hosts: Hosts) 
     # userdel keeps a group that has another member.
     hosts.sh(FIRST, "usermod -aG etcd nobody")
     new.inv(*DESTROY, "--delete-data").ok()
+    wal_files = hosts.each("find /var/lib -name '*.wal'")
+    assert set(wal_files.values()) == {""}
     new.inv("restore", "latest", "--yes").ok()
     hosts.sh(FIRST, "gpasswd -d nobody etcd")
+    cluster.assert_contents_survived()
     assert {*writer.acknowledged} <= kept.keys(new).keys()
     hosts.each("systemctl is-active etcdops-backup.timer")
 

@@ -27,7 +27,8 @@ from tests.hosts import (
 )
 from tests.lab import kept
 from tests.lab.advice import follow
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived, NewProject
+from tests.lab.long_lived import MEMBER_DIR
 from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 from tests.phrases import phrase
@@ -288,24 +289,34 @@ def test_entries_not_known_to_be_committed_are_recovered(
 
 
 @pytest.mark.slow
-def test_writes_only_in_the_database_are_recovered(ours: Project, hosts: Hosts) -> None:
+def test_writes_only_in_the_database_are_recovered(
+    long_lived: LongLived, hosts: Hosts
+) -> None:
     """A power loss can leave the database ahead of the WAL."""
+    cluster = long_lived()
+    ours = cluster.project
+    # etcd syncs the WAL before a Raft snapshot, so none may follow the lost entries.
+    ours.config["cluster"]["settings"]["snapshot-count"] = 10_000
+    ours.write()
+    ours.inv("deploy").ok()
+    lost_entries = 9
+    for number in range(lost_entries):
+        ours.etcdctl(SURVIVOR, f"put /only-in-the-database/{number} 1")
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
     hosts.sh(SURVIVOR, "sleep 1")  # let etcd commit its batch to the database
     lose(ours)
     hosts.sh(SURVIVOR, "systemctl kill --signal=KILL etcd; systemctl stop etcd")
-    (log,) = Path(
-        f"/proc/{hosts.pid(SURVIVOR)}/root/var/lib/etcd/default.etcd/member/wal"
-    ).glob("*.wal")
+    log = max(Path(f"/proc/{hosts.pid(SURVIVOR)}/root{MEMBER_DIR}/wal").glob("*.wal"))
     size = log.stat().st_size
     with log.open("rb") as stream:
         entries = [end for kind, _, _, end in wal.records(stream) if kind == wal.ENTRY]
-    os.truncate(log, entries[-10])
+    os.truncate(log, entries[-lost_entries - 1])
     os.truncate(log, size)
     done = recover(ours).ok()
     assert phrase("the last entries are missing from its WAL") in done.stderr
     is_recovered(ours, keys, old)
-    assert {rescue.cluster_id for rescue in rescues(ours)} == {f"{old:x}"}
+    cluster.assert_contents_survived(SURVIVOR)
+    assert rescues(ours)[0].cluster_id == f"{old:x}"
 
 
 @pytest.mark.slow
@@ -445,12 +456,20 @@ def test_full_disk_leaves_the_survivor_unchanged(ours: Project, hosts: Hosts) ->
 
 
 @pytest.mark.slow
-def test_empty_host_joins_the_recovered_cluster(ours: Project, hosts: Hosts) -> None:
+def test_empty_host_joins_the_recovered_cluster(
+    long_lived: LongLived, hosts: Hosts
+) -> None:
+    """The survivor is the member that once replaced another."""
+    cluster = long_lived()
+    ours = cluster.project
+    kept.fill(ours, "last", name=SURVIVOR)
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
+    revision = kept.revision(ours)
     lose(ours, ["etcd01"])
     hosts.sh("etcd03", BARE)
     recover(ours).ok()
-    is_recovered(ours, keys, old, ("etcd02", "etcd03"))
+    is_recovered(ours, keys, old, ("etcd02", "etcd03"), bump=revision + 1)
+    cluster.assert_contents_survived("etcd02", "etcd03")
     assert hosts.sh("etcd03", "ls -d /var/lib/etcd/aside-* 2>/dev/null; true") == ""
 
 

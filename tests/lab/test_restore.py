@@ -17,7 +17,7 @@ import pytest
 from etcdops.recovery.store.manifest import Manifest
 from tests.hosts import NAMES, NEW, VERSION, Done, Hosts, Project, members
 from tests.lab import kept
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived, NewProject
 from tests.lab.held_commands import let_go, reached
 from tests.lab.kept import Moment
 from tests.lab.outages import without
@@ -399,21 +399,23 @@ def test_three_members_are_restored_as_one(ours: Project, hosts: Hosts) -> None:
 
 @pytest.mark.slow
 def test_revision_rises_with_each_restore_of_a_stopped_cluster(
-    ours: Project, hosts: Hosts
+    long_lived: LongLived, hosts: Hosts
 ) -> None:
-    """No member can report the newest revision.
+    """No member can report the newest revision, which an earlier restore has bumped.
 
     A cluster that starts during the confirmation prompt is not replaced.
     """
-    name, _, _ = backup(ours)
-    seen = []
+    cluster = long_lived()
+    ours = cluster.project
+    name, _, now = backup(ours)
+    highest_revision = now.revision
     for _ in range(2):
         ours.inv("stop", "--yes").ok()
         restore(ours, name).ok()
+        assert kept.revision(ours) > highest_revision
+        cluster.assert_contents_survived()
         kept.fill(ours, "since")
-        seen.append(kept.revision(ours))
-    restored = seen[1] - 4  # what ``fill`` writes
-    assert restored > seen[0]
+        highest_revision = kept.revision(ours)
 
     ours.inv("stop", "--yes").ok()
 
