@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from etcdops.formats.etcd.releases import BUMP
+from etcdops.formats.etcd.releases import BUMP, can_bump_revision
 from tests.chaos.states import State, commit
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
@@ -110,7 +110,8 @@ class LongLivedCluster:
         """Assert every property that the module's docstring promises."""
         project, history = self.project, self.history
         assert kept.cluster_id(project) != history.first_cluster_id
-        assert kept.revision(project) > BUMP
+        if can_bump_revision(project.config["cluster"]["version"]):
+            assert kept.revision(project) > BUMP
         assert members(project, NAMES[0])[REPLACED] != history.replaced_member_id
         # etcd keeps the IDs of removed members in its database.
         removed = f"{history.replaced_member_id:x}removed"

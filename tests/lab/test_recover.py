@@ -266,16 +266,14 @@ def test_writes_only_in_the_wal_are_recovered(
 @pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.4.23", VERSION])
 def test_entries_not_known_to_be_committed_are_recovered(
-    project: NewProject, hosts: Hosts, tmp_path: Path, version: str
+    long_lived: LongLived, hosts: Hosts, version: str
 ) -> None:
-    """The lost members may have acknowledged the last entries of the WAL."""
-    ours = deployed(
-        project(
-            version=version,
-            backup={"dir": str(tmp_path / "store")},
-            ssh={"connect_timeout": 1},
-        )
-    )
+    """The lost members may have acknowledged the last entries of the WAL.
+
+    recover commits them by appending a record to the last of several WAL files.
+    """
+    cluster = long_lived(version)
+    ours = cluster.project
     old = kept.cluster_id(ours)
     member = kept.status(ours, SURVIVOR)["header"]["member_id"]
     ours.etcdctl(leader(ours), f"move-leader {member:x}")
@@ -286,6 +284,7 @@ def test_entries_not_known_to_be_committed_are_recovered(
     index, committed, _ = wal_position(recover(ours).ok())
     assert committed < index
     is_recovered(ours, {"/last"}, old, bump=0)
+    cluster.assert_contents_survived(SURVIVOR)
 
 
 @pytest.mark.slow
