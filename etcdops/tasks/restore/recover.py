@@ -72,6 +72,7 @@ from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
     running_members_not_in_config,
 )
+from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.swap_data import DataSwap
 
 PATRONI_PLAN_LINE = (
@@ -98,15 +99,25 @@ def recover(run: Run) -> None:
     with open_backups(reachable_run, hosts.recorded_id) as backups:
         executor = Executor.of_store(backups)
         recover_from_wal.show_stored(executor, hosts)
-        recovery = Recovery(run, reachable_run, hosts, backups)
+        stale = StaleDirectory.find(backups.repository)
+        stale.warn()
+        recovery = Recovery(run, reachable_run, hosts, backups, stale.old_passwords)
         if not hosts.survivors:
             recovery.read_wals()
         post_steps = post_restore.steps(
             backups.repository, hosts.facts, executor.stored, recovery.finish_cutover
         )
-        steps = [firewall.add, *recovery.steps(), *post_steps, firewall.remove]
+        steps = [
+            firewall.add,
+            stale.revocation(),
+            *recovery.steps(),
+            *post_steps,
+            firewall.remove,
+        ]
         # No effects are declared, because the cutover checks the applications itself.
         execute_plan(run, steps, recovery.confirm, effects=())
+        if not run.dry_run:
+            stale.require_access(recovery.cutover)
 
 
 def _refusals(
@@ -153,9 +164,10 @@ class Recovery:
     reachable_run: Run  # limited to the reachable hosts
     hosts: OldCluster
     backups: Backups
+    old_passwords: Collection[str] = ()  # see ``ApplicationCutover``
     from_wals: Snapshot | None = None  # set only if there is no survivor
     started_at: float = 0.0  # monotonic time of the confirmation
-    _cutover: ApplicationCutover = field(init=False)  # set once the data is chosen
+    cutover: ApplicationCutover = field(init=False)  # set once the data is chosen
 
     @property
     def sources(self) -> Sequence[str]:
@@ -247,7 +259,7 @@ class Recovery:
         old_cluster.warn_abandoned_members(self.run, self.hosts)
 
     def finish_cutover(self) -> list[Reason]:
-        return self._cutover.finish()
+        return self.cutover.finish()
 
     def _newest_data(self) -> Snapshot:
         """Save the survivors' data and return the newest snapshot.
@@ -291,8 +303,10 @@ class Recovery:
         known_revision = swap_data.newest_revision(
             run, self.backups.repository.manifests(), {}
         )
-        self._cutover = ApplicationCutover.plan(reachable_run, hosts, snapshot)
-        data = self._cutover.data(self.backups.work)
+        self.cutover = ApplicationCutover.plan(
+            reachable_run, hosts, snapshot, old_passwords=self.old_passwords
+        )
+        data = self.cutover.data(self.backups.work)
         swap = DataSwap.plan(reachable_run, old, snapshot, known_revision, data)
         swap.prepare()
         with swap.discard_on_error():

@@ -17,6 +17,7 @@ from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
 from etcdops.remote.ssh import Fleet
 from etcdops.tasks.restore import recover, recover_from_wal
 from etcdops.tasks.restore.old_cluster import OldCluster
@@ -85,6 +86,8 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     repository = SimpleNamespace(manifests=list, catalog=lambda: None)
     backups = nullcontext(SimpleNamespace(work=tmp_path, repository=repository))
     monkeypatch.setattr(recover, "open_backups", lambda *_: backups)
+    stale = Mock(revocation=lambda: Step([], lambda: None))
+    monkeypatch.setattr(recover.StaleDirectory, "find", lambda repository: stale)
     monkeypatch.setattr(recover.post_restore, "steps", lambda *_: [])
     monkeypatch.setattr(recover.post_restore, "finish_interrupted", lambda *_: None)
     monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
@@ -96,7 +99,9 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         return SimpleNamespace(info=SimpleNamespace(size=20480)), None
 
     monkeypatch.setattr(recover, "save_survivors", save)
-    monkeypatch.setattr(recover.ApplicationCutover, "plan", NoApplications)
+    monkeypatch.setattr(
+        recover.ApplicationCutover, "plan", lambda *args, **_: NoApplications(*args)
+    )
     monkeypatch.setattr(recover.certificates, "issue", lambda *_, **__: None)
     monkeypatch.setattr(recover.DataSwap, "plan", lambda *_, **__: swap)
     monkeypatch.setattr(recover, "data_cannot_be_replaced", lambda part, state: [])
