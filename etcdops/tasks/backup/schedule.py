@@ -13,7 +13,7 @@ from etcdops import host_scripts, paths
 from etcdops.config import edit_config
 from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config, NotifySection
-from etcdops.errors import Refused
+from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
 from etcdops.output import format_duration
 from etcdops.recovery.snapshots.create import warn_about_v2_keys
@@ -56,6 +56,14 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     preflight.refuse_hosts(facts, lambda fact: _readiness_refusals(run.config, fact))
     preflight.refuse(_foreign_dir_refusals(run, facts))
     warn_about_v2_keys(run)
+    if unreadable := why_unreadable(run.config):
+        run.warn_and_continue(
+            f"{unreadable}, so the hosts' notifications are not installed or updated",
+            Reason(
+                "make notify.url readable on this machine",
+                "then repeat: `inv snapshot.schedule`",
+            ),
+        )
     steps = [_install(run, facts), first_backup(run, facts)]
     if edit and edit.new != edit.old:
         line = f"here  {edit.path.name}: {', '.join(changes)}"
@@ -83,22 +91,22 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
 
 
 def update(run: Run, hosts: Sequence[str]) -> Step:
-    """Return the ``deploy`` step that applies config.yaml to the timers on ``hosts``.
-
-    If this machine cannot read notify.url, the hosts keep their notification files.
-    """
+    """Return the step of ``deploy`` that updates the timers on ``hosts``."""
     facts = _read_hosts(run, hosts)
     preflight.refuse(_foreign_dir_refusals(run, facts))
-    if why_unreadable(run.config):
-        placeholder = {"notify": NotifySection(command=":")}
-        other = run.with_config(run.config.model_copy(update=placeholder))
-        return _install(other, facts, preserved=backup_units.NOTIFICATIONS)
     return _install(run, facts)
 
 
-def _install(
-    run: Run, facts: Mapping[str, HostFacts], preserved: Sequence[str] = ()
-) -> Step:
+def _install(run: Run, facts: Mapping[str, HostFacts]) -> Step:
+    """Return the step that installs the timers.
+
+    If this machine cannot read notify.url, the hosts keep their notification files.
+    """
+    preserved: Sequence[str] = ()
+    if why_unreadable(run.config):
+        placeholder = {"notify": NotifySection(command=":")}
+        run = run.with_config(run.config.model_copy(update=placeholder))
+        preserved = backup_units.NOTIFICATIONS
     unwanted = [] if run.config.notify else backup_units.NOTIFICATIONS
     timers = {}
     for name, fact in facts.items():

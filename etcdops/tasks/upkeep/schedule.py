@@ -18,8 +18,9 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.atomic_file import NewFile
+from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config
-from etcdops.errors import Locked, OpsError, UsageError
+from etcdops.errors import Locked, OpsError, Reason, UsageError
 from etcdops.output import format_duration
 from etcdops.recovery.repository.store_health import max_archive_lag
 from etcdops.remote.hosts.backup_units import calendar, due_offset
@@ -237,8 +238,18 @@ def _test_unattended(run: Run, program: Sequence[str], units: LocalUnits) -> Non
             env=environment,
         )
         run.interrupts.stop_if_interrupted()  # Ctrl-C also stops the subprocess
-        if result.returncode != 0:
-            raise OpsError(_explain_failed_test(result.stderr), hint=UNATTENDED_DOCS)
+        if result.returncode == 0:
+            continue
+        problem = _explain_failed_test(result.stderr)
+        # The dry run checks notify.url last, and a real run only warns about it.
+        is_usage_error = (
+            task[0] == "upkeep" and result.returncode == UsageError.exit_code
+        )
+        if not (is_usage_error and why_unreadable(run.config)):
+            raise OpsError(problem, hint=UNATTENDED_DOCS)
+        run.warn_and_continue(
+            problem, Reason("make notify.url readable", UNATTENDED_DOCS)
+        )
 
 
 def _explain_failed_test(stderr: str) -> str:
