@@ -168,7 +168,12 @@ def unused_on_control_machine(config: Config) -> Iterator[UnusedSetting]:
 
 
 def _runs_upkeep(config: Config) -> bool:
-    """Return whether upkeep has a timer here or has run otherwise, as from cron."""
+    """Return whether upkeep has a timer here, has run from cron, or may run elsewhere.
+
+    With backup.include_folder, a different machine may have this directory too.
+    """
+    if config.backup.include_folder:
+        return True
     return _exists(LocalUnits.of(config).timer) or UpkeepRecord.read(config) is not None
 
 
