@@ -38,6 +38,8 @@ IDENTITY = f"{CONF_DIR}/identity.json"
 ADOPTED = f"{CONF_DIR}/adopted.conf"  # written by `inv adopt`, removed by `inv deploy`
 TAKEN_OVER = f"{CONF_DIR}/adopted/adopted.conf"  # where `inv deploy` moves ADOPTED
 WRITTEN = f"{CONF_DIR}/written.sha256"  # digests of the files that etcdops wrote
+# The version of the project directory that the host last received; see lock.sh.
+RECEIVED = f"{CONF_DIR}/received.json"
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
 PEER_CA = f"{SSL_DIR}/peer-ca.pem"

@@ -299,7 +299,7 @@ def _refuse_dry(name: str) -> NoReturn:
 
 
 def synced(
-    run: Run, policy: Sync | None, *, is_dry: bool = False
+    run: Run, policy: Sync | None, *, is_dry: bool = False, setting: str = ""
 ) -> AbstractContextManager[None]:
     """Sync the project directory with the store around a block, if there is a policy.
 
@@ -309,7 +309,7 @@ def synced(
         return nullcontext()
     from etcdops.recovery.project_dir.sync import syncing
 
-    return syncing(run, policy, is_dry=is_dry)
+    return syncing(run, policy, is_dry=is_dry, setting=setting)
 
 
 def is_destructive(task: Task[Any]) -> bool:

@@ -5,8 +5,8 @@
 #   $4 first | again (this run had the lock before) | break (take it from the run that has it)
 # Standard input: a line about the run, then one byte for each sign of life: a comma while the run is still trying to
 # lock all its hosts, a dot once it has them (the file `beat` names the last run that sent one); at last e, and the
-# result. Prints, separated by tabs: held RUN CONFIRMED AGE SILENCE ABOUT..., lost RUN ABOUT..., or taken, and then an
-# empty line for each sign of life. `busy` comes first if it has to wait for an earlier command.
+# result. Prints, separated by tabs: held RUN CONFIRMED AGE SILENCE ABOUT..., lost RUN ABOUT..., or taken [RECEIVED],
+# and then an empty line for each sign of life. `busy` comes first if it has to wait for an earlier command.
 set -u
 umask 077
 run=$1 silence=$2 wait=$3 how=$4
@@ -66,7 +66,9 @@ flock -n 8 || { echo busy && flock -w "$wait" 8; } || {
 }
 printf '%s\t%s\t%s\t%s\n' "$run" "$$" "$since" "$about" >owner.new && mv -f owner.new owner || exit 1
 exec 8>&-
-echo taken
+received=
+[ ! -f /etc/etcd/received.json ] || received=$tab$(tr -d '\t\n' </etc/etcd/received.json 7>&-)
+printf 'taken%s\n' "$received"
 has_host=
 while sign=$(timeout "$silence" head -c 1 7>&-); do
     case $sign in

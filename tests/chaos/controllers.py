@@ -137,12 +137,18 @@ def old_folder(walk: Walk) -> tuple[str, str]:
     walk.project.write()
     if words[0] == "restore":
         walk.restored(words[1])
+    store = walk.project.directory / "backups"
+    identity = walk.project.config["backup"]["age"]["identity"]
+    # What is taken from the old copy may be an earlier value, which is a conflict.
+    keep = ("init", f"--from={store}", f"--identity={identity}", "--keep=mine")
+    walk.inv(*keep)
     ours = walk.inv("deploy")
     if ours.code:
         ours.failed(3)
         kinds = walk.project.refusal_kinds().keys()
         assert kinds & {"pki-of-other-cluster", "new-ca-not-loaded"}, (words, ours)
         take_keys(theirs, walk.project)
+        walk.inv(*keep)
         walk.inv("deploy").ok()
     return f"{words[0]} with an old folder", "done"
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import shlex
 import shutil
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,7 +22,7 @@ from etcdops.config.settings import PkiSection
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.recovery.project_dir.policy import Sync
-from tests.hosts import BARE, VERSION, Hosts, Project, members
+from tests.hosts import BARE, NAMES, VERSION, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess, hinted
 from tests.lab.conftest import NewProject
@@ -39,6 +40,7 @@ from tests.lab.notifications import Listener
 from tests.lab.operators_host import OPERATOR, install_program, send
 from tests.phrases import phrase
 from tests.unit import keystore
+from tests.unit.machines import commit, git
 
 pytestmark = pytest.mark.slow
 
@@ -175,7 +177,7 @@ def test_every_task_updates_a_stale_directory_first(
 
 
 @pytest.mark.timeout(1200)
-def test_diverged_directory_runs_only_repair_tasks(
+def test_directory_with_a_conflict_runs_only_repair_tasks(
     project: NewProject, safe: Path
 ) -> None:
     ours = project(members=members(HOST), backup=stored_in(safe))
@@ -183,7 +185,7 @@ def test_diverged_directory_runs_only_repair_tasks(
     run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'dropped')}", "deploy --yes")
     stale = elsewhere(ours, safe / "stale", copied=True)
     with store_away(safe):
-        run_all(stale, "config backup.keep.last 3")
+        run_all(stale, "config backup.keep.last 3", f"config {QUOTA} 4GiB")
     shutil.rmtree(ours.directory / "pki/trusted")
     run_all(ours, f"config {QUOTA} 3GiB", "deploy --yes")
     wanted = quota(ours)
@@ -193,12 +195,12 @@ def test_diverged_directory_runs_only_repair_tasks(
         policy = ns[task.split()[0]].sync
         if policy is not None and not policy & goes_on:
             stale.refuses(3, task=task.split(), kind="stale-directory")
-    stale.inv("config", "backup.compress", "true").failed(3)
     stale.inv("backup").failed(5, phrase("the backup is complete, but"))
     run_all(stale, "rotate-certs", "restart", "defrag")
     assert not gets_in(ours, "dropped") and quota(ours) == wanted
 
     command = hinted(stale.inv("deploy").failed(3).stderr, "init")
+    assert command[-1] == "--keep=theirs"
     run_all(stale, shlex.join(command), "deploy")
     run_all(ours, "deploy")
     assert not gets_in(ours, "dropped") and quota(ours) == wanted
@@ -234,10 +236,9 @@ def test_restore_honors_revocations_made_during_a_store_outage(
     laptop = elsewhere(server, safe / "laptop", copied=True)
     with store_away(safe):
         shutil.rmtree(laptop.directory / "pki/trusted")
-        if has_copies:
-            laptop.refuses(3, task=["deploy"], kind="no-terminal")
         run_all(laptop, "deploy --yes")
-    server.inv("upkeep").failed(5, phrase("whom the hosts trust"))
+    why = phrase("has not seen") if has_copies else phrase("whom the hosts trust")
+    server.inv("upkeep").failed(5, why)
     server.inv("restart").ok()
     assert admitted(server, "gone", "dropped") == {"gone"}
     with store_away(safe):
@@ -252,6 +253,55 @@ def test_restore_honors_revocations_made_during_a_store_outage(
         5, phrase("had stopped trusting")
     )
     assert not gets_in(server, "gone") and "client.add gone" not in done.stderr
+
+
+def test_hosts_refuse_a_directory_that_missed_their_last_change(
+    project: NewProject, hosts: Hosts, safe: Path
+) -> None:
+    ours = project(members=members(HOST), backup=stored_in(safe))
+    run_all(ours, "deploy")
+    run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'dropped')}")
+    run_all(ours, "deploy --yes", "backup")
+    stale = elsewhere(ours, safe / "stale", copied=True)
+    shutil.copytree(safe / "store", safe / "earlier")
+
+    process = "systemctl show -P MainPID etcd"
+    before = hosts.sh(HOST, f"rm {paths.RECEIVED}; {process}")
+    assert phrase("nothing to do") in ours.inv("deploy").ok().stdout
+    assert hosts.sh(HOST, f"test -s {paths.RECEIVED} && {process}") == before
+
+    shutil.rmtree(ours.directory / "pki/trusted")
+    with store_away(safe):
+        run_all(ours, "deploy")
+        stale.refuses(3, task=["deploy", "--yes"], kind="stale-directory")
+    run_all(ours, "backup")
+    shutil.rmtree(safe / "store")
+    (safe / "earlier").rename(safe / "store")
+    stale.refuses(3, task=["deploy", "--yes"], kind="stale-directory")
+    assert phrase("could revert") in stale.inv("rotate-certs").ok().stderr
+    assert not gets_in(ours, "dropped")
+
+    run_all(ours, "backup --new-store")
+    run_all(stale, "deploy")
+    assert not gets_in(ours, "dropped")
+    run_all(stale, "destroy --yes")
+    assert hosts.sh(HOST, f"ls {paths.RECEIVED}* 2>/dev/null || :") == ""
+
+
+def test_recover_reports_a_ca_that_the_hosts_had_dropped(
+    project: NewProject, hosts: Hosts, safe: Path
+) -> None:
+    ours = project(backup={"dir": f"{safe}/store"})
+    run_all(ours, "deploy")
+    run_all(ours, f"trust-ca {foreign_ca(ours, safe, 'dropped')}", "deploy --yes")
+    run_all(ours, "backup")
+    stale = elsewhere(ours, safe / "stale", copied=True)
+    shutil.rmtree(ours.directory / "pki/trusted")
+    run_all(ours, "deploy --yes", "put /a 1", "backup")
+    hosts.each(BARE, ["etcd02", "etcd03"])
+    done = stale.start("recover", "--yes").end(400)
+    done.failed(5, phrase("had stopped trusting"))
+    assert stale.inv("get", "/a").ok().stdout == "1"
 
 
 def test_restore_to_before_client_add_recreates_its_user(
@@ -328,20 +378,21 @@ def test_archiver_never_encrypts_for_a_removed_key(
     assert old not in (server.directory / "config.yaml").read_text(), done
 
 
-@pytest.mark.timeout(1800)
-def test_team_with_a_server_survives_a_total_loss(
-    project: NewProject, hosts: Hosts, safe: Path
-) -> None:
-    """The server runs the `upkeep.schedule` units, and nobody syncs by hand."""
+@pytest.fixture
+def sftp_store(hosts: Hosts, safe: Path) -> Iterator[dict[str, object]]:
+    """The ``backup`` section for a team with a store on etcd03 and a spare host."""
     sshd = "/etc/ssh/sshd_config"
     hosts.sh(
         "etcd03",
         f"sed -i.old -e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp' {sshd};"
         " systemctl reload ssh",
     )
+    backup = stored_in(safe, continuous=CONTINUOUS)
+    del backup["dir"]
+    backup["sftp"] = {"host": address("etcd03"), "path": "/var/tmp/store"}
     try:
         with hosts.more(4):
-            _work_as_a_team(project, hosts, safe)
+            yield backup
     finally:
         hosts.sh("etcd03", f"rm -rf /var/tmp/store; mv {sshd}.old {sshd}")
 
@@ -357,42 +408,145 @@ def _new_laptop(of: Project, safe: Path, name: str, command: list[str]) -> Proje
     return laptop
 
 
-def _work_as_a_team(project: NewProject, hosts: Hosts, safe: Path) -> None:
-    backup = stored_in(safe, continuous=CONTINUOUS)
-    del backup["dir"]
-    backup["sftp"] = {"host": address("etcd03"), "path": "/var/tmp/store"}
-    alice = project(members=members(HOST), backup=backup)
+class Server:
+    """A host that runs the `upkeep.schedule` units, where nobody syncs by hand."""
+
+    def __init__(self, hosts: Hosts, safe: Path, init: list[str]) -> None:
+        self.hosts = hosts
+        install_program(hosts, "/srv/etcdops")
+        hosts.sh(OPERATOR, "mkdir -p /srv/prod /root/.ssh")
+        keys = ["id_ed25519", "known_hosts"]
+        send(hosts, hosts.directory / "lab", keys, "/root/.ssh")
+        send(hosts, safe, ["age.txt"], "/root")
+        init = [*init[:2], "--identity=/root/age.txt"]
+        self.sh(f"/srv/etcdops/inv -f config.yaml {shlex.join(init)}")
+        self.sh("./inv config --unset ssh.key; ./inv config --unset ssh.known_hosts")
+        self.sh("./inv upkeep.schedule")
+
+    def sh(self, script: str) -> str:
+        return self.hosts.sh(OPERATOR, f"export HOME=/root; cd /srv/prod; {script}")
+
+    def upkeep(self) -> None:
+        unit = self.sh("systemctl show -P Unit 'etcdops-upkeep-*.timer'")
+        log = self.sh(f"systemctl start {unit} || journalctl -u {unit} -n 60 -o cat")
+        record = json.loads(self.sh("cat .etcdops/upkeep-test.json"))
+        assert not log and record["exit_code"] == 0, log
+
+    def gets(self, text: str, file: str) -> None:
+        self.hosts.eventually(lambda: text in self.sh(f"cat {file} || :"), 90)
+
+    def remove(self) -> None:
+        self.sh("./inv upkeep.unschedule; rm -rf /srv/prod")
+
+
+class Application(threading.Thread):
+    """A client that keeps writing with the files that it was last given."""
+
+    def __init__(self, project: Project) -> None:
+        super().__init__(daemon=True)
+        self.hosts = project.hosts
+        self.installs = 0
+        self.written: list[str] = []
+        self.failures = 0
+        self.ended = threading.Event()
+        self.install(project)
+
+    def install(self, project: Project) -> None:
+        for file in ("ca.pem", "client.pem", "client-key.pem"):
+            text = (project.directory / "pki/clients/shop" / file).read_text()
+            self.hosts.put(HOST, f"/root/shop-{self.installs + 1}/{file}", text)
+        self.installs += 1
+
+    def run(self) -> None:
+        endpoints = ",".join(f"https://{address(name)}:2379" for name in NAMES)
+        options = "--cacert=ca.pem --cert=client.pem --key=client-key.pem"
+        for number in range(5000):
+            if self.ended.wait(0.3):
+                return
+            put = f"etcdctl {options} --endpoints={endpoints} put /shop/{number} 1"
+            script = f"cd /root/shop-{self.installs}; /usr/local/bin/{put}"
+            if self.hosts.sh(HOST, script, check=False).endswith("OK"):
+                self.written.append(f"/shop/{number}")
+            else:
+                self.failures += 1
+
+    def require_write(self) -> None:
+        before = len(self.written)
+        self.hosts.eventually(lambda: len(self.written) > before + 1, 60)
+
+
+@pytest.mark.timeout(1800)
+def test_team_keeps_working_while_one_operator_rotates_the_cas(
+    project: NewProject, hosts: Hosts, safe: Path, sftp_store
+) -> None:
+    alice = project(backup=sftp_store)
+    run_all(alice, "deploy", "backup", "client.add shop /shop/")
+    command = way_back(alice)
+    commit(alice.directory)
+    git(safe, "clone", "-q", "--bare", str(alice.directory), "remote")
+    git(safe, "clone", "-q", "remote", "bob")
+    bob = elsewhere(alice, safe / "bob")
+    bob.inv(*command).ok()
+    server = Server(hosts, safe, command)
+    application = Application(alice)
+
+    def renew_and_set(setting: str) -> str:
+        application.require_write()
+        run_all(bob, "client.renew", f"config {setting}")
+        commit(bob.directory)
+        git(bob.directory, "push", "-q")
+        application.install(bob)
+        application.require_write()
+        return "yes"
+
+    application.start()
+    try:
+        answers = {
+            phrase("will get new CAs"): "yes",
+            phrase("must trust both CAs"): lambda: renew_and_set("backup.keep.last 5"),
+            phrase("must use a certificate"): lambda: renew_and_set(f"{QUOTA} 3GiB"),
+        }
+        print(alice.terminal("rotate-ca", answers=answers, seconds=900).ok().stdout)
+        application.require_write()
+        git(alice.directory, "checkout", "config.yaml")
+        git(alice.directory, "pull", "-q", str(safe / "remote"))
+        run_all(alice, "deploy")
+        assert quota(alice).strip("'\"") == str(3 << 30)
+        assert phrase("nothing to do") in bob.inv("deploy").ok().stdout
+        run_all(bob, "client.renew")  # drops the old CA from the application's files
+        application.install(bob)
+        server.gets("3GiB", "config.yaml")
+        server.upkeep()
+        application.require_write()
+    finally:
+        application.ended.set()
+        application.join(60)
+    print(f"{len(application.written)} writes, {application.failures} failed")
+    assert {*application.written} <= {*alice.inv("keys", "/shop/").ok().lines}
+    ca = (alice.directory / "pki/ca.pem").read_text()
+    assert (bob.directory / "pki/ca.pem").read_text() == ca
+    server.gets(ca.strip(), "pki/ca.pem")
+    assert alice.inv("config", "backup.keep.last").ok().lines == ["5"]
+    server.remove()
+
+
+@pytest.mark.timeout(1800)
+def test_team_with_a_server_survives_a_total_loss(
+    project: NewProject, hosts: Hosts, safe: Path, sftp_store
+) -> None:
+    alice = project(members=members(HOST), backup=sftp_store)
     run_all(alice, "deploy", "backup", "client.add gone /gone/", "auth-enable --yes")
     command = way_back(alice)
     bob = _new_laptop(alice, safe, "bob", command)
-
-    def on_server(script: str) -> str:
-        return hosts.sh(OPERATOR, f"export HOME=/root; cd /srv/prod; {script}")
-
-    def upkeep() -> None:
-        on_server("systemctl start $(systemctl show -P Unit 'etcdops-upkeep-*.timer')")
-        assert json.loads(on_server("cat .etcdops/upkeep-test.json"))["exit_code"] == 0
-
-    def server_has(text: str, file: str) -> None:
-        hosts.eventually(lambda: text in on_server(f"cat {file} || :"), 90)
-
-    install_program(hosts, "/srv/etcdops")
-    hosts.sh(OPERATOR, "mkdir -p /srv/prod /root/.ssh")
-    send(hosts, hosts.directory / "lab", ["id_ed25519", "known_hosts"], "/root/.ssh")
-    send(hosts, safe, ["age.txt"], "/root")
-    on_server(
-        f"/srv/etcdops/inv -f config.yaml {shlex.join(command[:2])} --identity=/root/age.txt"
-    )
-    on_server("./inv config --unset ssh.key; ./inv config --unset ssh.known_hosts")
-    on_server("./inv upkeep.schedule")
+    server = Server(hosts, safe, command)
 
     run_all(bob, "client.renew gone", f"config {QUOTA} 3GiB", "deploy")
     keep_files(bob, "gone")
     run_all(alice, "client.revoke gone --yes", "client.add gone /gone/", "deploy")
     assert not gets_in(alice, "gone")
-    server_has("3GiB", "config.yaml")
-    upkeep()
-    on_server("./inv client.add shop /shop/; ./inv config backup.keep.last 5")
+    server.gets("3GiB", "config.yaml")
+    server.upkeep()
+    server.sh("./inv client.add shop /shop/; ./inv config backup.keep.last 5")
     run_all(bob, "rotate-certs")
     keep_files(bob, "shop")
 
@@ -401,8 +555,8 @@ def _work_as_a_team(project: NewProject, hosts: Hosts, safe: Path) -> None:
         file.write(f"{new}\n")
     send(hosts, safe, ["age.txt"], "/root")
     run_all(alice, f"config backup.age.recipients [{new.to_public()}]")
-    server_has(str(new.to_public()), "config.yaml")
-    upkeep()
+    server.gets(str(new.to_public()), "config.yaml")
+    server.upkeep()
     kept.fill(alice, "last")
     revision = kept.revision(alice)
     hosts.eventually(
@@ -417,7 +571,7 @@ def _work_as_a_team(project: NewProject, hosts: Hosts, safe: Path) -> None:
     keys = kept.keys(alice)
     settings = quota(alice)
 
-    on_server("./inv upkeep.unschedule; rm -rf /srv/prod")
+    server.remove()
     hosts.sh(HOST, BARE)
     for laptop in (alice, bob):
         shutil.rmtree(laptop.directory)

@@ -144,7 +144,7 @@ def test_restore_from_a_directory_with_old_cas_reports_a_lockout(
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "client.add shop --prefix=/shop/", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
-    (old.directory / "pki/notes").write_text("keeps it from being fast-forwarded")
+    run_all(new, "config notify.command date")  # not merged without a terminal
     run_all(new, "rotate-ca --yes", "client.renew")
     keep_files(new, "shop")
     new.hosts.bare()
@@ -165,7 +165,7 @@ def test_directory_for_other_hosts_is_stored_only_after_a_restore(
     new = project(members=members(HOST), backup=stored_in(safe))
     run_all(new, "deploy", "auth-enable --yes", "put /a 1", "backup")
     old = elsewhere(new, safe / "old", copied=True)
-    (old.directory / "pki/notes").write_text("keeps it from being fast-forwarded")
+    run_all(new, "config notify.command date")  # not merged without a terminal
     new.inv("client.add", "patroni").ok()
     records = {*safe.glob("store/folder/*")}
     other = elsewhere(new, safe / "other")

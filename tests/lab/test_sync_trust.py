@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pyrage
 import pytest
 
+from etcdops import paths
 from etcdops.config.settings import AgeSection
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
@@ -22,7 +24,7 @@ from tests.lab.directories import (
     stored_in,
 )
 from tests.phrases import phrase
-from tests.unit.machines import commit
+from tests.unit.machines import commit, git
 
 pytestmark = pytest.mark.slow
 
@@ -83,17 +85,35 @@ def test_copy_sealed_with_a_retired_key_never_reaches_the_hosts(project, safe):
     assert config.read_bytes() == before
 
 
-def test_config_that_git_tracks_is_replaced_only_after_asking(project, hosts, safe):
+def test_printed_commands_keep_either_side_of_a_conflict(project, hosts, safe):
     first = project(members=members(HOST), backup=stored_in(safe))
-    run_all(first, "deploy", "backup")
-    second = elsewhere(first, safe / "second", copied=True)
-    commit(second.directory)
-    config = second.directory / "config.yaml"
-    before = config.read_bytes()
-    run_all(first, f"config {QUOTA} 3GiB", "deploy --yes")
+    run_all(first, f"config {QUOTA} 3GiB", "deploy", "backup")
+    commit(first.directory)
+    run_all(first, f"config {QUOTA} 4GiB")
+    for side, size in (("theirs", 4), ("mine", 3)):
+        git(safe, "clone", "-q", "--depth=1", first.directory.as_uri(), side)
+        checkout = elsewhere(first, safe / side)
+        done = checkout.inv(*init_from(safe), "--yes").failed(3, "3GiB", "4GiB")
+        (command,) = re.findall(rf"inv (init [^;\n]*--keep={side})", done.stderr)
+        run_all(checkout, command, "deploy")
+        assert str(size << 30) in hosts.sh(HOST, "grep QUOTA /etc/etcd/etcd.conf")
 
-    second.refuses(3, "git", kind="stale-directory")
-    assert config.read_bytes() == before
-    second.terminal(*init_from(safe), answers=ACCEPT).ok()
-    run_all(second, "deploy")
-    assert str(3 << 30) in hosts.sh(HOST, "grep QUOTA /etc/etcd/etcd.conf")
+    git(first.directory, "commit", "-qam", "larger")
+    run_all(first, "deploy")
+    git(first.directory, "checkout", "config.yaml")
+    first.refuses(3, kind="stale-directory")
+    first.terminal("deploy", answers={phrase("Keep?"): "mine"}).ok()
+    assert str(4 << 30) in hosts.sh(HOST, "grep QUOTA /etc/etcd/etcd.conf")
+
+
+def test_missing_notification_file_does_not_prevent_scheduled_backups(
+    project, hosts, safe
+):
+    notify = {"url": f"file:{safe}/ping.txt"}
+    control = project(members=members(HOST), backup=stored_in(safe), notify=notify)
+    run_all(control, "deploy")
+    done = control.inv("snapshot.schedule").ok()
+    assert hosts.sh(HOST, "systemctl is-active etcdops-backup.timer") == "active"
+    (safe / "ping.txt").write_text("http://127.0.0.1:9/ping")
+    run_all(control, *re.findall("inv (snapshot.schedule)", done.stderr))
+    assert "127.0.0.1:9/ping" in hosts.sh(HOST, f"cat {paths.NOTIFY}")

@@ -21,7 +21,6 @@ from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.recovery.project_dir import settings
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.three_way import Relation
 from etcdops.remote.runs.run import Run
 from tests.unit.keystore import NOW
 from tests.unit.machines import Machines, push
@@ -169,7 +168,7 @@ def check_one_change_behind(
         assert contents(machines, "stale") == (wanted if is_accepted else before)
         assert machines.records == records
         shutil.rmtree(machines.root / "stale")
-    assert machines.stored("first").state is Relation.SAME
+    assert machines.stored("first").is_stored
     shutil.rmtree(machines.root / "before")
 
 
@@ -243,7 +242,7 @@ def test_matrix_has_every_setting() -> None:
         key
         for key in keys_of(Config)
         if not any(f"{tested}.".startswith(f"{key}.") for tested in SETTINGS)
-        and not settings.is_per_machine(key)
+        and not settings.is_per_machine(("config.yaml", *key.split(".")))
         and not key.startswith(ELSEWHERE)
     ]
     assert missing == []

@@ -1,25 +1,30 @@
-"""Several project directories of one cluster that share a store, without hosts."""
+"""Several project directories of one cluster that share a store and simulated hosts."""
 
 from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
+from itertools import chain, repeat
 from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
 
 import pyrage
 import pytest
 
 from etcdops.config.edit_config import Draft
 from etcdops.config.settings import AgeSection
-from etcdops.errors import Refused
+from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison
+from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import ProjectRecord
+from etcdops.recovery.project_dir.records import Files, ProjectRecord
 from etcdops.recovery.project_dir.sync import Syncer, syncing
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.local import LocalStore
@@ -47,12 +52,50 @@ def push(run: Run) -> bool:
     return Syncer(run, Sync.DEFAULT, is_attended=True).push()
 
 
+class Hosts:
+    """Hosts that only keep what they receive. This stands in for the lock and fleet.
+
+    Attributes:
+        received: Each host's record of the directory's version.
+        files: The directory's files when the hosts were last changed.
+    """
+
+    def __init__(self) -> None:
+        self.received = {"etcd01": "", "etcd02": ""}
+        self.files: Files = {}
+        self.writes = 0
+
+    def lock(self, run: Run) -> None:
+        run.operation = SimpleNamespace(
+            lock=SimpleNamespace(received={**self.received})
+        )
+        run._fleet = self
+        run.sync.on_lock()
+
+    def try_all(self, work: Callable) -> SimpleNamespace:
+        for key in self.received:
+            work(SimpleNamespace(key=key, run=partial(self._write, key)))
+        return SimpleNamespace(errors={})
+
+    def _write(self, key: str, script, action: str, stdin: bytes) -> SimpleNamespace:
+        self.writes += 1
+        self.received[key] = stdin.decode() if action == "write" else ""
+        return SimpleNamespace(stdout="done")
+
+    def change(self, run: Run) -> None:
+        files = ProjectDir(run.config).files
+        if files != self.files:
+            run.sync.checkpoint()
+            self.files = files
+
+
 class Machines:
     """A store with a backup, the key ``age.txt``, and a project named ``first``."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.store = LocalStore(root / "store")
+        self.hosts = Hosts()
         if (root / "first").exists():  # copied from a prepared root
             self.text = (root / "first/config.yaml").read_text()
             return
@@ -94,14 +137,36 @@ class Machines:
         with self.task(name, policy) as run:
             return run
 
+    def deploy(self, name: str, policy: Sync = Sync.DEPLOYS) -> Run:
+        with self.task(name, policy) as run:
+            self.hosts.lock(run)
+            self.hosts.change(run)
+        return run
+
+    def configure(self, name: str, key: str, value: object) -> None:
+        """Change a setting as `inv config` does."""
+        with syncing(self.run(name), Sync.LOCAL | Sync.NEVER_BLOCKED, setting=key):
+            self.set(name, key, value)
+
+    @contextmanager
+    def store_down(self) -> Iterator[None]:
+        with mock.patch.object(LocalStore, "files", side_effect=OpsError("down")):
+            yield
+
     def fetch(
-        self, name: str, hosts: str = "", *, yes: bool = False, key: str = "age.txt"
+        self,
+        name: str,
+        hosts: str = "",
+        *,
+        yes: bool = False,
+        key: str = "age.txt",
+        keep: str = "",
     ) -> Run:
         (self.root / name).mkdir(exist_ok=True)
         run = self.run(name)
         run.yes = yes
         identity = str(self.root / key)
-        report(run, fetch_directory(run, self.store.where, identity, hosts, ""))
+        report(run, fetch_directory(run, self.store.where, identity, hosts, "", keep))
         return run
 
     def copy(self, name: str, of: str = "first") -> None:
@@ -156,6 +221,17 @@ def refusal(machines: Machines, name: str) -> Refused:
     assert refused.value.kind == "stale-directory"
     assert (machines.pki(name), machines.run(name).path.read_bytes()) == before
     return refused.value
+
+
+@contextmanager
+def terminal(*answers: str) -> Iterator[None]:
+    """Pretend that a person gives these answers, and repeats the last one."""
+    replies = chain(answers, repeat(answers[-1]))
+    with (
+        mock.patch("sys.stdin.isatty", return_value=True),
+        mock.patch("builtins.input", side_effect=replies),
+    ):
+        yield
 
 
 def git(directory: Path, *words: str) -> None:

@@ -8,8 +8,9 @@ directory exchange changes. Terms used in this package:
     copy: A record that also holds the directory's files, encrypted with age. Copies are
         stored only if backup.include_folder is set.
     origin: The copy that a directory last stored or fetched.
+    version: The changes that each setting and file has had (see versions.py).
     authentic: Sealed with a trusted age key (see seals.py).
-    stale: Behind the store in a way that cannot be fixed automatically.
+    stale: Behind the store or the hosts in a way that cannot be fixed automatically.
 
 Start reading at sync.py.
 """

@@ -1,7 +1,7 @@
 """Compare a project directory with the store, and explain the result.
 
-This module only reads. See "Syncing the project directory" in DESIGN.md for the
-possible states and what a task does in each.
+This module only reads. It decides whether the store's newest copy may be merged at all,
+and leaves the merge to update.py.
 """
 
 from __future__ import annotations
@@ -18,26 +18,24 @@ from etcdops.pki.layout import CLIENTS
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from etcdops.recovery.project_dir.records import (
-    CONFIG,
-    StoredRecord,
-    digest_of,
-    digests,
-)
-from etcdops.recovery.project_dir.three_way import (
-    UNKNOWN,
-    Relation,
-    compare,
+from etcdops.recovery.project_dir.records import CONFIG, StoredRecord, digest_of
+from etcdops.recovery.project_dir.update import RECIPIENTS, Update
+from etcdops.recovery.project_dir.versions import (
+    INCLUDE,
+    NO_DECISIONS,
+    Decisions,
+    changes_of,
     describe,
-    entries_of,
+    latest,
+    values_of,
 )
-from etcdops.recovery.project_dir.update import Update
 from etcdops.recovery.store.address import init_command, store_address
 from etcdops.recovery.store.store import Store
 
 USE_NEWEST_HINT = (
     "use the newest copy: docs/certificates.md#keep-several-copies-of-pki-current"
 )
+INCLUDED = values_of({(CONFIG, "backup", "include_folder"): "true"})[INCLUDE]
 
 
 @dataclass(frozen=True)
@@ -46,6 +44,7 @@ class StoreComparison:
 
     directory: ProjectDir
     history: History
+    decisions: Decisions = NO_DECISIONS
 
     @classmethod
     def read(cls, config: Config, store: Store) -> Self:
@@ -59,71 +58,28 @@ class StoreComparison:
         """The newest copy in the store."""
         return next(iter(self.history.copies), None)
 
-    @cached_property
-    def newer_copy(self) -> StoredRecord | None:
-        """The newest copy, if the directory uses copies and has yet to merge it."""
-        copy = self.copy
-        origin = self.directory.origin
-        if not copy or copy.number < origin.number:
-            return None
-        is_included = self.directory.config.backup.include_folder
-        if is_included is None:  # not set here, but a colleague may have enabled it
-            is_included = copy.record.parent is not None and not self.have_copies_ended
-        is_unsettled = bool(origin.kept_config) and (
-            origin.kept_config == digests(self.directory.files).get(CONFIG)
-        )
-        return (
-            copy if is_included and (copy.path != origin.path or is_unsettled) else None
-        )
-
     @property
     def _records_after_copy(self) -> list[StoredRecord]:
         number = self.copy.number if self.copy else 0
         return [stored for stored in self.history.intact if stored.number > number]
 
-    @property
-    def have_copies_ended(self) -> bool:
-        """Whether backup.include_folder was disabled after the newest copy."""
-        return any(stored.record.ends_copies for stored in self._records_after_copy)
-
-    @property
-    def update(self) -> Update | None:
-        """The plan for merging ``newer_copy``, or None if it is absent or unusable."""
-        return self._plan if isinstance(self._plan, Update) else None
-
     @cached_property
-    def _plan(self) -> Update | OpsError | None:
+    def is_synced(self) -> bool:
+        """Whether backup.include_folder is on, or a change to it is not merged yet."""
         directory = self.directory
-        copy = self.newer_copy
-        if not copy:
-            return None
-        try:
-            update = Update.plan(directory, self.history, copy, directory.keys)
-            return update if update.stored_config else None  # raises if it is invalid
-        except OpsError as error:
-            return error
-
-    @cached_property
-    def state(self) -> Relation:
-        """How the directory relates to the newest copy."""
-        directory = self.directory
+        origin = directory.origin
+        setting = directory.config.backup.include_folder
         copy = self.copy
-        if not self.newer_copy and not directory.is_included:
-            return Relation.SAME  # only the PKI metadata is compared
-        if self.update and directory.is_missing_pki:
-            return Relation.DIVERGED if self.update.incoming_settings else Relation.SAME
-        if self.update:
-            return self.update.state
-        if directory.is_missing_pki or (
-            copy and copy.record.digest == digest_of(directory.files)
+        if setting:
+            return True
+        if not copy:
+            return latest(changes_of(origin.version, INCLUDE)) == INCLUDED
+        if any(
+            stored.record.ends_copies for stored in (copy, *self._records_after_copy)
         ):
-            return Relation.SAME
-        if not copy or not (self.newer_copy or copy.path == directory.origin.path):
-            return Relation.AHEAD  # the store does not have our origin
-        ours = entries_of(digests(directory.files))
-        base = entries_of(directory.origin.files)
-        theirs = {**base, (CONFIG,): UNKNOWN} if self.newer_copy else base
-        return compare(ours, base, theirs)
+            return bool(origin.path) and copy.path != origin.path
+        is_enabled_elsewhere = setting is None and copy.record.parent is not None
+        return bool(origin.path) or is_enabled_elsewhere
 
     @cached_property
     def _authentic(self) -> set[str]:
@@ -131,10 +87,54 @@ class StoreComparison:
         recipients = directory.keys.public_keys
         return self.history.authentic_since(directory.origin, recipients)
 
+    @cached_property
+    def _candidate(self) -> StoredRecord | None:
+        """The newest copy that the directory must merge, which may be its origin."""
+        origin = self.directory.origin
+        for copy in self.history.copies if self.is_synced else ():
+            # A lower number means that the operator has rejected the copy, or that the
+            # store was rolled back. Only a version can show what is new in it.
+            is_current = copy.number >= origin.number or copy.path == origin.path
+            if copy.path in self._authentic:
+                if is_current or copy.record.version:
+                    return copy
+            # An unsealed copy of these very files is from a run that was killed.
+            elif is_current and copy.record.digest != digest_of(self.directory.files):
+                return copy
+        return None
+
     @property
-    def is_authentic(self) -> bool:
-        """Whether the newest copy is our origin or was sealed by a trusted key."""
-        return bool(self.copy and self.copy.path in self._authentic)
+    def newer_copy(self) -> StoredRecord | None:
+        """The newest copy, if the directory has yet to merge it."""
+        copy = self._candidate
+        return copy if copy and copy.path != self.directory.origin.path else None
+
+    def _plan(self, copy: StoredRecord | None) -> Update:
+        directory = self.directory
+        return Update.plan(
+            directory, self.history, copy, directory.keys, self.decisions
+        )
+
+    @cached_property
+    def _merge(self) -> Update | OpsError:
+        try:
+            update = self._plan(self._candidate)
+            _ = update.stored and update.stored_config  # raises if it is invalid
+        except OpsError as error:
+            return error
+        return update
+
+    @cached_property
+    def update(self) -> Update:
+        """The merge, which covers only local edits if the copy cannot be merged."""
+        if isinstance(self._merge, Update) and not self.blocker:
+            return self._merge
+        return self._plan(None)
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether the store's newest copy has everything that the directory shares."""
+        return self.update.copy is self.copy and self.update.is_stored
 
     @property
     def is_second_machine(self) -> bool:
@@ -157,96 +157,82 @@ class StoreComparison:
 
     @property
     def has_removed_recipient(self) -> bool:
-        """Whether our settings let a key read backups that the newer copy excludes."""
-        theirs = self.newer_copy.record.recipients if self.newer_copy else None
-        if theirs is None and self.update:  # 0.2.0 recorded them only in the copy
-            age = self.update.stored_config.backup.age
+        """Whether our settings let a key read backups that the store excludes."""
+        theirs = self._candidate.record.recipients if self._candidate else None
+        if theirs is None and isinstance(self._merge, Update) and self._merge.stored:
+            age = self._merge.stored_config.backup.age  # 0.2.0 did not record them
             theirs = tuple(age.recipients) if age else None
         base = self.history.find(self.directory.origin.path)
-        if not theirs or (base and base.record.recipients == theirs):
+        is_own_change = base and base.record.recipients == theirs
+        if not theirs or (is_own_change and RECIPIENTS not in self.conflicts):
             return False
         ours = self.directory.keys.public_keys
         return not ours or not {*ours} <= {*theirs}
 
     # Reasons to refuse a task
 
-    def stale_reason(self, *, is_attended: bool) -> Reason | None:
-        """Return why the directory is out of date and cannot be fast-forwarded.
+    @property
+    def conflicts(self) -> set[str]:
+        return self.update.merge.conflicts if self.is_synced else set()
 
-        Return None if it is current, is ahead of the store, or can be fast-forwarded.
+    def stale_reason(self, *, is_attended: bool) -> Reason | None:
+        """Return why the directory cannot be brought up to date automatically.
+
         ``is_attended`` means that a person is running the task at a terminal.
         """
-        if reason := self._interruption_reason:
-            return reason
-        try:
-            if self.state in (Relation.SAME, Relation.AHEAD):
-                return None
-        except OpsError as error:  # a local file is unreadable
-            if not self.newer_copy:
-                raise
-            message = f"could not update this directory from the store: {error}"
-            return Reason(message, error.hint)
-        assert self.copy
-        newer = f"the store has a newer copy of this directory, {self.copy.path}"
+        if self.blocker or not self.is_synced:
+            return self.blocker
         update = self.update
-        if self.has_unrelated_cas:
+        if update.merge.conflicts:
+            return conflict_reason(update, init_command(self.directory.config))
+        if update.new_executables and not is_attended:
+            return Reason(
+                "the store has a newer copy of this directory, which sets"
+                f" {describe(update.new_executables)}, and an unattended run does not"
+                " accept new commands, binaries or downloads",
+                self.update_hint,
+            )
+        return None
+
+    @cached_property
+    def blocker(self) -> Reason | None:
+        """Why nothing may be merged, in either direction, until a person has looked."""
+        copy = self._candidate
+        if self._interruption_reason or not copy:
+            return self._interruption_reason
+        config = self.directory.config
+        newer = f"the store has a newer copy of this directory, {copy.path}"
+        if self.newer_copy and self.has_unrelated_cas:
             return Reason(
                 f"{newer}, with different CAs",
                 f"{self.update_hint}; only if those CAs are no longer needed,"
                 " replace them and store this directory: `inv rotate-ca`",
             )
-        if not update and not isinstance(self._plan, ConfigError):
+        if not isinstance(self._merge, Update | ConfigError):
+            _ = self.directory.files  # raises if the problem is a local file
             return Reason(
                 f"{newer}, which cannot be read with the age keys on this machine",
                 "copy the directory from the machine that changed it; or obtain a"
-                " current secret key, then:"
-                f" `inv {init_command(self.directory.config)}`",
+                f" current secret key, then: `inv {init_command(config)}`",
             )
-        if not self.is_authentic:
+        if copy.path not in self._authentic:
             return Reason(
-                f"{self.copy.path} is not sealed with the key of a current recipient,"
-                " so it may be forged",
-                f"to check it: `inv {init_command(self.directory.config)}`",
+                f"{copy.path} is not sealed with the key of a current recipient, so it"
+                " may be forged",
+                f"to check it: `inv {init_command(config)}`",
             )
-        if not update:
+        if not isinstance(self._merge, Update):
             return Reason(
                 f"{newer}, whose {CONFIG} is not valid for this release",
                 "upgrade etcdops on this machine",
             )
-        blocker = self._fast_forward_blocker(update, is_attended=is_attended)
-        return blocker and Reason(
-            f"{newer}, {blocker.message}", blocker.hint or self.update_hint
-        )
-
-    def _fast_forward_blocker(
-        self, update: Update, *, is_attended: bool
-    ) -> Reason | None:
-        config = self.directory.config
-        theirs = update.stored_config.peer_hosts
-        if theirs.isdisjoint(config.peer_hosts):
+        theirs = self.newer_copy and self._merge.stored_config.peer_hosts
+        if theirs and theirs.isdisjoint(config.peer_hosts):
             # Following the copy could point a task at the hosts of a rehearsal.
             addresses = " ".join(member.address for member in config.members)
             return Reason(
-                f"for different hosts ({', '.join(sorted(theirs))})",
+                f"{newer}, for different hosts ({', '.join(sorted(theirs))})",
                 f"{self.update_hint}; to keep your hosts, append {addresses}",
-            )
-        if self.state is Relation.DIVERGED:
-            keys = (
-                update.incoming_settings
-                if self.directory.is_missing_pki
-                else update.own_changes
-            )
-            return Reason(f"and this directory has its own version of {describe(keys)}")
-        if update.incoming_settings and update.is_config_tracked:
-            return Reason(
-                f"which changes {describe(update.incoming_settings)}, but git tracks"
-                f" {config.path.name}",
-                f"pull that change with git; or {self.update_hint}",
-            )
-        if update.new_executables and not is_attended:
-            return Reason(
-                f"which sets {describe(update.new_executables)}, and an unattended run"
-                " does not accept new commands, binaries or downloads"
             )
         return None
 
@@ -254,8 +240,7 @@ class StoreComparison:
     def _interruption_reason(self) -> Reason | None:
         """The reason, if any, that the newest intact copy may have been superseded.
 
-        A later record may be damaged, announce that the store has moved, or announce
-        that backup.include_folder was disabled.
+        A later record may be damaged, or announce that the store has moved.
         """
         directory = self.directory
         origin = directory.origin
@@ -270,18 +255,12 @@ class StoreComparison:
                     f"to continue without it: `inv {init_command(directory.config)}`",
                 )
         for stored in self._records_after_copy:
-            if stored.path not in self._authentic:
-                continue
-            if (address := stored.record.moved_to) and not self._has_followed(address):
+            address = stored.record.moved_to if stored.path in self._authentic else ""
+            if address and not self._has_followed(address):
                 command = init_command(directory.config, address)
                 return Reason(
                     f"the cluster's store has moved to {printable(address)}",
                     f"to follow it: `inv {command}`",
-                )
-            if stored.record.ends_copies and not self.newer_copy:
-                return Reason(
-                    "backup.include_folder was disabled in another project directory",
-                    "to do the same: `inv config backup.include_folder false`",
                 )
         return None
 
@@ -303,10 +282,8 @@ class StoreComparison:
         Without the refusal, a task in a fresh clone would generate new CAs. The keys
         are not fetched automatically, because pki.dir may be on an unmounted disk.
         """
-        update = self.update
-        if not (
-            update and update.copy.record.facts.cas and self.directory.is_missing_pki
-        ):
+        copy = self.newer_copy
+        if not (copy and copy.record.facts.cas and self.directory.is_missing_pki):
             return None
         pki = self.directory.config.pki.dir
         message = f"{pki} has no CAs, but the store has a copy with the cluster's CAs"
@@ -355,21 +332,24 @@ class StoreComparison:
             outdated = self.outdated_reason
             missing = f"{outdated.message}; " if outdated else ""
             return Reason(missing + stale.message, stale.hint)
-        if self.state is Relation.BEHIND:
+        if self.outdated_reason or not self.is_synced or self.directory.is_missing_pki:
+            return self.outdated_reason
+        if self.update.changed:
             return Reason(
                 "the store has a newer copy of this directory, which the next task that"
                 " changes something will fetch",
                 self.update_hint,
             )
-        return self.outdated_reason or self._unsaved_reason
+        return self._unsaved_reason
 
     @property
     def _unsaved_reason(self) -> Reason | None:
-        if self.state is not Relation.AHEAD or not self.directory.is_included:
+        is_pending = self.update.merge.pending
+        if (self.is_stored and not is_pending) or not self.directory.is_included:
             return None
-        origin = self.directory.origin.path
         what = f"config.yaml and {self.directory.config.pki.dir}"
-        task = "deploy" if self.is_second_machine else "backup"
+        task = "deploy" if self.is_second_machine or is_pending else "backup"
+        origin = self.directory.origin.path
         if not self.copy:
             message = f"the store has no copy of {what}"
         else:
@@ -388,6 +368,18 @@ class StoreComparison:
             "the store has no copy of this directory; to use the store from another"
             f" machine: {command}"
         )
+
+
+def conflict_reason(update: Update, init: str) -> Reason:
+    """Describe the conflicts; ``init`` is the ``init --from`` command for the store."""
+    conflicts = "; ".join(map(update.describe_conflict, sorted(update.merge.conflicts)))
+    hint = "undo the edit; or to keep it, run the task in a terminal without --yes"
+    if update.stored:
+        hint = (
+            f"to keep yours: `inv {init} --keep=mine`; to take the store's:"
+            f" `inv {init} --keep=theirs`"
+        )
+    return Reason(f"this directory conflicts with a later change: {conflicts}", hint)
 
 
 def check_project_dir(config: Config, store: Store) -> tuple[str, Reason | None]:

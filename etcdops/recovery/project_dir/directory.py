@@ -20,6 +20,7 @@ from etcdops.errors import OpsError
 from etcdops.pki.layout import PkiDir
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import CONFIG, MAX_SIZE, NAME, PKI, Files
+from etcdops.recovery.project_dir.versions import Version
 from etcdops.recovery.store.age_keys import AgeKeys
 
 ORIGIN = "stored.json"
@@ -31,14 +32,17 @@ OTHER_SECRETS = re.compile(
 
 
 class Origin(BaseModel):
-    """The copy that a directory last stored or fetched.
+    """A directory's version, and the copy that it last stored or fetched.
 
     The origin is saved in pki.dir, so it moves with the keys that it describes.
 
     Attributes:
         path: The path of that copy in the store.
         number: The directory has already processed all records below this number.
+        checksum: The checksum of its record, or '' if 0.3.0 or earlier wrote this.
         files: The digest of each file at the time that it matched the copy.
+        version: The directory's version, including changes that are not stored yet.
+        commits: The commits of config.yaml that any directory has synced.
         store: The settings that locate the store, or None if 0.2.0 wrote the origin.
         kept_config: Written only by 0.2.0. The digest of a config.yaml that a fetch
             left in place without knowing whether it was newer than the copy.
@@ -48,7 +52,10 @@ class Origin(BaseModel):
 
     path: str = ""
     number: int = 0
+    checksum: str = ""
     files: dict[str, str] = {}
+    version: Version = {}
+    commits: frozenset[str] = frozenset()
     store: dict[str, Any] | None = None
     kept_config: str = ""
 
@@ -61,7 +68,7 @@ class Origin(BaseModel):
             return cls()
 
     def write(self, pki: Path) -> None:
-        content = f"{self.model_dump_json(indent=2)}\n".encode()
+        content = f"{self.model_dump_json()}\n".encode()
         atomic_file.create_secret_dir(pki)
         with atomic_file.locked(pki):
             atomic_file.write([NewFile(pki / ORIGIN, content, 0o644)])
@@ -94,7 +101,7 @@ class ProjectDir:
         """The origin; empty if the CAs are missing or the cluster was renamed."""
         origin = Origin.read(self.pki)
         name = NAME.fullmatch(origin.path.rpartition("/")[2])
-        is_ours = name and name["cluster"] == self.config.cluster.name
+        is_ours = not name or name["cluster"] == self.config.cluster.name
         return origin if is_ours and not self.is_missing_pki else Origin()
 
     @property

@@ -2,41 +2,41 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 TIMEOUT = 20  # seconds
-MAX_COMMITS = 50  # how much history to search
-NOT_TRACKED = 1  # the exit code of `git ls-files --error-unmatch`
+# Git sets these for a hook, where they may describe a different directory.
+HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 
 
-def is_tracked(path: Path) -> bool:
-    """Return whether Git tracks a file; if Git fails in a work tree, assume so."""
-    path = path.resolve()
+def commits(path: Path) -> list[str]:
+    """Return the commits that changed a file, newest first; none if Git fails."""
+    # By default, Git omits the side of a merge whose version was discarded.
+    options = ("--full-history", "--topo-order")
+    output = _git(path, "rev-list", *options, "HEAD", "--", path.name)
+    return [commit[:16] for commit in output.decode().split()]
+
+
+def content(path: Path, commit: str) -> bytes:
+    return _git(path, "cat-file", "blob", f"{commit}:./{path.name}")
+
+
+def _git(path: Path, *args: str) -> bytes:
     if not any((directory / ".git").exists() for directory in path.parents):
-        return False
-    return _git(path, "ls-files", "--error-unmatch", "--", path.name)[0] != NOT_TRACKED
-
-
-def earlier_versions(path: Path) -> Iterator[bytes]:
-    """Yield the committed contents of a file, newest first."""
-    path = path.resolve()
-    _, commits = _git(path, "rev-list", f"-{MAX_COMMITS}", "HEAD", "--", path.name)
-    for commit in commits.decode().split():
-        yield _git(path, "cat-file", "blob", f"{commit}:./{path.name}")[1]
-
-
-def _git(path: Path, *args: str) -> tuple[int | None, bytes]:
-    """Return Git's exit code and output; the code is None if Git did not complete."""
+        return b""
+    environment = {
+        name: value for name, value in os.environ.items() if name not in HOOK_VARIABLES
+    }
     try:
-        result = subprocess.run(
+        return subprocess.run(
             ["git", "-C", str(path.parent), *args],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=TIMEOUT,
+            env=environment,
             check=False,
-        )
+        ).stdout
     except (OSError, subprocess.TimeoutExpired):
-        return None, b""
-    return result.returncode, result.stdout
+        return b""

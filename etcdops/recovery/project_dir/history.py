@@ -45,14 +45,15 @@ class History:
         config = directory.config
         records = []
         has_facts = has_copy = False
-        has_origin = not directory.origin.path
+        origin = directory.origin
+        has_origin = not origin.path
         for stored in read_records(store, config.cluster.name, directory.keys):
             records.append(stored)
             if isinstance(stored, BrokenRecord):
                 continue
             record = stored.record
             has_facts |= _is_related(record, directory.facts)
-            has_origin |= stored.path == directory.origin.path
+            has_origin |= stored.path == origin.path
             # A record written by 0.2.0 does not indicate whether a copy precedes it.
             may_follow_copy = (
                 config.backup.age if record.parent is None else record.parent
@@ -91,33 +92,28 @@ class History:
             NO_PKI_METADATA,
         )
 
-    def descends_from(self, path: str) -> bool:
-        """Return whether the newest copy is, or descends from, the copy at ``path``.
-
-        It does not if two directories stored a copy concurrently and the other one is
-        listed as newer.
-        """
-        child = None
-        for stored in self.copies:
-            if child is None or _is_parent(stored, child):
-                if stored.path == path:
-                    return True
-                child = stored
-        return bool(child and child.record.parent == path)
+    def parent_of(self, copy: StoredRecord) -> str:
+        """Return the path of the copy that ``copy`` replaced."""
+        if copy.record.parent is not None:
+            return copy.record.parent
+        # 0.2.0 did not record it.
+        return next((old.path for old in self.copies if old.number < copy.number), "")
 
     def authentic_since(self, origin: Origin, trusted: Collection[str]) -> set[str]:
-        """Return the paths of the origin and of the authentic records after it.
+        """Return the paths of the authentic records, which include the origin.
 
-        ``trusted`` holds the directory's age recipients. Each later authentic copy
-        replaces that set with its own recipients, so a removed key cannot authenticate
-        records after the copy that removed it.
+        ``trusted`` holds the directory's age recipients. Each authentic copy after the
+        origin replaces that set with its own recipients, so a removed key cannot
+        authenticate records after the copy that removed it.
         """
-        authentic = {origin.path}
+        authentic = set()
         for stored in reversed(self.intact):
-            is_unseen = stored.number >= origin.number and stored.path != origin.path
-            if is_unseen and has_trusted_seal(stored.seals, trusted):
+            if stored.path == origin.path and origin.checksum in ("", stored.checksum):
                 authentic.add(stored.path)
-                trusted = _recipients_set_by(stored) or trusted
+            elif has_trusted_seal(stored.seals, trusted):
+                authentic.add(stored.path)
+                if stored.number >= origin.number:
+                    trusted = _recipients_set_by(stored) or trusted
         return authentic
 
     def authentic_for_new_machine(self, own: set[str]) -> set[str]:
@@ -142,12 +138,6 @@ class History:
                 if recipients := _recipients_set_by(stored):
                     trusted = own.intersection(recipients)
         return authentic
-
-
-def _is_parent(stored: StoredRecord, child: StoredRecord) -> bool:
-    if child.record.parent is None:  # 0.2.0 did not record it; use the previous copy
-        return stored.number < child.number
-    return stored.path == child.record.parent
 
 
 def _recipients_set_by(stored: StoredRecord) -> Collection[str]:

@@ -6,7 +6,7 @@ from enum import Flag, auto
 
 
 class Sync(Flag):
-    """Exceptions to the default policy: sync first, and refuse if still stale.
+    """Exceptions to the default policy: merge first, and refuse if still stale.
 
     Attributes:
         NEVER_BLOCKED: The task restores or repairs, or does not depend on the

@@ -28,7 +28,7 @@ class Poller:
         self._push_due = 0.0
 
     def pull(self, store: Store) -> None:
-        """Fast-forward the directory, or record in ``run.sync`` why it is stale."""
+        """Merge the store's changes, or record in ``run.sync`` why it is stale."""
         sync = self._run.sync
         listing = None
         with suppress(OpsError):  # archiving may still work without the listing
@@ -37,7 +37,7 @@ class Poller:
         # Retry even without a change, because the cause may be outside the directory,
         # such as a missing secret key.
         is_retry = (
-            sync.stale or sync.is_unverified
+            sync.stale or sync.store_error
         ) and boot_time_seconds() >= self._pull_due
         if current != self._pulled or is_retry:
             self._syncer.pull()

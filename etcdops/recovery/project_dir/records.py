@@ -13,7 +13,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
@@ -22,6 +22,7 @@ from etcdops.errors import DamagedData, OpsError
 from etcdops.recovery.project_dir import seals
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.seals import Seal
+from etcdops.recovery.project_dir.versions import Version
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.host_trust import HostTrust
 from etcdops.recovery.store.store import ReadAhead, Store
@@ -53,6 +54,8 @@ class ProjectRecord(BaseModel):
         trust_after: The name of the newest backup at that time.
         moved_to: The address of the store that replaces this one.
         ends_copies: The writer has disabled backup.include_folder.
+        version: The version of the copy, or None if 0.3.0 or earlier wrote it.
+        commits: The commits of config.yaml that any directory has synced.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -70,6 +73,8 @@ class ProjectRecord(BaseModel):
     trust_after: str = ""
     moved_to: str = ""
     ends_copies: bool = False
+    version: Version | None = None
+    commits: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -80,12 +85,14 @@ class StoredRecord:
         seals: The seals that this machine has verified.
         is_keyless: The record has no seals at all, because its writer had no secret
             key.
+        checksum: The SHA-256 of its first line.
     """
 
     path: str
     record: ProjectRecord
     seals: frozenset[Seal] = frozenset()
     is_keyless: bool = False
+    checksum: str = field(default="", compare=False)
 
     @property
     def number(self) -> int:
@@ -137,16 +144,18 @@ def _parse(path: str, content: bytes, keys: AgeKeys) -> StoredRecord | None:
         return None
     verified = seals.verify(line, claimed_seals, keys)
     # Check the file name too, so that a renamed old record cannot pass for a new one.
-    if verified is None or path != _path(record, line):
+    stored = _stored(record, line)
+    if verified is None or path != stored.path:
         return None
-    return StoredRecord(path, record, verified, is_keyless=not claimed_seals)
+    return replace(stored, seals=verified, is_keyless=not claimed_seals)
 
 
-def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> str:
-    """Seal and store a record, and return its path in the store."""
+def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> StoredRecord:
+    """Seal and store a record."""
     line = record.model_dump_json().encode()
-    path = _path(record, line)
-    store.put(path, b"%b\n%b\n" % (line, json.dumps(seals.create(line, keys)).encode()))
+    stored = _stored(record, line)
+    sealed = json.dumps(seals.create(line, keys)).encode()
+    store.put(stored.path, b"%b\n%b\n" % (line, sealed))
     # The cleanup is optional, and the account may not be allowed to delete files.
     with suppress(OpsError):
         for name in store.files(RECORDS_DIR):
@@ -154,13 +163,14 @@ def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> str:
             is_own = parts and parts["cluster"] == record.cluster
             if is_own and name.endswith(".part"):  # left by a killed run
                 store.delete(f"{RECORDS_DIR}/{name}")
-    return path
+    return stored
 
 
-def _path(record: ProjectRecord, line: bytes) -> str:
-    """Return a record's path, which is unique even if two writers pick one number."""
-    digest = hashlib.sha256(line).hexdigest()[:8]
-    return f"{RECORDS_DIR}/{record.cluster}-{record.number:06}-{digest}.jsonl"
+def _stored(record: ProjectRecord, line: bytes) -> StoredRecord:
+    """Give a record its path, which is unique even if two writers pick one number."""
+    checksum = hashlib.sha256(line).hexdigest()
+    path = f"{RECORDS_DIR}/{record.cluster}-{record.number:06}-{checksum[:8]}.jsonl"
+    return StoredRecord(path, record, checksum=checksum)
 
 
 def digests(files: Files) -> dict[str, str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
 from etcdops import paths
@@ -13,10 +12,11 @@ from etcdops.errors import OpsError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison
-from etcdops.recovery.project_dir.directory import Origin, store_settings
-from etcdops.recovery.project_dir.history import NO_PKI_METADATA, History
+from etcdops.recovery.project_dir.directory import store_settings
+from etcdops.recovery.project_dir.history import NO_PKI_METADATA
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from etcdops.recovery.project_dir.records import ProjectRecord, digest_of, digests
+from etcdops.recovery.project_dir.records import CONFIG, ProjectRecord, digest_of
+from etcdops.recovery.project_dir.update import Copy, origin_fields
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.read_trust import read_trust
 from etcdops.recovery.store.address import init_command, store_address
@@ -34,6 +34,10 @@ PRINT_EXISTING_PATHS = 'for path; do [ ! -e "$path" ] || echo "$path"; done'
 SIGNIFICANT_FIELDS = {"facts", "timers", "trust"}
 
 
+class OtherHosts(OpsError):
+    """The store's cluster runs on entirely different hosts."""
+
+
 def has_backup(config: Config, store: Store) -> bool:
     """Return whether the store has a backup of this cluster.
 
@@ -46,6 +50,8 @@ def has_backup(config: Config, store: Store) -> bool:
 def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
     """Return the record fields that describe the hosts, using those that respond."""
     locked = run.operation.lock.hosts if run.operation else run.names
+    if not locked:
+        return {}
     names = [name for name in run.names if name in locked and name in config.names]
     observed: dict[str, Any] = {}
     if trust := read_trust(run, names):
@@ -70,15 +76,15 @@ def save(
     repository: Repository,
     comparison: StoreComparison,
     observed: Mapping[str, Any],
+    copy: Copy | None,
     *,
-    with_copy: bool,
     replaces_cas: bool = False,
-) -> None:
-    """Add a record if there is anything new to store.
+) -> str:
+    """Add a record if there is anything new to store; return its path if it is a copy.
 
     Args:
         observed: The result of ``observe_hosts``.
-        with_copy: Store the directory's files as well as its PKI metadata.
+        copy: The files to store as well as the directory's PKI metadata.
         replaces_cas: The hosts have just received this directory's CAs, so treat them
             as current even if the store has different ones.
     """
@@ -92,61 +98,38 @@ def save(
     revoked = record.trust.revoked if "trust" in observed and record.trust else ()
     facts = directory.facts.merged_with(known).merged_with(PkiMetadata(revoked=revoked))
     record = record.model_copy(update={"facts": facts})
-    with_copy &= directory.is_included and not directory.facts.is_missing_cas_of(known)
-    is_turned_off = _has_turned_copies_off(comparison)
-    ends_copies = is_turned_off and not comparison.have_copies_ended
-    if is_turned_off and directory.origin.number <= comparison.history.number:
-        # Advance the origin past our own ``ends_copies`` record. Otherwise that record
-        # would block this directory from enabling backup.include_folder again.
-        number = record.number + 1 if ends_copies else record.number
-        directory.origin.model_copy(update={"number": number}).write(directory.pki)
+    if directory.facts.is_missing_cas_of(known):
+        copy = None
     has_changed = record.model_dump(include=SIGNIFICANT_FIELDS) != previous.model_dump(
         include=SIGNIFICANT_FIELDS
     )
-    if not (with_copy or ends_copies or has_changed):
-        return
+    if not (copy or has_changed):
+        return ""
 
     catalog = repository.catalog()
     _require_stored_hosts(config, catalog)
-    fields: dict[str, Any] = {"ends_copies": ends_copies}
+    fields: dict[str, Any] = {}
     if "trust" in observed:
         backups = (
             backup for backup in catalog.own_backups if backup.purpose == "backup"
         )
         fields["trust_after"] = next((backup.name for backup in backups), "")
-    if with_copy:
-        fields["digest"] = digest_of(directory.files)
-        fields["encrypted"] = records.encrypt(directory.files, directory.keys)
+    if copy:
+        fields["digest"] = digest_of(copy.files)
+        fields["encrypted"] = records.encrypt(copy.files, directory.keys)
+        fields["version"] = copy.version
+        fields["commits"] = comparison.update.commits
+        fields["ends_copies"] = not directory.is_included
     record = record.model_copy(update=fields)
-    path = records.add_record(repository.store, record, directory.keys)
-    if with_copy:
-        record_origin(comparison, path, record.number)
-        _announce_move(repository.run, comparison, path)
-        _warn_about_race(repository, comparison, path)
-
-
-def record_store_settings(comparison: StoreComparison) -> None:
-    """Add the store settings to an origin written by 0.2.0.
-
-    They are needed to detect a later move of the store.
-    """
-    directory = comparison.directory
-    origin = directory.origin
-    if origin.store is None and comparison.history.find(origin.path):
-        update = {"store": store_settings(directory.config)}
-        with suppress(OpsError, OSError):  # the directory may be read-only
-            origin.model_copy(update=update).write(directory.pki)
-
-
-def record_origin(comparison: StoreComparison, path: str, number: int) -> None:
-    """Record that the directory matches the copy at ``path``."""
-    directory = comparison.directory
-    Origin(
-        path=path,
-        number=number,
-        files=digests(directory.files),
-        store=store_settings(directory.config),
-    ).write(directory.pki)
+    stored = records.add_record(repository.store, record, directory.keys)
+    if not copy:
+        return ""
+    update = comparison.update
+    if not update.changed and not update.merge.conflicts:
+        files = {**copy.files, CONFIG: directory.files[CONFIG]}
+        update.write_origin(update.own_version, **origin_fields(stored, files, config))
+    _announce_move(repository.run, comparison, stored.path)
+    return stored.path
 
 
 def _successor(comparison: StoreComparison) -> ProjectRecord:
@@ -173,16 +156,8 @@ def _parent(comparison: StoreComparison) -> str:
     return comparison.directory.origin.path or newest
 
 
-def _has_turned_copies_off(comparison: StoreComparison) -> bool:
-    directory = comparison.directory
-    copy = comparison.copy
-    if directory.config.backup.include_folder:
-        return False
-    return bool(copy and copy.path == directory.origin.path and copy.record.recipients)
-
-
 def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
-    """Raise ``OpsError`` if the store's cluster shares no host with ``config``.
+    """Raise ``OtherHosts`` if the store's cluster shares no host with ``config``.
 
     This keeps the directory of a rehearsal from replacing the real cluster's copy.
     """
@@ -190,30 +165,12 @@ def _require_stored_hosts(config: Config, catalog: Catalog) -> None:
     addresses = {address for id_ in chosen for address in catalog.addresses_of(id_)}
     addresses -= {*LOCAL_ADDRESSES}  # an adopted single member may have such a peer URL
     if addresses and addresses.isdisjoint(config.peer_hosts):
-        raise OpsError(
+        raise OtherHosts(
             f"the store's cluster {config.cluster.name} is at"
             f" {', '.join(sorted(addresses))}, and a directory with different hosts is"
-            " accepted only after a restore to those hosts or a backup from them"
+            " accepted only after a restore to those hosts, or a backup and a deploy"
+            " on them"
         )
-
-
-def _warn_about_race(
-    repository: Repository, comparison: StoreComparison, path: str
-) -> None:
-    """Warn if a conflicting copy was stored since the comparison.
-
-    This can happen because not every run holds the cluster lock. Of two concurrent
-    writers, at least the later one sees the other's copy.
-    """
-    directory = comparison.directory
-    for copy in History.read(directory, repository.store).copies:
-        is_rival = copy.record.parent != path and not comparison.history.find(copy.path)
-        if is_rival and copy.record.digest != digest_of(directory.files):
-            repository.run.ui.warn(
-                f"another directory stored {copy.path} at the same time, so the store's"
-                " newest copy is missing the changes of one of them; in both"
-                f" directories: `inv {init_command(directory.config)}`"
-            )
 
 
 def _announce_move(run: Run, comparison: StoreComparison, path: str) -> None:

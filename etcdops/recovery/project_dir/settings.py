@@ -1,4 +1,4 @@
-"""Convert between config.yaml and the entries of a three-way comparison.
+"""Convert between config.yaml and the keys that are merged one by one.
 
 Most settings are *shared* by all project directories of a cluster. The rest are
 *per-machine* settings, which are never synced.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 
 from etcdops import file_encoding
@@ -17,7 +18,7 @@ from etcdops.config.load import parse_values
 from etcdops.config.settings import PLAIN_UNIT_KEYS
 from etcdops.config.values import Values, is_within
 from etcdops.recovery.project_dir.records import CONFIG
-from etcdops.recovery.project_dir.three_way import Key, Version
+from etcdops.recovery.project_dir.versions import Key
 
 # These describe one machine, so a sync never changes them.
 PER_MACHINE = (
@@ -33,47 +34,43 @@ PER_MACHINE = (
 )
 # These systemd unit settings can substitute a different binary for etcd.
 MOUNTS = re.compile("Bind.*|Root.*")
-RELEASE = (CONFIG, "release")
 IDENTITY = (CONFIG, "backup", "age", "identity")
 RECIPIENTS = (CONFIG, "backup", "age", "recipients")
 
 
-def is_per_machine(setting: str) -> bool:
-    return any(is_within(setting, section) for section in PER_MACHINE)
-
-
 def is_executable(key: Key) -> bool:
-    """Return whether an entry can specify a command, a binary or a download."""
+    """Return whether a setting can specify a command, a binary or a download."""
     if key[:3] == (CONFIG, "cluster", "unit"):
         return bool(MOUNTS.fullmatch(key[-1]) or not PLAIN_UNIT_KEYS.fullmatch(key[-1]))
-    return key[:2] == RELEASE or key == (CONFIG, "notify", "command")
+    return key[1] == "release" or key == (CONFIG, "notify", "command")
 
 
 def shared(content: bytes, path: Path) -> dict[Key, str]:
     """Return the shared settings in a config.yaml."""
-    entries = _flatten(parse_values(file_encoding.decode(content), path))
-    return {key: value for key, value in entries if not _is_per_machine_key(key)}
+    settings = _parse(content, path)
+    return {key: settings[key] for key in settings if not is_per_machine(key)}
 
 
-def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> bytes:
+def rewritten(
+    template: bytes, settings: Mapping[Key, str], machine: bytes, path: Path
+) -> bytes:
     """Return ``template`` edited to contain the merged settings.
 
     Args:
         template: The config.yaml whose layout and comments to keep.
         settings: The shared settings.
-        own: The config.yaml that provides the per-machine settings.
+        machine: The config.yaml that provides the per-machine settings.
         path: The location of the local config.yaml.
 
     Raises:
         UsageError: The result would be invalid, or the text cannot be edited.
     """
-    own_entries = _flatten(parse_values(file_encoding.decode(own), path))
-    entries = {
-        **settings,
-        **{key: value for key, value in own_entries if _is_per_machine_key(key)},
-    }
+    own = _parse(machine, path)
+    entries = {**settings, **{key: own[key] for key in own if is_per_machine(key)}}
     if RECIPIENTS not in entries:
         entries.pop(IDENTITY, None)
+    if entries == _parse(template, path):
+        return template
     action = "add the settings from the store"
     draft = edit_config.Draft(path, _nest(entries), template)
     if draft.problems:
@@ -81,8 +78,14 @@ def rewritten(template: bytes, settings: Version, own: bytes, path: Path) -> byt
     return draft.render(action)
 
 
-def _is_per_machine_key(key: Key) -> bool:
-    return is_per_machine(".".join(key[1:]))
+def is_per_machine(key: Key) -> bool:
+    return any(is_within(".".join(key[1:]), section) for section in PER_MACHINE)
+
+
+@lru_cache  # a sync reads the same few texts many times, and parsing YAML is slow
+def _parse(content: bytes, path: Path) -> Mapping[Key, str]:
+    values = parse_values(file_encoding.decode(content), path) if content else {}
+    return dict(_flatten(values))
 
 
 def _flatten(values: Values, section: Key = (CONFIG,)) -> Iterator[tuple[Key, str]]:

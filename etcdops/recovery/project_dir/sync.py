@@ -1,9 +1,12 @@
-"""Sync the project directory with the store before and after a task.
+"""Sync the project directory with the store and the hosts while a task runs.
 
-Before the task, a directory that is merely behind the store is fast-forwarded. If that
-is not possible, the directory is stale and the task is refused, unless its policy (see
-policy.py) allows it to continue. The comparison is repeated under the cluster lock.
-Afterward, the task's changes are stored; a failure to store them is only a warning.
+Before the task, the store's changes are merged into the directory. If a conflict or an
+unusable copy remains, the directory is stale and the task is refused, unless its policy
+(see policy.py) allows it to continue. The same applies if the hosts, once locked, have
+received changes that the directory has not seen.
+
+The directory is stored before the hosts change, and again after the task. A failure to
+store it is only a warning, because the hosts record its version too.
 """
 
 from __future__ import annotations
@@ -17,22 +20,27 @@ from contextlib import (
     nullcontext,
     suppress,
 )
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from etcdops import atomic_file
+from etcdops.config import edit_config
+from etcdops.config.keys import full_key
 from etcdops.config.load import load_config
-from etcdops.config.settings import Config
+from etcdops.config.values import is_within
 from etcdops.errors import OpsError, Reason, Refused, UsageError
 from etcdops.pki import passwords
-from etcdops.recovery.project_dir import save
+from etcdops.recovery.project_dir import received, save, versions
 from etcdops.recovery.project_dir.comparison import StoreComparison
-from etcdops.recovery.project_dir.directory import ProjectDir
+from etcdops.recovery.project_dir.directory import ProjectDir, store_settings
+from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import digest_of
-from etcdops.recovery.project_dir.three_way import UNKNOWN, Relation, describe
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.project_dir.records import CONFIG, Files
+from etcdops.recovery.project_dir.update import Copy, Update, values_of
+from etcdops.recovery.project_dir.versions import Decisions, Version, describe, is_file
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.store.factory import store_of, wait_for_store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
@@ -40,21 +48,33 @@ from etcdops.remote.ssh.background import in_background
 # Seconds of silence. An unresponsive store must not delay a repair for long.
 STORE_TIMEOUT = 20.0
 LOCAL = ".etcdops"
+NOT_STORED = (
+    "this directory's changes are not stored; once the store works: `inv backup`"
+)
+MERGE_HINT = "correct that, for example by making the directory writable, and try again"
 
 
 class Fingerprint(NamedTuple):
     """A summary of a project directory, used to detect local changes."""
 
     facts: PkiMetadata
-    digest: str  # of the files, or '' if the store keeps no copy of them
+    files: Files | None  # None if the store keeps no copy of them
 
 
 @contextmanager
-def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
-    """Sync before and after the block; in a dry run, only compare and warn."""
-    syncer = Syncer(run, policy, is_attended=sys.stdin.isatty(), is_dry=is_dry)
+def syncing(
+    run: Run, policy: Sync, *, is_dry: bool = False, setting: str = ""
+) -> Iterator[None]:
+    """Sync before and after the block; in a dry run, only compare and warn.
+
+    ``setting`` is a key or section that the block sets on the operator's request, which
+    decides any conflict in it.
+    """
+    syncer = Syncer(
+        run, policy, is_attended=sys.stdin.isatty(), is_dry=is_dry, setting=setting
+    )
     run.sync.refresh = syncer.pull
-    run.sync.on_lock = syncer.check_under_lock
+    run.sync.on_lock = syncer.check_hosts
     run.sync.checkpoint = syncer.checkpoint
     if syncer.is_worth_comparing:
         syncer.pull()
@@ -72,9 +92,11 @@ def syncing(run: Run, policy: Sync, *, is_dry: bool = False) -> Iterator[None]:
         if has_observed or run.interrupts.has_touched_hosts or syncer.has_changed:
             syncer.push(observes=has_observed)
         raise
-    if syncer.has_changed or syncer.has_compared:
+    if syncer.has_changed or syncer.has_compared or (setting and syncer.has_copies):
         observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
         syncer.push(observes=observes, has_succeeded=True)
+    if Sync.DEPLOYS in policy:
+        syncer.record_on_hosts()
 
 
 @contextmanager
@@ -97,28 +119,59 @@ def fingerprint_of(path: Path) -> Fingerprint | None:
     """
     with suppress(OpsError, OSError):
         directory = ProjectDir(load_config(path))
-        if not (directory.config.backup.include_folder or directory.origin.path):
-            return Fingerprint(directory.facts, "")
-        with suppress(OpsError):
-            return Fingerprint(directory.facts, digest_of(directory.files))
-        return Fingerprint(directory.facts, UNKNOWN)  # the comparison reports why
+        files: Files | None = None
+        if directory.config.backup.include_folder or directory.origin.path:
+            files = {}
+            with suppress(OpsError):  # the comparison reports why
+                files = directory.files
+        return Fingerprint(directory.facts, files)
     return None
+
+
+def ask_about_conflicts(run: Run, update: Update) -> Update:
+    """Let a person at a terminal decide each conflict. --yes never picks a side."""
+    for name in sorted(update.merge.conflicts):
+        answers = "mine/theirs/stop" if update.stored else "mine/stop"
+        answer = _ask(run, f"{update.describe_conflict(name)}. Keep? [{answers}]")
+        if answer == "mine":
+            update = update.keeping(ours={name})
+        elif answer == "theirs" and update.stored:
+            update = update.keeping(theirs={name})
+        else:
+            break
+    return update
+
+
+def _ask(run: Run, question: str) -> str:
+    if run.yes or not sys.stdin.isatty():
+        return ""
+    with run.interrupts.prompting():
+        return (run.ui.ask(question) or "").strip().lower()
 
 
 class Syncer:
     """The sync operations of one run, which also keep ``run.sync`` up to date."""
 
     def __init__(
-        self, run: Run, policy: Sync, *, is_attended: bool, is_dry: bool = False
+        self,
+        run: Run,
+        policy: Sync,
+        *,
+        is_attended: bool,
+        is_dry: bool = False,
+        setting: str = "",
     ) -> None:
         self._is_dry = is_dry
         self._run = run
         self._policy = policy
         self._is_attended = is_attended
+        self._setting = full_key(setting)
         self._at_start = self._synced = fingerprint_of(run.path)
+        self._earlier_edits = len(edit_config.EDITS)
         self._warned: set[str] = set()
-        self._is_unreachable = False
-        self._is_checked_under_lock = False
+        self._version: Version = {}
+        self._is_changing_hosts = False
+        self._supersedes_store = False
         self.has_compared = False
 
     @property
@@ -126,205 +179,284 @@ class Syncer:
         """Whether to contact the store before the task has validated its arguments."""
         if not self._synced:
             return False  # the task reports or repairs the error
-        facts, digest = self._synced
-        is_deployed = bool(facts.cas) and Sync.LOCAL not in self._policy
-        return bool(digest) or is_deployed or Sync.OBSERVES in self._policy
+        is_deployed = bool(self._synced.facts.cas) and Sync.LOCAL not in self._policy
+        return self.has_copies or is_deployed or Sync.OBSERVES in self._policy
+
+    @property
+    def has_copies(self) -> bool:
+        return bool(self._synced and self._synced.files is not None)
 
     @property
     def has_changed(self) -> bool:
         """Whether the directory has changed since it was last synced."""
         return fingerprint_of(self._run.path) != self._synced
 
+    @property
+    def _is_blocking(self) -> bool:
+        """Whether a stale directory stops the task."""
+        goes_on = self._policy & (Sync.NEVER_BLOCKED | Sync.REPORTS_STALE)
+        return not (goes_on or self._is_dry)
+
     # From the store
 
     def pull(self) -> None:
-        """Fast-forward the directory if possible, then apply the task's policy."""
+        """Merge the store's changes if possible, then apply the task's policy."""
+        run = self._run
         with self._sync_lock():
             comparison = self._compare()
             if not comparison:
                 return
-            stale = self._stale_reason(comparison)
-            if not stale and not self._is_dry:
-                save.record_store_settings(comparison)
-            if not stale and self._is_dry and comparison.state is Relation.BEHIND:
-                self._warn(
-                    "this plan may be outdated: the store has a newer copy of this"
-                    " directory, which the real run fetches;"
-                    f" {comparison.update_hint}"
+            stale = None
+            try:
+                if self._is_blocking and comparison.conflicts:
+                    decisions = ask_about_conflicts(run, comparison.update).decisions
+                    comparison = replace(comparison, decisions=decisions)
+                stale = self._stale_reason(comparison)
+                if not (stale and self._is_blocking):
+                    comparison = self._merge(comparison)
+                run.sync.has_removed_recipient = (
+                    bool(stale) and comparison.has_removed_recipient
                 )
-                return
-            if not stale and not self._is_dry and comparison.newer_copy:
-                try:
-                    comparison = self._fast_forward(comparison)
-                except (OpsError, OSError) as error:
-                    message = f"could not update this directory from the store: {error}"
-                    stale = Reason(message, comparison.update_hint)
-        self._apply_policy(comparison, stale)
+            except (OpsError, OSError) as error:
+                message = f"could not merge this directory with the store: {error}"
+                if comparison.newer_copy:
+                    stale = Reason(message, MERGE_HINT)
+                else:
+                    self._warn(message)
+        if comparison.history.intact:
+            issued = comparison.stored_facts.applications
+            run.sync.issued = {int(serial, 16): issued[serial] for serial in issued}
+        self._set_stale(stale)
+        if outdated := comparison.outdated_reason:
+            self._warn(outdated.message if stale else outdated.text)
 
-    def check_under_lock(self) -> None:
-        """Compare again, since another run may have stored a change after ``pull``."""
-        has_copies = self._synced and self._synced.digest
-        is_needed = has_copies or not self.has_compared
-        if self._is_checked_under_lock or self._is_unreachable or not is_needed:
-            return
-        with self._sync_lock():
-            comparison = self._compare()
-        if comparison:
-            stale = self._stale_reason(comparison)
-            if not stale and comparison.state is Relation.BEHIND:
-                # The task has already read the directory, so it is too late to update
-                # it.
-                stale = self._run.sync.stale or Reason(
-                    "the store received a newer copy of this directory while this run"
-                    " waited for the lock",
-                    "run the same command again",
-                )
-            self._apply_policy(comparison, stale)
-        self._is_checked_under_lock = True
-
-    def _compare(self) -> StoreComparison | None:
-        """Compare with the store, or warn and return None if that is not possible."""
+    def _compare(self, *, reads_store: bool = True) -> StoreComparison | None:
+        """Compare with the store, which counts as empty if it cannot be read."""
+        run = self._run
         try:
-            config = load_config(self._run.path)
+            directory = ProjectDir(load_config(run.path))
         except OpsError:
             return None  # the task reports or repairs the error
-        has_copies = bool(config.backup.include_folder)
+        self._version = self._version or directory.origin.version
+        history = History()
+        if not reads_store:
+            return StoreComparison(directory, history)
+        run.sync.store_error = ""
         try:
-            reading = in_background(lambda: _read_comparison(self._run, config))
-            comparison = wait_for_store(self._run, reading, STORE_TIMEOUT)
-        except (OpsError, OSError) as error:
-            self._warn(f"could not compare this directory with the store: {error}")
-            self._is_unreachable = True
-            self._run.sync.is_unverified = has_copies
-            return None
-        self.has_compared = True
-        self._is_unreachable = False
-        is_empty = has_copies and not comparison.history.number
-        self._run.sync.is_unverified = is_empty and bool(
-            comparison.directory.origin.path
-        )
-        if self._run.sync.is_unverified:
-            self._warn(
-                "could not compare this directory with the store, which has no record"
-                " of it; its disk may not be mounted"
+            reading = in_background(
+                lambda: History.read(directory, store_of(run, directory.config))
             )
+            history = wait_for_store(run, reading, STORE_TIMEOUT)
+            self.has_compared = True
+        except (OpsError, OSError) as error:
+            self._fail(f"could not compare this directory with the store: {error}")
+        if directory.is_included and directory.origin.path and not history.number:
+            self._warn(
+                run.sync.store_error
+                or "could not compare this directory with the store, which has no"
+                " record of it; its disk may not be mounted"
+            )
+        comparison = StoreComparison(directory, history)
+        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
+            self._supersedes_store = True
         return comparison
 
     def _stale_reason(self, comparison: StoreComparison) -> Reason | None:
-        if Sync.LOCAL in self._policy and comparison.is_second_machine:
+        is_second_machine = Sync.LOCAL in self._policy and comparison.is_second_machine
+        if is_second_machine or self._supersedes_store:
             return None
-        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
+        if comparison.conflicts and comparison.conflicts <= self._chosen(comparison):
             return None
         stale = comparison.stale_reason(is_attended=self._is_attended)
         works_without_pki = self._policy & (Sync.LOCAL | Sync.REPORTS_STALE)
         return stale if stale or works_without_pki else comparison.missing_pki_reason
 
-    def _fast_forward(self, comparison: StoreComparison) -> StoreComparison:
-        """Apply the store's newer copy if that is safe, and return the comparison."""
+    def _set_stale(self, stale: Reason | None) -> None:
+        self._run.sync.stale = stale
+        if self._is_blocking:
+            self._run.sync.require_current()
+        elif stale and (Sync.NEVER_BLOCKED in self._policy or self._is_dry):
+            self._warn(stale.text)
+
+    def _merge(
+        self, comparison: StoreComparison, *, changes_files: bool = True
+    ) -> StoreComparison:
+        """Record the local changes, fetch the store's, and return a new comparison."""
         run = self._run
         directory = comparison.directory
-        copy = comparison.newer_copy
+        if not comparison.is_synced:
+            return comparison
         update = comparison.update
-        state = comparison.state
-        assert copy
-        if directory.is_missing_pki or state not in (Relation.SAME, Relation.BEHIND):
+        self._version = update.own_version
+        is_unsafe = update.new_executables and not self._is_attended
+        if directory.is_missing_pki:
             return comparison
-        if not update or not comparison.is_authentic:
-            if state is Relation.SAME:
-                save.record_origin(comparison, copy.path, copy.number)
+        if self._is_dry:
+            if update.changed:
+                self._warn(
+                    "this plan may be outdated: the store has a newer copy of this"
+                    f" directory, which the real run fetches; {comparison.update_hint}"
+                )
             return comparison
-        if state is Relation.BEHIND and comparison.stale_reason(
-            is_attended=self._is_attended
-        ):
-            return comparison  # the policy lets the task run without this copy
-        aside = update.apply(directory.config.resolve(LOCAL))
-        if state is Relation.BEHIND:
-            kept = f"; the previous files are in {aside}" if aside else ""
-            run.ui.line(
-                f"updated this directory from the store's {copy.path}:"
-                f" {describe(update.incoming)}{kept}"
-            )
-        for warning in update.warnings(aside):
-            run.ui.warn(warning)
-        run.reload_config()
-        self._at_start = self._synced = fingerprint_of(run.path)
-        return StoreComparison(ProjectDir(run.config), comparison.history)
+        if changes_files and not is_unsafe and (update.changed or update.is_unmerged):
+            aside = update.apply(directory.config.resolve(LOCAL))
+            self._version = update.merge.version
+            if update.changed:
+                kept = f"; the previous files are in {aside}" if aside else ""
+                run.ui.line(
+                    f"updated this directory from the store: {describe(update.changed)}"
+                    f"{kept}"
+                )
+            for warning in update.warnings(aside):
+                run.ui.warn(warning)
+            run.reload_config()
+            self._at_start = self._synced = fingerprint_of(run.path)
+        else:
+            # An origin from 0.2.0 needs the store's settings to detect a later move.
+            store = directory.origin.store or store_settings(directory.config)
+            with suppress(OpsError, OSError):  # the directory may be read-only
+                update.write_origin(self._version, store=store)
+        return replace(comparison, directory=ProjectDir(load_config(run.path)))
 
-    def _apply_policy(self, comparison: StoreComparison, stale: Reason | None) -> None:
+    # The hosts
+
+    def check_hosts(self) -> None:
+        """Treat the directory as stale if the hosts have changes that it lacks."""
         run = self._run
-        run.sync.stale = stale
-        run.sync.has_removed_recipient = (
-            bool(stale) and comparison.has_removed_recipient
-        )
-        if comparison.history.intact:
-            issued = comparison.stored_facts.applications
-            run.sync.issued = {int(serial, 16): issued[serial] for serial in issued}
-        if stale and (Sync.NEVER_BLOCKED in self._policy or self._is_dry):
-            self._warn(stale.text)
-        elif Sync.REPORTS_STALE not in self._policy:
-            run.sync.require_current()
-        if outdated := comparison.outdated_reason:
-            self._warn(outdated.message if stale else outdated.text)
+        has_opted_out = run.config.backup.include_folder is False and not self._version
+        if has_opted_out or self._supersedes_store:
+            return
+        directory = ProjectDir(run.config)
+        version, unseen = received.compare(run, self._version)
+        if directory.is_missing_pki:  # such a directory has no files to send
+            unseen = {name: unseen[name] for name in unseen if not is_file(name)}
+        if unseen:
+            stale = received.stale_reason(unseen)
+            if run.sync.stale:  # the reason from the store has the better hint
+                self._warn(stale.message)
+                return
+            question = f"{stale.message}. Overwrite them? [mine/stop]"
+            if not self._is_blocking or _ask(run, question) != "mine":
+                self._set_stale(stale)
+                return
+            version = versions.including(version, unseen, unseen)
+        if directory.is_included and version != self._version and not run.sync.stale:
+            self._version = version
+            with self._sync_lock(), suppress(OpsError, OSError):
+                origin = directory.origin.model_copy(update={"version": version})
+                origin.write(directory.pki)
+
+    def checkpoint(self) -> None:
+        """Store the directory, and record its version on the hosts about to change."""
+        is_first = not self._is_changing_hosts
+        self._is_changing_hosts = True
+        if (is_first and self.has_copies) or self.has_changed:
+            self.push(is_final=False)
+        self.record_on_hosts()
+
+    def record_on_hosts(self) -> None:
+        if not self._version:
+            return
+        version, unseen = received.compare(self._run, self._version)
+        if unseen and not self._supersedes_store:
+            version = {**version, **unseen}  # the hosts keep asking for these
+        elif not self._run.config.backup.include_folder:
+            version = {}
+        received.record(self._run, version)
 
     # To the store
 
-    def checkpoint(self) -> None:
-        """Store changes before they reach a host, in case the run is killed."""
-        if not self._is_unreachable and self.has_changed:
-            self.push()
-
-    def push(self, *, observes: bool = False, has_succeeded: bool = False) -> bool:
+    def push(
+        self,
+        *,
+        observes: bool = False,
+        has_succeeded: bool = False,
+        is_final: bool = True,
+    ) -> bool:
         """Store any changes, and return False if they could not be stored yet.
 
         Args:
             observes: Also record the hosts' timers, CAs and revocations.
             has_succeeded: The task has completed successfully.
+            is_final: The task no longer depends on the directory, which may therefore
+                receive the store's changes. Otherwise a conflict stops the task.
         """
         run = self._run
         if self._is_dry:
             return False
+        conflict = None
         try:
-            config = load_config(run.path)  # the task may have changed it
-            with open_repository(run.fresh(config)) as repository:
-                if not save.has_backup(config, repository.store):
+            with self._sync_lock():
+                comparison = self._compare(
+                    reads_store=is_final or not run.sync.store_error
+                )
+                if not comparison:
                     return False
-                observed = self._observe(config) if observes else {}
-                with self._sync_lock():
-                    comparison = StoreComparison.read(config, repository.store)
-                    if has_succeeded and self._advance_password_counts(comparison):
-                        comparison = StoreComparison(
-                            ProjectDir(config), comparison.history
-                        )
-                    if comparison.directory.is_missing_pki:
-                        return True
-                    replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
-                    save.save(
-                        repository,
-                        comparison,
-                        observed,
-                        with_copy=self._may_store_copy(comparison, replaces_cas),
-                        replaces_cas=replaces_cas,
-                    )
+                if has_succeeded and self._advance_password_counts(comparison):
+                    directory = ProjectDir(comparison.directory.config)
+                    comparison = replace(comparison, directory=directory)
+                comparison = self._with_decisions(comparison, has_succeeded)
+                has_changed = fingerprint_of(run.path) != self._at_start
+                comparison = self._merge(comparison, changes_files=is_final)
+                self._synced = fingerprint_of(run.path)
+                if comparison.conflicts and self._is_blocking and not is_final:
+                    conflict = comparison.stale_reason(is_attended=True)
+                if run.sync.store_error:
+                    if comparison.is_synced and (has_changed or not is_final):
+                        self._warn(NOT_STORED)
+                    return False
+                copy = self._new_copy(comparison, has_changed, has_succeeded)
+                return self._save(comparison, copy, observes, has_succeeded)
         except (OpsError, OSError) as error:
-            self._is_unreachable = True
-            self._warn(
+            if isinstance(error, save.OtherHosts) and not is_final:
+                return False  # a restore is about to move the cluster to these hosts
+            self._fail(
                 "could not record this directory's current state in the store:"
                 f" {error}; retry: `inv backup`"
             )
             return False
-        self._synced = fingerprint_of(run.path)
-        return True
+        finally:
+            if conflict:
+                self._set_stale(conflict)
 
-    def _observe(self, config: Config) -> dict[str, Any]:
-        run = self._run
-        if run.operation and not run.operation.lock.hosts:
-            return {}
-        return save.observe_hosts(run, config)
+    def _with_decisions(
+        self, comparison: StoreComparison, has_succeeded: bool
+    ) -> StoreComparison:
+        """Add what the task has decided, as opposed to what someone did meanwhile."""
+        if not comparison.is_synced or Sync.REPORTS_STALE in self._policy:
+            return comparison  # a routine task decides nothing
+        path = self._run.path
+        before = (self._at_start and self._at_start.files) or {}
+        files = comparison.directory.files
+        made = {*filter(is_file, _differences(before or files, files, path))}
+        for old, new in edit_config.EDITS[self._earlier_edits :]:
+            made |= _differences({CONFIG: old}, {CONFIG: new}, path)
+        accepts_members = self._is_changing_hosts or (
+            has_succeeded and Sync.DEPLOYS in self._policy
+        )
+        if self._is_changing_hosts:
+            made.add(versions.MEMBERS)
+        ours = self._chosen(comparison) if has_succeeded else set()
+        decisions = Decisions(made, ours, accepts_members=accepts_members)
+        return replace(comparison, decisions=decisions)
 
-    def _may_store_copy(self, comparison: StoreComparison, replaces_cas: bool) -> bool:
-        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
-            return replaces_cas
-        has_changed = fingerprint_of(self._run.path) != self._at_start
+    def _chosen(self, comparison: StoreComparison) -> set[str]:
+        """Return the conflicts that the task decides by setting a new value."""
+        section = self._setting
+        return {
+            name
+            for name in comparison.conflicts
+            if section and is_within(name, section)
+        }
+
+    def _new_copy(
+        self, comparison: StoreComparison, has_changed: bool, has_succeeded: bool
+    ) -> Copy | None:
+        directory = comparison.directory
+        if not comparison.is_synced or directory.is_missing_pki:
+            return None
+        if self._supersedes_store:
+            return comparison.update.new_copy() if has_succeeded else None
         if comparison.is_second_machine:
             has_changed_cluster = has_changed and self._run.interrupts.has_touched_hosts
             if not (has_changed_cluster or Sync.DEPLOYS in self._policy):
@@ -333,12 +465,60 @@ class Syncer:
                         "this change is not stored, because the machine that stores"
                         " the directory has no secret age key and could not fetch it"
                     )
+                return None
+        stale = comparison.stale_reason(is_attended=True)
+        if stale and has_changed and stale != self._run.sync.stale:
+            self._warn(f"this change may not be stored yet: {stale.text}")
+        if comparison.blocker or comparison.is_stored or not directory.keys.recipients:
+            return None
+        return comparison.update.new_copy()
+
+    def _save(
+        self,
+        comparison: StoreComparison,
+        copy: Copy | None,
+        observes: bool,
+        has_succeeded: bool,
+    ) -> bool:
+        run = self._run
+        directory = comparison.directory
+        config = directory.config
+        history = comparison.history
+        if directory.is_missing_pki:
+            return True
+        with open_repository(run.fresh(config)) as repository:
+            if not history.number and not save.has_backup(config, repository.store):
                 return False
-        if stale := comparison.stale_reason(is_attended=True):
-            if has_changed:
-                self._warn(f"this change is not stored yet: {stale.text}")
-            return False
-        return comparison.state is Relation.AHEAD
+            observed = save.observe_hosts(run, config) if observes else {}
+            replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
+            if path := save.save(
+                repository, comparison, observed, copy, replaces_cas=replaces_cas
+            ):
+                self._merge_rival(repository, comparison, path)
+        return True
+
+    def _merge_rival(
+        self, repository: Repository, comparison: StoreComparison, path: str
+    ) -> None:
+        """Store a merged copy if another directory stored one at the same time.
+
+        This can happen because not every run holds the cluster lock. Of two concurrent
+        writers, at least the later one sees the other's copy.
+        """
+        history = History.read(comparison.directory, repository.store)
+        history = replace(
+            history, intact=[other for other in history.intact if other.path != path]
+        )
+        rival = next(iter(history.copies), None)
+        if (
+            rival
+            and rival.record.parent != path
+            and not comparison.history.find(rival.path)
+        ):
+            directory = ProjectDir(comparison.directory.config)
+            merged = replace(comparison, directory=directory, history=history)
+            if not merged.blocker:
+                save.save(repository, merged, {}, merged.update.new_copy())
 
     def _has_chosen_cas(self, comparison: StoreComparison) -> bool:
         """Return whether the CAs that the task deployed supersede those in the store.
@@ -373,14 +553,19 @@ class Syncer:
     def _sync_lock(self) -> AbstractContextManager[None]:
         return nullcontext() if self._is_dry else sync_lock(self._run.path)
 
+    def _fail(self, text: str) -> None:
+        self._run.sync.store_error = text
+        self._warn(text)
+
     def _warn(self, text: str) -> None:
         if text not in self._warned:
             self._warned.add(text)
             self._run.ui.warn(text)
 
 
-def _read_comparison(run: Run, config: Config) -> StoreComparison:
-    comparison = StoreComparison.read(config, store_of(run, config))
-    # Read the local files now, so that their errors reach the same handler.
-    comparison.stale_reason(is_attended=True)
-    return comparison
+def _differences(old: Files, new: Files, path: Path) -> set[str]:
+    """Return the entries whose values differ; none if either side is not valid YAML."""
+    with suppress(OpsError):
+        pairs = values_of(old, path).items() ^ values_of(new, path).items()
+        return {name for name, _ in pairs}
+    return set()

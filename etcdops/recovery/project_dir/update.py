@@ -1,31 +1,36 @@
-"""Merge a copy from the store into the project directory.
+"""Merge a copy from the store with the project directory, in both directions.
 
-Before any file is replaced or deleted, the directory's files are copied to a
+Before any local file is replaced or deleted, the directory's files are copied to a
 ``replaced-TIME`` directory.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import secrets
+import socket
 from collections.abc import Iterator, Mapping
+from collections.abc import Set as Names
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
 from pathlib import Path
-from typing import Self
+from typing import Any, NamedTuple, Self
 
 from etcdops import atomic_file, file_encoding
 from etcdops.atomic_file import NewFile, file_errors
 from etcdops.config import edit_config
+from etcdops.config.keys import format_value
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Refused
+from etcdops.output.text import one_line
 from etcdops.pki import revocation
 from etcdops.pki.layout import CLIENTS, MEMBERS, REVOKED
-from etcdops.recovery.project_dir import git, records, settings, three_way
+from etcdops.recovery.project_dir import git, records, settings, versions
 from etcdops.recovery.project_dir.directory import (
-    Origin,
     ProjectDir,
     read_files,
     store_settings,
@@ -38,160 +43,293 @@ from etcdops.recovery.project_dir.records import (
     StoredRecord,
     digests,
 )
-from etcdops.recovery.project_dir.three_way import (
-    UNKNOWN,
+from etcdops.recovery.project_dir.versions import (
+    ABSENT,
+    Commit,
+    Decisions,
     Key,
-    Relation,
+    Values,
     Version,
-    entries_of,
-    key_of,
+    changes_of,
+    has_seen,
+    is_file,
+    latest,
+    name_of,
 )
 from etcdops.recovery.store.age_keys import AgeKeys
 
 REVOCATION_LIST = f"{PKI}{REVOKED}"
 CA_KEYS = (f"{PKI}ca-key.pem", f"{PKI}peer-ca-key.pem")
+RECIPIENTS = name_of(settings.RECIPIENTS)
+MAX_COMMITS = 50  # how many commits of config.yaml to read
+
+
+class Copy(NamedTuple):
+    """The contents of a new copy."""
+
+    files: Files
+    version: Version
 
 
 @dataclass(frozen=True)
 class Update:
-    """A plan for merging a stored copy into a project directory.
+    """A plan for merging a stored copy and a project directory.
 
     Attributes:
+        copy: The copy, or None to consider only the directory's own edits.
         own: The directory's files.
-        stored: The copy's files.
-        base_config: The common ancestor's config.yaml, or None if unknown.
-        base_digests: The digests of the common ancestor's files, or None if unknown.
-            Without an ancestor, every difference is a conflict.
+        stored: The copy's files; none if it is the origin and cannot be decrypted.
+        base: The directory's version when it was last synced.
+        theirs: The copy's version.
     """
 
     directory: ProjectDir
-    copy: StoredRecord
+    copy: StoredRecord | None
     own: Files
     stored: Files
-    base_config: bytes | None
-    base_digests: Mapping[str, str] | None
+    base: Version
+    theirs: Version
+    decisions: Decisions
 
     @classmethod
     def plan(
-        cls, directory: ProjectDir, history: History, copy: StoredRecord, keys: AgeKeys
+        cls,
+        directory: ProjectDir,
+        history: History,
+        copy: StoredRecord | None,
+        keys: AgeKeys,
+        decisions: Decisions,
     ) -> Self:
-        """Decrypt ``copy`` and find the common ancestor."""
-        stored = records.decrypt(copy, keys)
-        own = {CONFIG: stored[CONFIG], **directory.files}
+        """Decrypt ``copy``, and find the versions of both sides."""
         origin = directory.origin
-        if not origin.path or not history.descends_from(origin.path):
-            has_pki = own.keys() != {CONFIG} and not directory.is_missing_pki
-            return cls(directory, copy, own, stored, None, None if has_pki else {})
-        base_config = None
-        digest = digests(own)[CONFIG]
-        if digest == origin.files.get(CONFIG):
-            base_config = own[CONFIG]
-        elif digest != origin.kept_config and (base := history.find(origin.path)):
-            with suppress(OpsError):  # the key for that copy may no longer be here
-                base_config = records.decrypt(base, keys)[CONFIG]
-        return cls(directory, copy, own, stored, base_config, origin.files)
+        try:
+            stored = records.decrypt(copy, keys) if copy else {}
+        except OpsError:
+            if copy and copy.path != origin.path:
+                raise
+            stored = {}
+        own = {CONFIG: stored.get(CONFIG, b""), **directory.files}
+        if REVOCATION_LIST in stored:  # a revocation is never lost
+            revoked = stored[REVOCATION_LIST]
+            own[REVOCATION_LIST] = revocation.union(
+                revoked, own.get(REVOCATION_LIST, revoked)
+            )
+        found = _versions_of_copies(directory, history, keys)
+        # 0.2.0 did not know whether the config.yaml that it kept was newer.
+        base = origin.version or (
+            {} if origin.kept_config else found.get(origin.path, {})
+        )
+        theirs = found[copy.path] if copy else {}
+        return cls(directory, copy, own, stored, base, theirs, decisions)
+
+    def keeping(self, ours: Names[str] = set(), theirs: Names[str] = set()) -> Self:
+        """Return the plan in which each side wins these entries."""
+        old = self.decisions
+        decisions = replace(old, ours=old.ours | ours, theirs=old.theirs | theirs)
+        return replace(self, decisions=decisions)
 
     @cached_property
-    def _versions(self) -> tuple[Version, Version, Version]:
-        """The versions to compare: ours, base and theirs."""
-        ours = self._settings(self.own[CONFIG]) | _file_entries(digests(self.own))
-        theirs = self._settings(self.stored[CONFIG])
-        theirs |= _file_entries(digests(self.stored))
-        base = _file_entries(self.base_digests or {})
-        if self.base_config is not None:
-            base |= self._settings(self.base_config)
-        for key in {*ours, *theirs}:
-            if (self.base_config if key[0] == CONFIG else self.base_digests) is None:
-                base[key] = UNKNOWN
-        return ours, base, theirs
+    def merge(self) -> versions.Merge:
+        author = f"{socket.gethostname()}:{self._path.parent}"
+        signed = versions.Change(0, ABSENT, author, secrets.token_hex(4))
+        plan = self.keeping(
+            {REVOCATION_LIST} & self.own.keys(), self._outdated_groups()
+        )
+        return versions.merge(
+            self.base,
+            self._values,
+            self.theirs,
+            plan.decisions,
+            lambda: self._log,
+            # Directories that start from the same files get the same first version.
+            signed if self.base else versions.ANONYMOUS,
+        )
 
-    def _settings(self, content: bytes) -> dict[Key, str]:
-        return settings.shared(content, self.directory.config.path)
+    def _outdated_groups(self) -> set[str]:
+        """Return the groups in which each file is from either the origin or the copy.
 
-    @property
-    def state(self) -> Relation:
-        return three_way.compare(*self._versions)
-
-    @cached_property
-    def _merge(self) -> three_way.Merge:
-        return three_way.merge(*self._versions)
-
-    @property
-    def incoming(self) -> set[Key]:
-        """The settings and files that the update changes."""
-        return self._merge.taken
-
-    @property
-    def incoming_settings(self) -> set[Key]:
-        return {key for key in self.incoming if key[0] == CONFIG}
-
-    @property
-    def own_changes(self) -> set[Key]:
-        return three_way.changes(*self._versions)
-
-    @property
-    def conflicts(self) -> set[Key]:
-        """The local changes that the copy overrides.
-
-        The revocation list never conflicts, because both versions are combined.
+        An interrupted update leaves such a mixture, which is not a local edit.
         """
-        return self._merge.conflicts - {key_of(REVOCATION_LIST)}
+        ours, theirs = digests(self.own), digests(self.stored)
+        outdated, edited = set(), set()
+        for file in {*ours, *theirs} - {CONFIG, REVOCATION_LIST}:
+            name = name_of(_key_of(file))
+            known, other = changes_of(self.base, name), changes_of(self.theirs, name)
+            if ours.get(file) == theirs.get(file) or has_seen(known, other):
+                continue
+            outdated.add(name)
+            is_same = ours.get(file) == self.directory.origin.files.get(file)
+            if not (is_same and has_seen(other, known)):
+                edited.add(name)
+        return outdated - edited
 
     @property
-    def new_executables(self) -> set[Key]:
+    def _values(self) -> Values:
+        return values_of(self.own, self._path)
+
+    @property
+    def _path(self) -> Path:
+        return self.directory.path_of(CONFIG)
+
+    # Git
+
+    @cached_property
+    def _commits(self) -> list[str]:
+        return git.commits(self._path)
+
+    @property
+    def _synced_commits(self) -> frozenset[str]:
+        stored = self.copy.record.commits if self.copy else ()
+        return self.directory.origin.commits.union(stored)
+
+    @cached_property
+    def _log(self) -> list[Commit]:
+        log = []
+        for commit in self._commits[:MAX_COMMITS]:
+            with suppress(OpsError):  # an old commit may not be valid YAML
+                files = {CONFIG: git.content(self._path, commit)}
+                is_new = commit not in self._synced_commits
+                log.append(Commit(values_of(files, self._path), is_new))
+            if log and not log[0].is_new:
+                break  # no older commit can decide anything
+        return log
+
+    @property
+    def commits(self) -> frozenset[str]:
+        """The commits that are synced after this merge."""
+        is_complete = not self.merge.conflicts and not self.merge.pending
+        return self._synced_commits.union(self._commits if is_complete else ())
+
+    # What the merge means
+
+    def describe_conflict(self, name: str) -> str:
+        """Return a sentence that shows both values of an entry."""
+        text = f"{name} is {self._show(name, self.own)} here"
+        theirs = changes_of(self.theirs, name)
+        if self.stored and latest(theirs) != self._values.get(name, ABSENT):
+            return one_line(f"{text}, but {self._show(name, self.stored)} in the store")
+        return one_line(f"{text}, which undoes a later change")
+
+    def _show(self, name: str, files: Files) -> str:
+        if is_file(name):
+            value = values_of(files, self._path).get(name)
+            return f"version {value[:8]}" if value else "deleted"
+        shared = settings.shared(files[CONFIG], self._path)
+        text = next((shared[key] for key in shared if name_of(key) == name), "null")
+        return format_value(name, json.loads(text))
+
+    @property
+    def changed(self) -> set[str]:
+        """The entries that ``apply`` changes."""
+        has_revocations = self.own.get(REVOCATION_LIST) != self.directory.files.get(
+            REVOCATION_LIST
+        )
+        return self.merge.incoming | ({REVOCATION_LIST} if has_revocations else set())
+
+    @property
+    def new_executables(self) -> set[str]:
         """The incoming settings that specify a command, a binary or a download.
 
         This includes deleting a ``release`` setting, which changes the download source
         or drops a checksum.
         """
-        _, _, theirs = self._versions
-        return {
-            key
-            for key in filter(settings.is_executable, self.incoming)
-            if key in theirs or key[:2] == settings.RELEASE
-        }
+        ours = settings.shared(self.own[CONFIG], self._path)
+        theirs = settings.shared(self.stored.get(CONFIG, b""), self._path)
+        keys = [*theirs, *(key for key in ours if key[1] == "release")]
+        names = {name_of(key) for key in keys if settings.is_executable(key)}
+        return names & self.merge.incoming
 
     @cached_property
     def stored_config(self) -> Config:
         text = file_encoding.decode(self.stored[CONFIG])
         return parse_config(text, self.directory.config.path)
 
-    @cached_property
-    def is_config_tracked(self) -> bool:
-        return git.is_tracked(self.directory.config.path)
+    @property
+    def _is_text_edited(self) -> bool:
+        return digests(self.own)[CONFIG] != self.directory.origin.files.get(CONFIG)
+
+    def _combine(self, taken: Names[str], machine: bytes) -> Files:
+        """Return our files with the entries ``taken`` from the copy.
+
+        config.yaml gets its per-machine settings from ``machine``. It has the copy's
+        comments, unless the local file has been edited or is tracked by Git.
+        """
+        files = {}
+        shared = {}
+        for side, is_taken in ((self.own, False), (self.stored, True)):
+            for name, content in side.items():
+                if (name_of(_key_of(name)) in taken) == is_taken:
+                    files[name] = content
+            for key, value in settings.shared(
+                side.get(CONFIG, b""), self._path
+            ).items():
+                if (name_of(key) in taken) == is_taken:
+                    shared[key] = value
+        keeps_text = self._is_text_edited or self._commits or not self.is_unmerged
+        template = (self.own if keeps_text else self.stored)[CONFIG]
+        files[CONFIG] = settings.rewritten(template, shared, machine, self._path)
+        return files
+
+    @property
+    def is_unmerged(self) -> bool:
+        return bool(self.copy and self.copy.path != self.directory.origin.path)
+
+    # To the store
+
+    @property
+    def _withheld(self) -> set[str]:
+        """The entries for which a new copy repeats the previous one."""
+        merge = self.merge
+        names = merge.conflicts | merge.pending
+        if not self.directory.is_included:  # the last copy gets no new keys
+            names |= {*filter(is_file, versions.unseen(self.theirs, merge.version))}
+        return names
+
+    @property
+    def _new_version(self) -> Version:
+        withheld = {name: changes_of(self.theirs, name) for name in self._withheld}
+        return self.merge.version | withheld
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether a new copy would add nothing to this one."""
+        has_new_text = self._is_text_edited and not (
+            self.merge.incoming or self.merge.conflicts
+        )
+        stored = self.copy and self.copy.record.version
+        return stored == self._new_version and not has_new_text
+
+    def new_copy(self) -> Copy | None:
+        """Return the merged copy, or None if this machine cannot create it.
+
+        It keeps the previous copy's per-machine settings, so that what a new machine
+        starts from does not depend on who wrote last.
+        """
+        taken = self.merge.incoming | self._withheld
+        if RECIPIENTS in taken or (taken and not self.stored):
+            return None
+        files = self._combine(taken, (self.stored or self.own)[CONFIG])
+        return Copy(files, self._new_version)
+
+    # To the directory
 
     @cached_property
     def files(self) -> Files:
         """The directory's files after the update."""
-        files = {CONFIG: self._merged_config()}
-        for name in {*self.own, *self.stored} - {CONFIG}:
-            source = self.stored if key_of(name) in self.incoming else self.own
-            if name in source:
-                files[name] = source[name]
-        for side in (self.stored, self.own):
-            if REVOCATION_LIST in side:
-                merged = files.get(REVOCATION_LIST)
-                files[REVOCATION_LIST] = revocation.union(merged, side[REVOCATION_LIST])
-        return files
+        return self._combine(self.merge.incoming, self.own[CONFIG])
 
-    def _merged_config(self) -> bytes:
-        """Return config.yaml with the incoming settings applied.
+    @property
+    def own_version(self) -> Version:
+        """The directory's version without the incoming values."""
+        incoming = {name: changes_of(self.base, name) for name in self.merge.incoming}
+        return self.merge.version | incoming
 
-        Start from the stored text, to pick up its comments, unless the local file has
-        been edited or is tracked by Git.
-        """
-        own = self.own[CONFIG]
-        is_edited = digests(self.own)[CONFIG] != self.directory.origin.files.get(CONFIG)
-        keeps_text = is_edited or self.is_config_tracked
-        if keeps_text and not self.incoming_settings:
-            return own
-        merged = self._settings(own)
-        theirs = self._settings(self.stored[CONFIG])
-        for key in self.incoming_settings:
-            merged.pop(key, None)
-        merged |= {key: theirs[key] for key in theirs if key in self.incoming}
-        template = own if keeps_text else self.stored[CONFIG]
-        return settings.rewritten(template, merged, own, self.directory.config.path)
+    def write_origin(self, version: Version, **fields: object) -> None:
+        """Save the directory's version, and any other ``fields`` of its origin."""
+        origin = self.directory.origin
+        fields |= {"version": version, "commits": self.commits}
+        if (new := origin.model_copy(update=fields)) != origin:
+            new.write(self.directory.pki)
 
     def apply(
         self, aside_parent: Path, config: bytes | None = None, number: int = 0
@@ -215,21 +353,28 @@ class Update:
                 kind="config-changed",
             )
         aside = self._set_aside(files, aside_parent)
-        overridden = self._overridden_serials()
+        contested = self._contested_serials()
         _write_pki(directory, files)
-        self._keep_revocable(overridden)
+        self._keep_revocable(contested)
         _write_config(directory, files[CONFIG])
-        is_same = self._settings(files[CONFIG]) == self._settings(self.stored[CONFIG])
-        matching = {**self.stored, CONFIG: files[CONFIG]} if is_same else self.stored
-        written = parse_config(
-            file_encoding.decode(files[CONFIG]), directory.config.path
-        )
-        Origin(
-            path=self.copy.path,
-            number=max(number, self.copy.number),
-            files=digests(matching),
-            store=store_settings(written),
-        ).write(directory.pki)
+        fields = {}
+        # With conflicts left, the copy may hold recipients that we have yet to accept.
+        is_merged = (self.is_unmerged or config) and not self.merge.conflicts
+        if (
+            self.copy
+            and is_merged
+            and max(number, self.copy.number) >= directory.origin.number
+        ):
+            is_same = settings.shared(files[CONFIG], self._path) == settings.shared(
+                self.stored[CONFIG], self._path
+            )
+            matching = (
+                {**self.stored, CONFIG: files[CONFIG]} if is_same else self.stored
+            )
+            written = parse_config(file_encoding.decode(files[CONFIG]), self._path)
+            fields = origin_fields(self.copy, matching, written)
+            fields["number"] = max(number, self.copy.number)
+        self.write_origin(self.merge.version, **fields)
         return aside
 
     def warnings(self, aside: Path | None) -> Iterator[str]:
@@ -257,34 +402,80 @@ class Update:
         atomic_file.write(copies)
         return aside
 
-    def _overridden_serials(self) -> dict[Path, frozenset[int]]:
-        """Return the serial numbers of the local certificates that lose a conflict."""
-        pki = self.directory.pki
-        owners = [key for key in self.conflicts if key[1] in (CLIENTS, MEMBERS)]
-        paths = (pki.joinpath(*key[1:]) for key in owners)
-        return {path: revocation.serials_in(path) for path in paths}
+    def _contested_serials(self) -> dict[Path, list[frozenset[int]]]:
+        """Return each side's serial numbers for the conflicts that were decided."""
+        serials = {}
+        for name in self.decisions.ours | self.decisions.theirs:
+            if name.startswith((f"{PKI}{CLIENTS}/", f"{PKI}{MEMBERS}/")):
+                path = self.directory.path_of(name)
+                former = self.stored.get(f"{name}/{revocation.SERIALS}", b"").split()
+                theirs = {int(serial, 16) for serial in former}
+                for leaf in revocation.LEAVES:
+                    pem = self.stored.get(f"{name}/{leaf}", b"")
+                    theirs.update(revocation.serials_of(pem))
+                serials[path] = [revocation.serials_in(path), frozenset(theirs)]
+        return serials
 
-    def _keep_revocable(self, overridden: Mapping[Path, frozenset[int]]) -> None:
+    def _keep_revocable(self, contested: Mapping[Path, list[frozenset[int]]]) -> None:
         """Record the certificates that lost a conflict, so they can still be revoked.
 
         They remain valid even though their files were replaced. If one side revoked an
         application and the other renewed it, revoke the renewed certificate too.
         """
         pki = self.directory.pki
-        for path, ours in overridden.items():
+        for path, (ours, theirs) in contested.items():
             revoked = revocation.read(pki)
-            for serials in (ours, revocation.serials_in(path)):
+            kept = revocation.serials_in(path)
+            for serials in (ours, theirs):
                 if path.parent.name == CLIENTS and serials & revoked:
                     unused = serials - revocation.in_use(pki)
                     revocation.add(pki, unused, datetime.now(UTC), for_members=False)
-            if path.is_dir() and (valid := ours - revocation.read(pki)):
+            if kept and (valid := (ours | theirs) - kept - revocation.read(pki)):
                 with atomic_file.locked(pki):
                     revocation.record_other_serials(path, valid)
 
 
-def _file_entries(by_name: Mapping[str, str]) -> dict[Key, str]:
-    """Return entries for all files except config.yaml, which is compared by setting."""
-    return entries_of({name: by_name[name] for name in by_name if name != CONFIG})
+def origin_fields(copy: StoredRecord, files: Files, config: Config) -> dict[str, Any]:
+    """Return the fields of an ``Origin`` whose directory matches ``copy``."""
+    return {
+        "path": copy.path,
+        "number": copy.number,
+        "checksum": copy.checksum,
+        "files": digests(files),
+        "store": store_settings(config),
+        "kept_config": "",
+    }
+
+
+def values_of(files: Files, path: Path) -> Values:
+    contents = {_key_of(name): digest for name, digest in digests(files).items()}
+    del contents[(CONFIG,)]
+    return versions.values_of(contents | settings.shared(files[CONFIG], path))
+
+
+def _key_of(name: str) -> Key:
+    return tuple(name.split("/"))
+
+
+def _versions_of_copies(
+    directory: ProjectDir, history: History, keys: AgeKeys
+) -> dict[str, Version]:
+    """Return the version of each copy, by path.
+
+    A copy from 0.3.0 or earlier has none, so its differences from its parent count as
+    changes. If the origin is such a copy, later versions must include these changes.
+    """
+    origin = directory.origin
+    has_old_origin = origin.path and not origin.checksum
+    found: dict[str, Version] = {}
+    for copy in reversed(history.copies):
+        parent = found.get(history.parent_of(copy), {})
+        version = found[copy.path] = copy.record.version or {}
+        if has_old_origin or not version:
+            with suppress(OpsError):  # the key for that copy may no longer be here
+                values = values_of(records.decrypt(copy, keys), directory.config.path)
+                found[copy.path] = versions.successor(values, parent, version)
+    return found
 
 
 def _write_pki(directory: ProjectDir, files: Files) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.hosts import apply, preflight
@@ -66,4 +66,11 @@ def install(
             apply.push(host, changes[host.name])
         host.run(f"{restart} && {then}")
 
-    return on_hosts(run, title, lines, change)
+    step = on_hosts(run, title, lines, change)
+
+    def do() -> None:
+        if step.lines:
+            run.sync.checkpoint()
+        step.do()
+
+    return replace(step, do=do)

@@ -8,7 +8,8 @@ laptop wakes up, check-lock.sh rejects its next command.
 
 A run requests the lock on all hosts at once, and each host responds with one line:
 
-    taken           This run now holds the lock.
+    taken [RECORD]  This run now holds the lock. RECORD is the version of the project
+                    directory that the host last received.
     held RUN ...    Another run holds it. That run is "confirmed" if it has acquired
                     all the hosts it needs; otherwise it is still acquiring them.
     busy            A command from an earlier run is still running. "taken" follows
@@ -97,6 +98,8 @@ class Lock:
         self._held_before: set[str] = set()
         # Hosts that are already locked through another address of the same machine.
         self._same_machine: set[str] = set()
+        # Each host's ``paths.RECEIVED``, or '' if it has none.
+        self.received: dict[str, str] = {}
         self.taken = False  # stays True even after the connections are closed
         self._lost: LockLost | None = None
         self._has_reported_wait = False  # for a holder that seems to have died
@@ -198,6 +201,7 @@ class Lock:
         """Release the lock on all hosts, which log ``outcome`` in their journals."""
         locks = list(self._locks.values())
         self._locks = {}
+        self.received = {}
         self._held_before = set()
         self._same_machine = set()
         for lock in locks:
@@ -223,7 +227,8 @@ class Lock:
             )
             answer = lock.answer(PREVIOUS_COMMAND_TIMEOUT + self._response_timeout)
         match answer:
-            case ["taken"]:
+            case ["taken", *received]:
+                self.received[host.key] = "".join(received)
                 self._locks[host.key] = lock
                 self._held_before.add(host.key)
                 if self.taken:

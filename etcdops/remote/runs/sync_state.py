@@ -18,17 +18,17 @@ class SyncState:
         stale: Why the directory is out of date and could not be updated.
         has_removed_recipient: The store's newer copy omits one of this directory's age
             recipients, so nothing may be encrypted with the local settings.
-        is_unverified: The store could not be read.
+        store_error: Why the last attempt to read or store the directory failed, or ''.
         issued: Application names by certificate serial number, covering every copy of
             the project directory. None if the store does not have this information.
-        refresh: Compares again, and updates the directory if it is behind.
+        refresh: Merges the store's changes again.
         on_lock: Called when the run has taken the cluster lock.
-        checkpoint: Stores the changes that the task has made to the directory so far.
+        checkpoint: Called before the hosts receive settings or certificates.
     """
 
     stale: Reason | None = None
     has_removed_recipient: bool = False
-    is_unverified: bool = False
+    store_error: str = ""
     issued: Mapping[int, str] | None = None
     refresh: Callable[[], object] = lambda: None
     on_lock: Callable[[], object] = lambda: None

@@ -60,10 +60,9 @@ def rotate_certs(run: Run) -> None:
 
 
 def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
-    """Plan the changes, leaving the trusted CAs alone if pki.dir may be stale."""
+    """Plan the changes, leaving the trusted CAs alone if pki.dir is stale."""
     plan = deploy.plan_deploy(run, facts, desired.distribute)
-    may_be_stale = run.sync.stale or (run.sync.is_unverified and not run.can_confirm)
-    hosts = trust_changes.affected_hosts(plan.changes, facts) if may_be_stale else []
+    hosts = trust_changes.affected_hosts(plan.changes, facts) if run.sync.stale else []
     return replace(
         plan, changes=trust_changes.without_trust_changes(plan.changes, hosts)
     )

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops import paths
-from etcdops.errors import Refused
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.resources import Change, written_paths
 
@@ -55,16 +54,6 @@ def without_trust_changes(
         ]
         for name, host_changes in changes.items()
     }
-
-
-def refuse_unverified(changes: ChangesByHost, facts: Mapping[str, HostFacts]) -> None:
-    if hosts := affected_hosts(changes, facts):
-        raise Refused(
-            f"this changes the CAs or revocations on {', '.join(hosts)}, but the store"
-            " cannot confirm that this directory is current",
-            hint="run the same command in a terminal, or add --yes",
-            kind="no-terminal",
-        )
 
 
 def _replaced_trust_files(changes: Sequence[Change], facts: HostFacts) -> set[str]:

@@ -1,12 +1,13 @@
 """``init --from``: create a project directory from the store, or reconcile the two.
 
-Changes on both sides are kept. If both sides changed the same thing, the operator is
-asked before the store's version replaces the local one, which is set aside.
+Changes on both sides are kept. If both sides changed the same thing, the operator picks
+one, and any replaced files are set aside.
 """
 
 from __future__ import annotations
 
 import glob
+import os
 import shlex
 from collections.abc import Iterator
 from contextlib import suppress
@@ -17,16 +18,16 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.config.edit_config import Draft
 from etcdops.config.settings import Config
-from etcdops.errors import NeedsAttention, OpsError, Refused
+from etcdops.errors import NeedsAttention, Refused, UsageError
 from etcdops.output import count
-from etcdops.recovery.project_dir import git, settings
+from etcdops.recovery.project_dir.comparison import conflict_reason
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG
-from etcdops.recovery.project_dir.sync import Syncer, sync_lock
-from etcdops.recovery.project_dir.three_way import describe
+from etcdops.recovery.project_dir.sync import Syncer, ask_about_conflicts, sync_lock
 from etcdops.recovery.project_dir.update import Update
+from etcdops.recovery.project_dir.versions import NO_DECISIONS, describe
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.adapt_config import (
     with_hosts,
@@ -40,7 +41,7 @@ from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
 
 def fetch_directory(
-    run: Run, address: str, identity: str, hosts: str, name: str
+    run: Run, address: str, identity: str, hosts: str, name: str, keep: str = ""
 ) -> StoredProject:
     """Create or update the project directory of ``run``.
 
@@ -49,7 +50,10 @@ def fetch_directory(
         identity: The path of the age identity file, or ''.
         hosts: New addresses for the members, separated by commas.
         name: The name of the cluster, if it is known.
+        keep: The side that wins every conflict, or '' to ask.
     """
+    if keep not in ("", "mine", "theirs"):
+        raise UsageError(f"--keep must be mine or theirs, not '{keep}'")
     existing = existing_config(run.path)
     if existing and name not in ("", existing.cluster.name):
         raise _config_exists_refusal(
@@ -63,7 +67,7 @@ def fetch_directory(
 
     def adapted(content: bytes) -> bytes:
         draft = with_hosts(Draft.parse(content, run.path), parse_logins(hosts))
-        draft = draft if existing else with_pki_inside(draft)
+        draft = draft if existing else without_missing_key(run, with_pki_inside(draft))
         draft = with_identity(with_store(draft, source.store), source.identity)
         return draft.render("adapt the stored settings to this machine")
 
@@ -73,12 +77,22 @@ def fetch_directory(
         return source
     stored = Draft.parse(source.files[CONFIG], run.path)
     directory = ProjectDir(existing or with_pki_inside(stored).valid_config)
-    update = Update.plan(directory, source.history, source.record, source.keys)
+    update = Update.plan(
+        directory, source.history, source.record, source.keys, NO_DECISIONS
+    )
     if not existing:  # the file may be the unmodified sample
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
-    update = _with_ancestor_from_git(update)
+    conflicts = update.merge.conflicts
+    if keep == "mine":
+        update = update.keeping(ours=conflicts)
+    elif keep:
+        update = update.keeping(theirs=conflicts)
+    update = ask_about_conflicts(run, update)
+    if update.merge.conflicts:
+        options = [f"--from={address}", f"--identity={identity}", *parse_logins(hosts)]
+        reason = conflict_reason(update, shlex.join(["init", *options]))
+        raise Refused(reason.message, hint=reason.hint, kind="stale-directory")
     merged = adapted(update.files[CONFIG])
-    _confirm(run, update, edits_config=bool(existing) and merged != update.own[CONFIG])
     with sync_lock(run.path):
         number = max(source.skipped_numbers, default=-1) + 1
         aside = update.apply(run.path.parent, merged, number)
@@ -87,41 +101,23 @@ def fetch_directory(
         run.ui.step(f"Set aside the previous files in {aside}")
     for warning in update.warnings(aside):
         run.ui.warn(warning)
-    if existing and update.incoming:
-        run.ui.line(f"from the store: {describe(update.incoming)}")
-    if kept := update.own_changes - update.incoming:
-        run.ui.line(f"your changes are kept: {describe(kept)}")
+    if existing and update.changed:
+        run.ui.line(f"from the store: {describe(update.changed)}")
     if existing and not hosts and not source.skipped_numbers:
         Syncer(run, Sync.LOCAL, is_attended=True).push()
-    return source
+    return replace(source, is_update=bool(existing))
 
 
-def _with_ancestor_from_git(update: Update) -> Update:
-    """Use the stored config.yaml as the ancestor if ours is a later commit of it."""
-    path = update.directory.config.path
-    if update.base_config is not None or not update.is_config_tracked:
-        return update
-    stored = settings.shared(update.stored[CONFIG], path)
-    for content in git.earlier_versions(path):
-        with suppress(OpsError):  # an old commit may not be valid YAML
-            if settings.shared(content, path) == stored:
-                return replace(update, base_config=content)
-    return update
-
-
-def _confirm(run: Run, update: Update, *, edits_config: bool) -> None:
-    """Ask before overriding a local change or modifying a file that git tracks."""
-    effects = []
-    if update.conflicts:
-        effects.append(f"replaces your version of {describe(update.conflicts)}")
-    if edits_config and update.is_config_tracked:
-        changed = describe(update.incoming_settings) or "the store, identity or hosts"
-        effects.append(f"changes {changed} in {run.path.name}, which git tracks")
-    if effects:
-        run.confirm(
-            f"This update {', and '.join(effects)}; your files are kept in"
-            " replaced-TIME, so you can reapply a change later"
-        )
+def without_missing_key(run: Run, draft: Draft) -> Draft:
+    """Remove an ssh.key that exists only on the machine that stored the copy."""
+    key = draft.valid_config.ssh.key
+    if not key or os.access(draft.valid_config.resolve(key), os.F_OK):
+        return draft
+    run.ui.warn(
+        f"ssh.key is omitted, because {key} does not exist on this machine; unless your"
+        " SSH agent or default key can log in: `inv config ssh.key FILE`"
+    )
+    return draft.without("ssh.key")
 
 
 def _config_exists_refusal(run: Run, why: str) -> Refused:
@@ -168,6 +164,9 @@ def report(run: Run, source: StoredProject) -> None:
                 " are not in the store: `inv restore latest`"
             ),
         )
+    if source.is_update:
+        run.ui.result(f"merged {what}")
+        return
     run.ui.result(
         f"wrote {what}; if the cluster is lost, along with any writes that are not in"
         " the store: `inv restore latest`"

@@ -59,6 +59,7 @@ class StoredProject:
         record: The record that ``files`` came from, or None if config.yaml was
             reconstructed from the manifests.
         skipped_numbers: The numbers of newer records that are damaged or were rejected.
+        is_update: The copy was merged into a directory that already had a config.yaml.
     """
 
     store: Mapping[str, Any]
@@ -67,6 +68,7 @@ class StoredProject:
     record: StoredRecord | None = None
     skipped_numbers: Sequence[int] = ()
     history: History = field(default_factory=History)
+    is_update: bool = False
 
     @property
     def keys(self) -> AgeKeys:

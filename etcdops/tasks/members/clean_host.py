@@ -31,6 +31,7 @@ MEMBER_FILES = (
     paths.PEER_CA,
     paths.TRUST,
     paths.REVOKED,
+    paths.RECEIVED,
     *paths.TIMES_FILES,
     paths.IDENTITY,
 )

@@ -97,9 +97,9 @@ def upkeep(run: Run) -> None:
         notify(run, "fail", f"{title(run)}\n{error}")
         raise
     with _recorded(run) as results:
-        if stale := run.sync.stale:
+        if problem := _sync_problem(run):
             results.append(
-                JobResult("sync", "", "failed", stale.text, Unhealthy.exit_code)
+                JobResult("sync", "", "failed", problem, Unhealthy.exit_code)
             )
         state = read_state(repository)
         if state.needs_timeline_choice:  # a restore may have ended since the listing
@@ -114,6 +114,13 @@ def upkeep(run: Run) -> None:
                 state = read_state(repository)
         run.unlock()
         _report(run, state, _run_store_jobs(run, state, results), results)
+
+
+def _sync_problem(run: Run) -> str:
+    """Return why this directory cannot follow the others, or ''."""
+    if stale := run.sync.stale:
+        return stale.text
+    return run.sync.store_error if run.config.backup.include_folder else ""
 
 
 def _run_store_jobs(

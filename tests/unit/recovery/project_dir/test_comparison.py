@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import pytest
-
-from etcdops.errors import OpsError
-from etcdops.recovery.project_dir import directory, git, records
+from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from etcdops.recovery.project_dir.three_way import Relation
 from tests.unit.project_dirs import (
     FACTS,
     FILES,
@@ -24,7 +20,6 @@ from tests.unit.project_dirs import (
     record,
 )
 
-SAME, AHEAD, BEHIND, DIVERGED = Relation
 OURS = FILES | {"pki/ours": b""}
 THEIRS = FILES | {"pki/theirs": b""}
 COMPRESSED = configured("  compress: true")
@@ -33,6 +28,7 @@ MOVED_HOSTS = FILES | {"config.yaml": config_text().replace(b"0.2.2", b"0.2.3")}
 OTHER_CAS = PkiMetadata(cas=("other",))
 UNSET = {"files": configured(include=None)}
 OFF = {"files": configured(include=False)}
+NO_ORIGIN = {"origin": Origin()}
 CLONE = {
     "files": {"config.yaml": config_text()},
     "facts": PkiMetadata(),
@@ -57,11 +53,14 @@ def notice(**fields) -> dict:
         "newer": (newer(), 2),
         "older": ({"origin": origin_at(2)}, None),
         "same number": ({"store": [record(1, THEIRS, rival=1), FIRST]}, 1),
-        "copies are off": (newer() | OFF, None),
+        "copies are off": (newer() | OFF | NO_ORIGIN, None),
+        "turned off, not stored yet": (newer() | OFF, 2),
         "enabled by a colleague": (newer() | UNSET, 2),
-        "stored by 0.2.0": (newer(parent=None) | UNSET, None),
+        "stored by 0.2.0": (newer(parent=None) | UNSET | NO_ORIGIN, None),
         "disabled again": (
-            {"store": [record(3, ends_copies=True), record(2, THEIRS)]} | UNSET,
+            {"store": [record(3, ends_copies=True), record(2, THEIRS)]}
+            | UNSET
+            | NO_ORIGIN,
             None,
         ),
         "enabled again": (
@@ -69,39 +68,11 @@ def notice(**fields) -> dict:
             | UNSET,
             2,
         ),
-        "config kept by 0.2.0": ({"files": COMPRESSED, "origin": KEPT}, 1),
-        "kept config was edited": ({"origin": KEPT}, None),
     },
 )
 def test_copy_is_pending_until_it_is_merged(given, number) -> None:
     copy = compared(**given).newer_copy
     assert (copy and copy.number) == number
-
-
-@cases(
-    "given, state",
-    {
-        "unchanged": ({}, SAME),
-        "our change": ({"files": OURS}, AHEAD),
-        "only the origin matches": (
-            {"files": OURS, "origin": origin_at(1, OURS)},
-            SAME,
-        ),
-        "empty store": ({"store": []}, AHEAD),
-        "origin was deleted": ({"files": OURS, "origin": origin_at(2, OURS)}, AHEAD),
-        "copies are off": (OFF, SAME),
-        "unreadable": (newer(reader="b"), BEHIND),
-        "unreadable but equal": (newer(OURS, reader="b") | {"files": OURS}, SAME),
-        "unreadable, our change": (newer(reader="b") | {"files": OURS}, DIVERGED),
-        "unreadable for a clone": (newer(reader="b") | CLONE, SAME),
-        "their change": (newer(), BEHIND),
-        "both changed": (newer() | {"files": OURS}, DIVERGED),
-        "clone": (CLONE, SAME),
-        "outdated clone": (newer(COMPRESSED) | CLONE, DIVERGED),
-    },
-)
-def test_state_compares_both_sides_with_the_origin(given, state) -> None:
-    assert compared(**given).state is state
 
 
 @cases(
@@ -133,7 +104,8 @@ def test_state_compares_both_sides_with_the_origin(given, state) -> None:
             notice(moved_to="/new") | {"origin": origin_at(1, path="a")},
             None,
         ),
-        "copies ended": (notice(ends_copies=True), "disabled"),
+        "copies ended": (notice(ends_copies=True), None),
+        "config kept by 0.2.0": ({"files": COMPRESSED, "origin": KEPT}, "compress"),
         "no key": (newer(reader="b"), "cannot be read"),
         "no key, names the copy": (newer(reader="b"), "newer copy of this directory"),
         "behind": (newer(), None),
@@ -148,7 +120,12 @@ def test_state_compares_both_sides_with_the_origin(given, state) -> None:
         "sealed by a stranger": (newer(seals="ca", recipients="ac"), "forged"),
         "later release": (newer(configured("new: 1")), "upgrade"),
         "other hosts": (newer(MOVED_HOSTS), "append 192.0.2.2"),
-        "both changed": (newer() | {"files": OURS}, "pki/ours"),
+        "both changed": (newer() | {"files": OURS}, None),
+        "conflict": (newer() | {"files": FILES | {"pki/theirs": b"a"}}, "pki/theirs"),
+        "unreadable but equal": (
+            newer(OURS, reader="b", seals="") | {"files": OURS},
+            None,
+        ),
         "outdated clone": (newer(COMPRESSED) | CLONE, "backup.compress"),
         "new command": (newer(COMMAND), "unattended"),
     },
@@ -160,26 +137,6 @@ def test_directory_is_stale_unless_it_can_follow_safely(given, why) -> None:
 
 def test_attended_run_accepts_a_new_command() -> None:
     assert compared(**newer(COMMAND)).stale_reason(is_attended=True) is None
-
-
-@pytest.mark.parametrize(("files", "is_stale"), [(THEIRS, False), (COMPRESSED, True)])
-def test_tracked_config_blocks_only_new_settings(monkeypatch, files, is_stale) -> None:
-    monkeypatch.setattr(git, "is_tracked", lambda path: True)
-    assert bool(compared(**newer(files)).stale_reason(is_attended=True)) is is_stale
-
-
-def test_unreadable_local_file_is_stale_only_with_a_newer_copy(monkeypatch) -> None:
-    def fail(config):
-        raise OpsError("unreadable", hint="mount")
-
-    monkeypatch.setattr(directory, "read_files", fail)
-    current = compared()
-    behind = compared(**newer())
-    del vars(current.directory)["files"], vars(behind.directory)["files"]
-    reason = behind.stale_reason(is_attended=True)
-    assert "unreadable" in reason.message and reason.hint == "mount"
-    with pytest.raises(OpsError):
-        current.stale_reason(is_attended=True)
 
 
 @cases(

@@ -90,20 +90,15 @@ def test_metadata_of_unrelated_cas_is_ignored(own, expected) -> None:
 
 
 @cases(
-    "store, ancestor, descends",
+    "store, parent",
     {
-        "no copy": ([], 1, False),
-        "itself": ([FIRST], 1, True),
-        "grandparent": ([copy(3), copy(2), FIRST], 1, True),
-        "deleted parent": ([copy(3), copy(2)], 1, True),
-        "lost a race": ([copy(2, rival=1), copy(2), FIRST], 2, False),
-        "skipped": ([copy(3, parent=path_of(1)), copy(2), FIRST], 2, False),
-        "0.2.0": ([copy(2, parent=None), FIRST], 1, True),
-        "0.2.0 race": ([copy(2, rival=1, parent=None), copy(2)], 2, False),
+        "recorded": ([copy(3, parent=path_of(1)), copy(2), FIRST], path_of(1)),
+        "0.2.0": ([copy(3, parent=None), record(2), FIRST], path_of(1)),
+        "0.2.0 race": ([copy(1, rival=1, parent=None), FIRST], ""),
     },
 )
-def test_descent_follows_the_parents(store, ancestor, descends) -> None:
-    assert History(store).descends_from(path_of(ancestor)) is descends
+def test_parent_is_recorded_or_the_previous_copy(store, parent) -> None:
+    assert History(store).parent_of(store[0]) == parent
 
 
 # The records are listed oldest first, each with whether it is authentic.
@@ -113,7 +108,7 @@ def test_descent_follows_the_parents(store, ancestor, descends) -> None:
         "trusted key": [(copy(2), True)],
         "unknown key": [(copy(2, seals="ca"), False)],
         "no seal": [(copy(2, seals=""), False)],
-        "older than the origin": [(copy(0), False)],
+        "older than the origin": [(copy(0, recipients="b"), True), (copy(2), True)],
         "same number as the origin": [(copy(1, rival=1), True)],
         "added key": [(copy(2, recipients="ab"), True), (copy(3, seals="ba"), True)],
         "removed key": [(copy(2, recipients="b"), True), (copy(3), False)],
@@ -135,7 +130,12 @@ def test_descent_follows_the_parents(store, ancestor, descends) -> None:
 def test_trust_follows_the_recipients_of_authentic_copies(store) -> None:
     known = History([stored for stored, _ in reversed(store)])
     expected = {stored.path for stored, is_authentic in store if is_authentic}
-    assert known.authentic_since(ORIGIN, public("a")) == {ORIGIN.path, *expected}
+    assert known.authentic_since(ORIGIN, public("a")) == expected
+
+
+def test_record_with_the_name_of_the_origin_must_have_its_checksum() -> None:
+    origin = ORIGIN.model_copy(update={"checksum": "a"})
+    assert not History([copy(1, seals="")]).authentic_since(origin, public("a"))
 
 
 @cases(

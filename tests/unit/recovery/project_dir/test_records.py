@@ -30,8 +30,8 @@ def test_records_of_the_cluster_are_read_newest_first() -> None:
     store = MemoryStore({"folder/notes": b""})
     old = record(999_999).record
     new = record(1_000_000).record
-    old_path = records.add_record(store, old, KEYS)
-    new_path = records.add_record(store, new, Keys(""))
+    old_path = records.add_record(store, old, KEYS).path
+    new_path = records.add_record(store, new, Keys("")).path
     records.add_record(store, old.model_copy(update={"cluster": "test-eu"}), KEYS)
     assert records.NAME.fullmatch(old_path.removeprefix("folder/"))
     assert read(store) == [
@@ -51,14 +51,14 @@ def test_records_of_the_cluster_are_read_newest_first() -> None:
 )
 def test_damaged_record_is_broken(damage) -> None:
     store = MemoryStore()
-    path = records.add_record(store, FIRST.record, KEYS)
+    path = records.add_record(store, FIRST.record, KEYS).path
     store[path] = damage(store[path])
     assert read(store) == [BrokenRecord(path, 1)]
 
 
 def test_renumbered_record_is_broken() -> None:
     store = MemoryStore()
-    path = records.add_record(store, FIRST.record, KEYS)
+    path = records.add_record(store, FIRST.record, KEYS).path
     renamed = path.replace("-000001-", "-000007-")
     assert read(MemoryStore({renamed: store[path]})) == [BrokenRecord(renamed, 7)]
 
@@ -66,7 +66,7 @@ def test_renumbered_record_is_broken() -> None:
 @pytest.mark.parametrize(("excess", "kind"), [(0, StoredRecord), (1, BrokenRecord)])
 def test_oversized_record_is_broken(monkeypatch, excess: int, kind: type) -> None:
     store = MemoryStore()
-    path = records.add_record(store, FIRST.record, KEYS)
+    path = records.add_record(store, FIRST.record, KEYS).path
     monkeypatch.setattr(records, "MAX_SIZE", len(store[path]) - excess)
     assert [*map(type, read(store))] == [kind]
 
@@ -92,7 +92,7 @@ def test_record_is_added_without_permission_to_delete() -> None:
 
     store = MemoryStore({f"{FIRST.path}.1.part": b""})
     store.delete = deny
-    assert records.add_record(store, FIRST.record, KEYS) in store
+    assert records.add_record(store, FIRST.record, KEYS).path in store
 
 
 def test_copy_yields_its_files() -> None:

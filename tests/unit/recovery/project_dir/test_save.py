@@ -15,6 +15,7 @@ from etcdops.recovery.project_dir import records, save
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
+from etcdops.recovery.project_dir.update import Copy
 from etcdops.recovery.store.host_trust import HostTrust
 from tests.unit import snapshots
 from tests.unit.project_dirs import (
@@ -70,7 +71,9 @@ class FakeRepository:
     def save(self, observed={}, *, with_copy=False, options={}, **given):  # noqa: B006
         """Save, and return the record that was added, if any."""
         before = {*self.store}
-        save.save(self, compared(**given), observed, with_copy=with_copy, **options)
+        comparison = compared(**given)
+        copy = Copy(comparison.directory.files, {}) if with_copy else None
+        save.save(self, comparison, observed, copy, **options)
         return next((new for new in read(self.store) if new.path not in before), None)
 
 
@@ -79,7 +82,7 @@ def read(store: MemoryStore) -> list:
 
 
 def add(store: MemoryStore, stored):
-    return replace(stored, path=records.add_record(store, stored.record, KEYS))
+    return replace(stored, path=records.add_record(store, stored.record, KEYS).path)
 
 
 def test_copy_is_sealed_and_becomes_the_origin(origins) -> None:
@@ -88,12 +91,16 @@ def test_copy_is_sealed_and_becomes_the_origin(origins) -> None:
     copy = repository.save(
         with_copy=True, files=OURS, store=[record(2, **hosts), FIRST]
     )
-    expected = record(3, OURS, parent=FIRST.path, encrypted="", **hosts).record
+    expected = record(
+        3, OURS, parent=FIRST.path, encrypted="", version={}, **hosts
+    ).record
     assert copy.record == expected.model_copy(
         update={"encrypted": copy.record.encrypted}
     )
     assert (records.decrypt(copy, KEYS), copy.seals) == (OURS, {seal("aa")})
-    assert origins == [origin_at(3, OURS, path=copy.path)]
+    (origin,) = origins
+    assert (origin.path, origin.checksum) == (copy.path, copy.checksum)
+    assert origin.files == records.digests(OURS)
     assert not repository.warnings
 
 
@@ -119,7 +126,7 @@ REVOKED_THERE = {"store": [record(2, facts=REVOKED), FIRST]}
         "outdated CAs": (COPY | ROTATED_THERE, None),
         "deployed CAs": (COPY | ROTATED_THERE | REPLACING, {"facts": FACTS}),
         "deployed, same CAs": (COPY | REVOKED_THERE | REPLACING, {"facts": REVOKED}),
-        "copies are off": (COPY | OFF | {"origin": Origin()}, None),
+        "copies are turned off": (COPY | OFF, {"ends_copies": True}),
         "origin was deleted": (
             COPY | {"origin": origin_at(5)},
             {"number": 6, "parent": path_of(5)},
@@ -155,29 +162,6 @@ def test_observation_is_dated_by_the_newest_regular_backup(purposes, name) -> No
     assert (added.record.trust, added.record.trust_after) == (TRUST, name)
 
 
-ENDED = [record(2, ends_copies=True), FIRST]
-
-
-@cases(
-    "given, announces, numbers",
-    {
-        "turned off": ({}, True, [3]),
-        "announced elsewhere": ({"store": ENDED}, False, [3]),
-        "announced here": (
-            {"store": ENDED, "origin": origin_at(3, path=FIRST.path)},
-            False,
-            [],
-        ),
-        "not our copy": ({"store": [record(2, OURS), FIRST]}, False, []),
-        "copy of 0.2.0": ({"store": [record(1, FILES, recipients=None)]}, False, []),
-    },
-)
-def test_end_of_copies_is_announced_once(origins, given, announces, numbers) -> None:
-    added = FakeRepository().save(**OFF, **given)
-    assert added.record.ends_copies if announces else added is None
-    assert origins == [origin_at(number, path=FIRST.path) for number in numbers]
-
-
 @pytest.mark.parametrize(
     ("addresses", "is_stored"),
     [
@@ -192,35 +176,6 @@ def test_directory_for_different_hosts_is_not_stored(addresses, is_stored) -> No
     with nullcontext() if is_stored else pytest.raises(OpsError):
         repository.save(with_copy=True)
     assert bool(repository.store) is is_stored
-
-
-@cases(
-    "files, is_known, warnings",
-    {
-        "same number, different files": (FILES, False, 1),
-        "same number, same files": (OURS, False, 0),
-        "seen before": (FILES, True, 0),
-    },
-)
-def test_concurrent_copy_is_reported(files, is_known, warnings) -> None:
-    repository = FakeRepository()
-    other = add(repository.store, record(2, files))
-    store = [other, FIRST] if is_known else [FIRST]
-    repository.save(with_copy=True, files=OURS, store=store)
-    assert len(repository.warnings) == warnings
-
-
-def test_immediate_successor_is_not_a_concurrent_copy() -> None:
-    repository = FakeRepository()
-
-    def put(path: str, content: bytes) -> None:
-        del repository.store.put
-        repository.store[path] = content
-        add(repository.store, record(3, FILES, parent=path))
-
-    repository.store.put = put
-    repository.save(with_copy=True, files=OURS)
-    assert len(repository.store) == 2 and not repository.warnings
 
 
 @cases(
@@ -260,22 +215,6 @@ def test_unreachable_previous_store_is_only_a_warning(monkeypatch) -> None:
     repository = FakeRepository()
     assert repository.save(with_copy=True, origin=origin_at(1, store={"dir": "old"}))
     assert len(repository.warnings) == 1
-
-
-@pytest.mark.parametrize(
-    ("settings", "store", "written"),
-    [(None, [FIRST], [origin_at(1)]), (None, [], []), ({"dir": "old"}, [FIRST], [])],
-)
-def test_store_settings_are_added_but_never_replaced(origins, settings, store, written):
-    save.record_store_settings(compared(store, origin=origin_at(1, store=settings)))
-    assert origins == written
-
-
-@pytest.mark.parametrize("error", [OpsError, OSError])
-def test_read_only_directory_keeps_its_origin(monkeypatch, error) -> None:
-    monkeypatch.setattr(Origin, "write", write := Mock(side_effect=error("read-only")))
-    save.record_store_settings(compared(origin=origin_at(1, store=None)))
-    assert write.called
 
 
 @pytest.mark.parametrize(("cluster", "expected"), [("test", True), ("test-eu", False)])

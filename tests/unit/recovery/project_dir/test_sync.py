@@ -13,11 +13,10 @@ from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.sync import syncing
-from etcdops.recovery.project_dir.three_way import Relation
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import unreadable_reasons
 from tests.unit import keystore, snapshots
-from tests.unit.machines import Machines, change, commit, push, refusal
+from tests.unit.machines import Machines, change, push, refusal
 
 RECIPIENTS = "backup.age.recipients"
 
@@ -49,10 +48,10 @@ def test_dangling_link_is_not_stored_as_a_deletion(machines: Machines) -> None:
     key = machines.root / "first/pki/ca-key.pem"
     key.unlink()
     key.symlink_to("/not/mounted")
-    assert machines.sync("first").sync.is_unverified
+    machines.sync("first")
     assert len(machines.records) == 1
     change(machines, "second", "backup.compress", True)
-    assert "could not update" in refusal(machines, "first").message
+    assert "could not merge" in refusal(machines, "first").message
 
 
 def test_per_machine_settings_are_not_synced(machines: Machines) -> None:
@@ -78,11 +77,12 @@ def test_dry_run_only_warns(machines: Machines, capsys) -> None:
 
 def test_change_while_waiting_for_the_lock_is_refused(machines: Machines) -> None:
     with (
-        pytest.raises(Refused, match="waited for the lock"),
+        pytest.raises(Refused, match="the hosts have changes"),
         machines.task("second") as run,
     ):
         change(machines, "first", "backup.compress", True)
-        run.sync.on_lock()
+        machines.deploy("first")
+        machines.hosts.lock(run)
     assert machines.sync("second").config.backup.compress
 
 
@@ -107,17 +107,14 @@ def test_interrupted_task_stores_its_changes(machines: Machines) -> None:
     assert "next/ca-key.pem" in machines.pki("second")
 
 
-def test_diverged_directory_keeps_both_changes(machines: Machines) -> None:
+def test_changes_on_both_sides_are_merged(machines: Machines) -> None:
     machines.set("second", "backup.keep.last", 3)
     shutil.rmtree(machines.root / "second/pki/members/etcd02")
     revocation.add(machines.root / "second/pki", [2], keystore.NOW, for_members=False)
     with machines.task("first") as run:
         machines.set("first", "backup.compress", True)
         revocation.add(run.keystore.directory, [1], keystore.NOW, for_members=False)
-    assert "inv init --from=" in refusal(machines, "second").hint
-    assert machines.sync("second", Sync.NEVER_BLOCKED).sync.stale
-
-    machines.fetch("second")
+    machines.sync("second")
     run = machines.sync("first")
     assert (run.config.backup.keep.last, run.config.backup.compress) == (3, True)
     assert revocation.read(run.keystore.directory) == {1, 2}
@@ -125,19 +122,10 @@ def test_diverged_directory_keeps_both_changes(machines: Machines) -> None:
     assert machines.pki("first") == machines.pki("second")
 
 
-def test_conflict_is_resolved_only_after_asking(machines: Machines) -> None:
-    machines.set("second", "backup.keep.last", 3)
-    change(machines, "first", "backup.keep.last", 4)
-    with pytest.raises(Refused, match=r"replaces your version of backup\.keep\.last"):
-        machines.fetch("second")
-    assert machines.fetch("second", yes=True).config.backup.keep.last == 4
-    (kept,) = machines.root.glob("second/replaced-*/config.yaml")
-    assert "last: 3" in kept.read_text()
-
-
+@pytest.mark.parametrize("keep", ["mine", "theirs"])
 @pytest.mark.parametrize("revoker", ["first", "second"])
 def test_revocation_covers_a_concurrent_renewal(
-    machines: Machines, revoker: str
+    machines: Machines, revoker: str, keep: str
 ) -> None:
     def issue(name: str) -> frozenset[int]:
         store = machines.run(name).keystore
@@ -158,7 +146,7 @@ def test_revocation_covers_a_concurrent_renewal(
     revocation.add(pki, original, keystore.NOW, for_members=False)
     shutil.rmtree(pki / "clients/shop")
     push(machines.run("first"))
-    run = machines.fetch("second", yes=True)
+    run = machines.fetch("second", keep=keep)
     assert revocation.read(run.keystore.directory) == renewed > original
 
 
@@ -169,43 +157,18 @@ def test_copy_that_lost_a_race_is_not_dropped(machines: Machines) -> None:
     change(machines, "second", "backup.compress", True)
     change(machines, "second", "backup.keep.daily", 2)
     hidden.rename(machines.root / "store/folder" / hidden.name)
-    assert "backup.keep.last" in refusal(machines, "first").message
-
-
-def test_tracked_config_is_not_overwritten(machines: Machines) -> None:
-    commit(machines.root / "second")
-    with machines.task("first"):
-        machines.write("first/pki/notes", "new")
-    machines.sync("second")
-    assert "notes" in machines.pki("second")
-
-    change(machines, "first", "backup.compress", True)
-    assert "git tracks" in refusal(machines, "second").message
-    with pytest.raises(Refused, match="which git tracks"):
-        machines.fetch("second")
-    shutil.copy(machines.run("first").path, machines.run("second").path)  # git pull
-    assert not machines.sync("second").sync.stale
-
-
-def test_clone_keeps_only_a_config_that_git_shows_to_be_newer(machines) -> None:
-    for name, texts in {"older": [], "newer": [machines.text]}.items():
-        for text in (*texts, f"{machines.text}  compress: true\n"):
-            machines.write(f"{name}/config.yaml", text)
-            commit(machines.root / name)
-    assert "backup.compress" in refusal(machines, "older").message
-    with pytest.raises(Refused, match=r"backup\.compress"):
-        machines.fetch("older")
-    assert machines.fetch("newer").config.backup.compress
-    assert machines.pki("newer") == machines.pki("first")
+    for name in ("first", "second"):
+        backup = machines.sync(name).config.backup
+        assert (backup.keep.last, backup.compress) == (3, True)
 
 
 def test_config_that_0_2_0_kept_is_not_stored(machines: Machines) -> None:
     machines.set("second", "backup.compress", True)
     pki = machines.root / "second/pki"
     kept = records.digests({"": machines.run("second").path.read_bytes()})[""]
-    Origin.read(pki).model_copy(update={"kept_config": kept}).write(pki)
+    Origin.read(pki).model_copy(update={"kept_config": kept, "version": {}}).write(pki)
     assert "backup.compress" in refusal(machines, "second").message
-    assert not machines.fetch("second", yes=True).config.backup.compress
+    assert not machines.fetch("second", keep="theirs").config.backup.compress
     assert machines.stored("second").warning is None
 
 
@@ -218,7 +181,7 @@ def test_copy_for_other_hosts_is_not_followed(machines: Machines) -> None:
 
 def test_unreachable_store_only_warns(machines: Machines, capsys) -> None:
     (machines.root / "store").rename(machines.root / "unmounted")
-    assert machines.sync("second").sync.is_unverified
+    assert not machines.sync("second").sync.stale
     assert "could not compare" in capsys.readouterr().err
     assert not (machines.root / "store").exists()
 
@@ -233,16 +196,6 @@ def test_different_path_to_the_same_store_is_not_a_move(machines: Machines) -> N
     (machines.root / "mount").symlink_to("store")
     change(machines, "first", "backup.dir", "../mount")
     assert machines.sync("second").config.backup.dir == "../store"
-
-
-def test_turning_copies_off_and_on_reaches_other_directories(machines) -> None:
-    change(machines, "first", "backup.include_folder", False)
-    assert "include_folder false" in refusal(machines, "second").hint
-    machines.set("second", "backup.include_folder", None)
-    assert not machines.sync("second").sync.stale
-    change(machines, "first", "backup.include_folder", True)
-    change(machines, "first", "backup.compress", True)
-    assert machines.stored("second").state is not Relation.SAME
 
 
 def test_forged_or_deleted_record_is_reported(machines: Machines) -> None:

@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 
@@ -16,7 +17,7 @@ from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.store.age_keys import AgeKeys
 from tests.unit import keystore
-from tests.unit.machines import Machines, change, commit, push, refusal
+from tests.unit.machines import Machines, change, push, refusal
 
 RECIPIENTS = "backup.age.recipients"
 
@@ -33,7 +34,7 @@ def store_as_0_2_0(machines: Machines, name: str, number: int) -> None:
         encrypted=records.encrypt(directory.files, keys),
     )
     origin = {
-        "path": records.add_record(machines.store, record, keys),
+        "path": records.add_record(machines.store, record, keys).path,
         "number": number,
         "files": records.digests(directory.files),
     }
@@ -76,26 +77,32 @@ def test_key_that_is_not_a_recipient_authenticates_nothing(machines: Machines) -
 def test_recipient_that_0_2_0_removed_gets_no_backups(machines: Machines) -> None:
     machines.set("first", RECIPIENTS, [machines.new_key("age.txt")])
     store_as_0_2_0(machines, "first", 2)
-    machines.set("second", "backup.compress", True)
+    machines.set("first", "notify.command", "date")  # not accepted unattended
+    store_as_0_2_0(machines, "first", 3)
     assert machines.sync("second", Sync.REPORTS_STALE).sync.has_removed_recipient
 
 
-def test_simultaneous_copies_are_reported(machines, monkeypatch, capsys) -> None:
-    add_record = records.add_record
+@pytest.mark.parametrize("digits", ["00000000", "ffffffff"])
+def test_simultaneous_copies_are_merged(machines, monkeypatch, digits: str) -> None:
+    """``digits`` determine which of the two copies is listed as the newer one."""
+    add_record, stored = records.add_record, records._stored
 
-    def add_after_the_colleague(store, record, keys: AgeKeys) -> str:
-        monkeypatch.undo()
+    def with_digits(record, line: bytes) -> records.StoredRecord:
+        result = stored(record, line)
+        if "backup.compress" in (record.version or ()) and record.number == 2:
+            return replace(result, path=f"folder/test-000002-{digits}.jsonl")
+        return result
+
+    def add_after_the_colleague(store, record, keys: AgeKeys) -> records.StoredRecord:
+        monkeypatch.setattr(records, "add_record", add_record)
         change(machines, "second", "backup.compress", True)
         return add_record(store, record, keys)
 
+    monkeypatch.setattr(records, "_stored", with_digits)
     monkeypatch.setattr(records, "add_record", add_after_the_colleague)
     change(machines, "first", "backup.keep.last", 3)
-    assert "at the same time" in capsys.readouterr().err
-    stale = [
-        machines.sync(name, Sync.NEVER_BLOCKED).sync.stale
-        for name in ("first", "second")
-    ]
-    assert stale.count(None) == 1
+    backup = machines.fetch("new").config.backup
+    assert (backup.keep.last, backup.compress) == (3, True)
 
 
 def test_copy_from_0_2_0_with_the_same_number_is_not_a_successor(machines) -> None:
@@ -183,16 +190,6 @@ def test_clone_without_pki_creates_no_new_cas(machines: Machines, capsys) -> Non
     assert "init --from=" in capsys.readouterr().err
     machines.fetch("clone")
     assert not machines.sync("clone").sync.stale
-
-
-def test_tracked_config_gets_another_identity_only_after_asking(machines) -> None:
-    commit(machines.root / "second")
-    shutil.copy(machines.root / "age.txt", machines.root / "mine.txt")
-    with pytest.raises(Refused, match="which git tracks"):
-        machines.fetch("second", key="mine.txt")
-    assert machines.run("second").path.read_text() == machines.text
-    run = machines.fetch("second", key="mine.txt", yes=True)
-    assert run.config.backup.age.identity.endswith("mine.txt")
 
 
 @pytest.mark.parametrize("update", [Machines.sync, Machines.fetch])

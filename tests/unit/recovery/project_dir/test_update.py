@@ -11,16 +11,15 @@ from etcdops.pki import revocation
 from etcdops.recovery.project_dir import git, records
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.history import History
-from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.recovery.project_dir.update import Update, _mode
+from etcdops.recovery.project_dir.versions import NO_DECISIONS
 from tests.unit.keystore import NOW
 from tests.unit.project_dirs import (
     FILES,
     FIRST,
     KEYS,
     cases,
-    config_text,
     configured,
     directory,
     files_in,
@@ -31,7 +30,6 @@ from tests.unit.project_dirs import (
 )
 
 COMPRESSED = configured("  compress: true")
-OLD_KEY = record(1, FILES, reader="b")
 CRL = "pki/revoked.crl"
 
 
@@ -39,7 +37,7 @@ def plan(ours=FILES, theirs=FILES, *, base=FILES, store=None, **local) -> Update
     copy = record(2, theirs)
     older = [record(1, base)] if store is None else store
     project = directory(ours, **{"origin": origin_at(1, base), **local})
-    return Update.plan(project, History([copy, *older]), copy, KEYS)
+    return Update.plan(project, History([copy, *older]), copy, KEYS, NO_DECISIONS)
 
 
 def on_disk(root: Path, ours=FILES, theirs=FILES, **given) -> Update:
@@ -55,30 +53,7 @@ def crl(*serials: int) -> dict[str, bytes]:
     return {CRL: revocation.build_crl(serials, NOW)} if serials else {}
 
 
-DIGESTS = records.digests(FILES)
-KEPT = origin_at(1, kept_config=records.digests(COMPRESSED)[CONFIG])
 NEW = {"origin": Origin()}
-
-
-@cases(
-    "given, base_config, base_digests",
-    {
-        "unedited": ({"store": []}, FILES[CONFIG], DIGESTS),
-        "edited": ({"ours": COMPRESSED}, FILES[CONFIG], DIGESTS),
-        "edited, origin deleted": ({"ours": COMPRESSED, "store": []}, None, DIGESTS),
-        "edited, key lost": ({"ours": COMPRESSED, "store": [OLD_KEY]}, None, DIGESTS),
-        "kept by 0.2.0": ({"ours": COMPRESSED, "origin": KEPT}, None, DIGESTS),
-        "no origin": (NEW | {"store": [FIRST]}, None, None),
-        "lost a race": ({"origin": origin_at(2, path=path_of(2, 1))}, None, None),
-        "no files": (NEW | {"ours": {CONFIG: config_text()}}, None, {}),
-        "no CAs": (NEW | {"facts": PkiMetadata()}, None, {}),
-    },
-)
-def test_ancestor_is_used_only_if_it_is_known(given, base_config, base_digests) -> None:
-    update = plan(**given)
-    assert (update.base_config, update.base_digests) == (base_config, base_digests)
-
-
 NOTES = FILES | {"pki/notes": b""}
 KEY = "pki/ca-key.pem"
 
@@ -93,13 +68,13 @@ KEY = "pki/ca-key.pem"
         "both changed": (
             {"ours": FILES | {KEY: b"new"}, "theirs": FILES | {"pki/ca.pem": b"new"}},
             FILES | {"pki/ca.pem": b"new"},
-            {("pki", "*ca*.pem")},
+            {"pki/*ca*.pem"},
         ),
-        "no ancestor": (NEW | {"ours": NOTES}, FILES, {("pki", "notes")}),
+        "no ancestor": (NEW | {"ours": NOTES}, FILES, {"pki/notes"}),
         "no ancestor of the settings": (
-            {"ours": NOTES | COMPRESSED, "store": []},
-            NOTES,
-            {(CONFIG, "backup", "compress")},
+            {"ours": COMPRESSED, "store": []},
+            FILES,
+            {"backup.compress"},
         ),
         "setting changed here": ({"ours": COMPRESSED}, COMPRESSED, set()),
         "setting changed there": ({"theirs": COMPRESSED}, COMPRESSED, set()),
@@ -112,9 +87,10 @@ KEY = "pki/ca-key.pem"
 )
 def test_local_change_is_lost_only_in_a_conflict(given, files, conflicts) -> None:
     update = plan(**given)
+    assert update.merge.conflicts == conflicts
+    update = update.keeping(theirs=conflicts)
     merged = {**update.files, CONFIG: update.files[CONFIG].strip()}
     assert merged == {**files, CONFIG: files[CONFIG].strip()}
-    assert update.conflicts == conflicts
 
 
 @pytest.mark.parametrize(
@@ -123,7 +99,7 @@ def test_local_change_is_lost_only_in_a_conflict(given, files, conflicts) -> Non
 def test_no_revocation_is_lost(ours, theirs) -> None:
     update = plan(FILES | crl(*ours), FILES | crl(*theirs), base=FILES | crl(1))
     assert revocation.parse(update.files[CRL], CRL) == {*ours, *theirs}
-    assert not update.conflicts
+    assert not update.merge.conflicts
 
 
 @cases(
@@ -136,7 +112,7 @@ def test_no_revocation_is_lost(ours, theirs) -> None:
     },
 )
 def test_local_comments_are_kept(monkeypatch, ours, is_tracked, theirs, kept) -> None:
-    monkeypatch.setattr(git, "is_tracked", lambda path: is_tracked and path.name)
+    monkeypatch.setattr(git, "commits", lambda path: ["a"] * is_tracked)
     base = configured("# base")
     update = plan(configured(ours), configured(f"{theirs}\n# theirs"), base=base)
     text = update.files[CONFIG].decode()
@@ -197,7 +173,8 @@ def test_added_file_sets_nothing_aside(tmp_path: Path) -> None:
     assert on_disk(tmp_path, FILES, NOTES).apply(tmp_path) is None
     assert files_in(tmp_path) == NOTES
     assert mode_of(tmp_path / "pki/notes") == 0o600
-    assert Origin.read(tmp_path / "pki") == origin_at(2, NOTES)
+    origin = Origin.read(tmp_path / "pki")
+    assert (origin.path, origin.files) == (path_of(2), records.digests(NOTES))
 
 
 def test_file_that_is_never_stored_is_set_aside(tmp_path: Path) -> None:
@@ -217,16 +194,20 @@ def test_empty_directory_receives_the_given_config(tmp_path: Path) -> None:
     project = directory(root=tmp_path, origin=Origin())
     vars(project)["files"] = {}
     adapted = configured("  dir: here")
-    update = Update.plan(project, History([FIRST]), FIRST, KEYS)
+    update = Update.plan(project, History([FIRST]), FIRST, KEYS, NO_DECISIONS)
     update.apply(tmp_path, adapted[CONFIG], 7)
     assert files_in(tmp_path) == adapted and mode_of(tmp_path / CONFIG) == 0o644
-    expected = origin_at(7, adapted, path=FIRST.path, store={"dir": "here"})
-    assert Origin.read(tmp_path / "pki") == expected
+    origin = Origin.read(tmp_path / "pki")
+    assert (origin.number, origin.path, origin.store) == (
+        7,
+        FIRST.path,
+        {"dir": "here"},
+    )
 
 
 def test_kept_local_changes_are_not_part_of_the_origin(tmp_path: Path) -> None:
     on_disk(tmp_path, NOTES | COMPRESSED).apply(tmp_path)
-    assert Origin.read(tmp_path / "pki") == origin_at(2)
+    assert Origin.read(tmp_path / "pki").files == records.digests(FILES)
 
 
 def test_concurrent_edit_is_not_overwritten(tmp_path: Path) -> None:
@@ -261,7 +242,8 @@ def test_certificate_that_loses_a_conflict_stays_revocable(
         issued = {f"pki/{owner}/serials": serials} if serials else {}
         return FILES | {"pki/serials": b"9"} | crl(*listed) | issued
 
-    on_disk(tmp_path, side(ours), side(theirs), base=side(b"1")).apply(tmp_path)
+    update = on_disk(tmp_path, side(ours), side(theirs), base=side(b"1"))
+    update.keeping(theirs=update.merge.conflicts).apply(tmp_path)
     assert revocation.read(tmp_path / "pki") == revoked
     assert revocation.serials_in(tmp_path / "pki" / owner) == recorded
     assert not (listed and revocation.is_for_members((tmp_path / CRL).read_bytes()))

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops import paths
-from etcdops.errors import Reason, Refused
+from etcdops.errors import Reason
 from etcdops.remote.hosts.resources import (
     Change,
     Directory,
@@ -54,21 +54,12 @@ def test_cas_of_a_majority_are_a_new_decision(hosts, file, is_new) -> None:
     assert trust_changes.is_new_trust_decision(changes, FACTS) == is_new
 
 
-@pytest.mark.parametrize("file", [paths.CLIENT_CA, paths.REVOKED])
-def test_unattended_deploy_without_the_store_is_refused(file: str) -> None:
-    run = run_with(SyncState(is_unverified=True))
-    with pytest.raises(Refused, match="etcd01, etcd02") as caught:
-        deploy.change_hosts(run, plan_for(NAMES[:2], file))
-    assert caught.value.kind == "no-terminal"
-
-
 @pytest.mark.parametrize(
     ("sync", "yes", "sent"),
     [
         (SyncState(), False, FILES),
         (SyncState(stale=Reason("diverged")), True, (paths.SERVER,)),
-        (SyncState(is_unverified=True), False, (paths.SERVER,)),
-        (SyncState(is_unverified=True), True, FILES),
+        (SyncState(store_error="down"), False, FILES),
     ],
 )
 def test_rotate_certs_changes_trust_only_if_current(monkeypatch, sync, yes, sent):

@@ -40,12 +40,12 @@ def machines(tmp_path: Path) -> Machines:
     return Machines(tmp_path)
 
 
-def test_fetched_directory_matches_the_original(machines: Machines, capsys) -> None:
+def test_fetched_directory_matches_the_original(machines: Machines) -> None:
+    machines.write("new/keys/ssh", "")
     run = machines.fetch("new")
     assert run.path.read_text() == machines.text
     assert machines.pki("new") == machines.pki("first")
     assert (run.keystore.directory / "ca-key.pem").stat().st_mode & 0o777 == 0o600
-    assert "ssh.key refers to" in capsys.readouterr().err
     assert push(run) and len(machines.records) == 1
     assert b"PRIVATE KEY" not in machines.records[0].read_bytes()
 
@@ -81,8 +81,10 @@ def test_given_hosts_replace_the_member_addresses(machines, hosts, members) -> N
 
 def test_other_hosts_are_stored_only_after_a_restore(machines, capsys) -> None:
     rehearsal = machines.fetch("new", "192.0.2.7")
-    assert not push(rehearsal)
-    assert "the store's cluster test is at 192.0.2.1" in capsys.readouterr().err
+    machines.deploy("new", Sync.NEVER_BLOCKED)
+    assert (
+        capsys.readouterr().err.count("the store's cluster test is at 192.0.2.1") == 1
+    )
     assert len(machines.records) == 1
     assert machines.stored("first").warning is None
 
@@ -104,6 +106,7 @@ def test_other_hosts_are_stored_only_after_a_restore(machines, capsys) -> None:
 
 def test_status_has_the_address_of_a_store_without_a_copy(machines) -> None:
     shutil.rmtree(machines.root / "store/folder")
+    (machines.root / "first/pki/stored.json").unlink()
     machines.write("first/config.yaml", machines.text.partition("  include_")[0])
     run = machines.run("first")
     line, _ = _read_store(Repository(run))
@@ -199,6 +202,7 @@ def test_stale_directory_is_not_stored_and_loses_no_files(machines: Machines) ->
     machines.write("old/pki/clients/own/client.pem", "only here")
     revocation.add(old.keystore.directory, [2], keystore.NOW, for_members=False)
     before = machines.pki("old")
+    machines.set("old", "backup.age.identity", None)  # it cannot read the copy
     push(old)
     assert "init --from=" in machines.stored("old").outdated_reason.hint
     assert machines.stored("old").stored_facts.revoked == ("1", "2")
@@ -338,7 +342,7 @@ def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
     shutil.copy(old, old.with_name(old.name.replace("000001", "000007")))
     line, seals = old.read_bytes().splitlines()
     record = ProjectRecord.model_validate({**json.loads(line), "number": 8})
-    path = records.add_record(machines.store, record, AgeKeys(None, Path))
+    path = records.add_record(machines.store, record, AgeKeys(None, Path)).path
     machines.store.put(path, record.model_dump_json().encode() + b"\n" + seals)
     with pytest.raises(NeedsAttention, match="000002"):
         machines.fetch("new")

@@ -1,4 +1,4 @@
-"""What ``init --from`` overwrites once it has chosen a copy, and when it asks first."""
+"""What ``init --from`` overwrites once it has chosen a copy."""
 
 from __future__ import annotations
 
@@ -9,18 +9,17 @@ import pytest
 
 from etcdops.config.edit_config import Draft
 from etcdops.errors import Refused
-from etcdops.recovery.project_dir import git
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.tasks.init import fetch, from_store
 from etcdops.tasks.init.adapt_config import with_pki_inside
+from etcdops.tasks.init.from_store import StoredProject
 from tests.unit.project_dirs import (
     FILES,
     KEYS,
     NOWHERE,
-    cases,
     certificate,
     config_text,
     configured,
@@ -42,30 +41,24 @@ class Fetch:
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.root = root
         self.monkeypatch = monkeypatch
-        self.questions = []
         self.warnings = []
         self.lines = []
         self.pushes = []
 
     def __call__(
-        self, ours, theirs, *, has_copy=True, hosts="", name="", commits=(), **fields
+        self, ours, theirs, *, has_copy=True, hosts="", name="", **fields
     ) -> None:
         write_files(self.root, ours)
         if "pki/ca.pem" in ours:
             origin_at(1, BASE).write(self.root / "pki")
         copy = record(fields.pop("number", 2), theirs) if has_copy else None
         fields = {"identity": None, "store": {"dir": self.root / "backups"}, **fields}
-        source = SimpleNamespace(
-            files=theirs,
-            record=copy,
-            history=History([copy, record(1, BASE)]),
-            keys=KEYS,
-            **{"skipped_numbers": [], **fields},
-        )
+        history = History([copy, record(1, BASE)])
+        source = StoredProject(files=theirs, record=copy, history=history, **fields)
         ui = SimpleNamespace(
             warn=self.warnings.append, line=self.lines.append, step=self.lines.append
         )
-        run = SimpleNamespace(path=self.root / CONFIG, ui=ui, confirm=self.confirm)
+        run = SimpleNamespace(path=self.root / CONFIG, ui=ui, yes=True)
 
         def read_source(*args):
             assert args == (run, "store", "key", name)
@@ -79,14 +72,8 @@ class Fetch:
         patch(fetch, "read_source", read_source)
         patch(fetch, "Syncer", syncer)
         patch(fetch, "wrapper_if_missing", lambda path: [*path.parent.glob("none")])
-        patch(git, "is_tracked", lambda path: bool(commits))
-        patch(git, "earlier_versions", lambda path: path and commits)
-        self.before = files_in(self.root)
-        assert fetch.fetch_directory(run, "store", "key", hosts, name) is source
-
-    def confirm(self, question: str) -> None:
-        assert files_in(self.root) == self.before
-        self.questions.append(question)
+        patch(StoredProject, "keys", KEYS)
+        assert fetch.fetch_directory(run, "store", "key", hosts, name).files is theirs
 
 
 @pytest.fixture
@@ -100,7 +87,7 @@ def test_deleted_ca_key_is_set_aside_and_reported(fetched: Fetch) -> None:
     (aside,) = fetched.root.glob("replaced-*")
     assert (files_in(fetched.root), files_in(aside)) == (theirs, BASE)
     assert str(aside / KEY) in fetched.warnings[0]
-    assert fetched.pushes and not fetched.questions
+    assert fetched.pushes
     assert len(fetched.lines) == 2  # where the old files are, and what has changed
 
 
@@ -122,7 +109,7 @@ def test_sample_is_replaced_and_pki_dir_stays_inside(fetched, monkeypatch) -> No
     monkeypatch.setattr(from_store, "is_sample_config", lambda content: True)
     fetched({CONFIG: b"ssh: {port: 1}"}, configured("pki: {dir: .hidden}"))
     assert files_in(fetched.root) == configured("pki: {dir: pki}")
-    assert not fetched.questions and not fetched.pushes
+    assert not fetched.pushes
     assert len(fetched.lines) == 1  # where the sample is
 
 
@@ -158,33 +145,3 @@ def test_skipped_records_count_as_processed(fetched: Fetch) -> None:
     fetched(BASE, BASE, skipped_numbers=[5, 3])
     assert Origin.read(fetched.root / "pki").number == 6
     assert not fetched.pushes and not fetched.lines
-
-
-TRACKED = {"commits": [config_text("ssh: {port: 1}")]}
-CLONE = {CONFIG: COMPRESSED[CONFIG]}
-
-
-@cases(
-    "ours, theirs, given, question, compresses",
-    {
-        "conflict": (BASE | {KEY: b"a"}, BASE | {KEY: b"b"}, {}, "*ca*.pem", False),
-        "untracked": (BASE, COMPRESSED, {}, None, True),
-        "tracked": (BASE, COMPRESSED, TRACKED, "backup.compress", True),
-        "tracked, unchanged": (COMPRESSED, BASE, TRACKED, None, True),
-        "older clone": (CLONE, BASE, TRACKED, "backup.compress", False),
-        "newer clone": (CLONE, BASE, {"commits": [b"[", config_text()]}, None, True),
-        "reverted there": (
-            BASE,
-            COMPRESSED,
-            {"commits": [COMPRESSED[CONFIG]]},
-            "git",
-            True,
-        ),
-    },
-)
-def test_operator_is_asked_before_a_local_version_is_replaced(
-    fetched, ours, theirs, given, question, compresses
-) -> None:
-    fetched(ours, theirs, **given)
-    assert [question in asked for asked in fetched.questions] == [True] * bool(question)
-    assert (b"compress" in files_in(fetched.root)[CONFIG]) is compresses

@@ -1,0 +1,82 @@
+"""Read and write the version of the project directory that the hosts last received.
+
+Each host reports its record when it is locked, so reading costs no round trip. Nothing
+is ever taken from a record: it can only show that a directory is stale.
+"""
+
+from __future__ import annotations
+
+from pydantic import TypeAdapter, ValidationError
+
+from etcdops import host_scripts, paths
+from etcdops.errors import Reason
+from etcdops.output.text import one_line
+from etcdops.recovery.project_dir import versions
+from etcdops.recovery.project_dir.versions import Changes, Version, describe
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+RECORD = TypeAdapter[Version](Version)
+# A host gets its record once it has a configuration, so none is left on a clean one.
+WRITE = host_scripts.COMMON.then(
+    f"""set -eu
+file={paths.RECEIVED}
+[ -e {paths.CONF} ] || exit 0
+(umask 077 && cat >"$file.new")
+to_disk "$file.new"
+if [ "$1" = remove ]; then rm -f "$file.new" "$file"; else mv -f "$file.new" "$file"; fi
+to_disk {paths.CONF_DIR}
+echo done"""
+)
+
+
+def _read(run: Run) -> dict[str, Version]:
+    """Return the version of each locked host by ``Host.key``; empty if it has none."""
+    records = {}
+    for key, text in run.operation.lock.received.items() if run.operation else ():
+        try:
+            records[key] = RECORD.validate_json(text or "{}")
+        except ValidationError:
+            run.ui.warn(f"{paths.RECEIVED} is damaged on a host, so it is ignored")
+            records[key] = {}
+    return records
+
+
+def compare(run: Run, version: Version) -> tuple[Version, dict[str, Changes]]:
+    """Return ``version`` with the hosts' past added, and the changes it has missed."""
+    unseen: dict[str, Changes] = {}
+    for theirs in filter(None, _read(run).values()):
+        unseen |= versions.unseen(version, theirs)
+        version = versions.including(version, theirs, theirs.keys() - unseen.keys())
+    return version, unseen
+
+
+def stale_reason(unseen: dict[str, Changes]) -> Reason:
+    authors = {max(changes).author for changes in unseen.values()} - {""}
+    where = describe(authors) or "the directory that made them"
+    return Reason(
+        one_line(
+            "the hosts have changes that this directory has not seen and could revert:"
+            f" {describe(unseen)}"
+        ),
+        f"once the store works, take a backup in {one_line(where)} to store them, and"
+        " try again; if that directory is lost, run the task in a terminal without"
+        " --yes",
+    )
+
+
+def record(run: Run, version: Version) -> None:
+    """Write ``version`` on the locked hosts that have a different one."""
+    outdated = {key for key, theirs in _read(run).items() if theirs != version}
+    if not run.operation or not outdated:
+        return
+    received = run.operation.lock.received
+    text = RECORD.dump_json(version)
+
+    def write(host: Host) -> None:
+        action = "write" if version else "remove"
+        if host.key in outdated and host.run(WRITE, action, stdin=text).stdout:
+            received[host.key] = text.decode()
+
+    for error in run.fleet.try_all(write).errors.values():
+        run.ui.warn(f"could not record this directory's version: {error}")

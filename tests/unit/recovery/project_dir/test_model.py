@@ -1,0 +1,297 @@
+"""Operators, Git and a faulty store act in random order on three directories.
+
+The model knows nothing about versions. It notes when someone deliberately chose each
+value, and watches the hosts and every directory that a task changes. None of them may
+return to an earlier value, unless that value was chosen again in the meantime.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import subprocess
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import count
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from etcdops.errors import OpsError, Refused
+from etcdops.recovery.project_dir import settings, sync
+from etcdops.recovery.project_dir.directory import ProjectDir
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.records import CONFIG, Files
+from etcdops.recovery.store.local import LocalStore
+from tests.unit.machines import Machines, git, terminal
+
+CLONES = ("first", "second")
+DIRECTORIES = (*CLONES, "server")
+SETTINGS = ("cluster.settings.snapshot-count", "backup.keep.last")
+CA = "pki/trusted/company.pem"
+ENTRIES = (*SETTINGS, CA)
+
+Contents = dict[str, int | None]
+
+
+def contents_of(files: Files) -> Contents:
+    shared = settings.shared(files[CONFIG], Path(CONFIG))
+    texts = {".".join(key[1:]): text for key, text in shared.items()} | {**files}
+    return {name: json.loads(texts.get(name, "null")) for name in ENTRIES}
+
+
+class Model:
+    """The team, and what it has decided.
+
+    Attributes:
+        chosen_at: When each (entry, value) was last chosen on purpose.
+        replaces: The values that each (entry, value) has replaced, even indirectly.
+        history: The values that each observed place has had, and when they were chosen.
+    """
+
+    def __init__(self, machines: Machines, seed: int) -> None:
+        self.machines = machines
+        self.root = machines.root
+        self.random = random.Random(seed)
+        self.clock = count(1)
+        self.chosen_at = defaultdict(int)
+        self.replaces = defaultdict(set)
+        self.history = defaultdict(list)
+        self.log: list[str] = []
+        self.store_state = "up"
+        self.saved = defaultdict(list)
+        shutil.rmtree(self.root / "second")
+        git(self.root, "init", "-q", "--bare", "--initial-branch=main", "remote")
+        git(self.root / "first", "init", "-q", "--initial-branch=main")
+        git(self.root / "first", "remote", "add", "origin", "../remote")
+        git(self.root / "first", "add", CONFIG)
+        self.commit("first")
+        git(self.root, "clone", "-q", "remote", "second")
+        machines.fetch("second")
+        machines.fetch("server")
+        for name in DIRECTORIES:
+            self.save(name)
+        self.deploy("first")
+
+    def contents(self, name: str) -> Contents:
+        return contents_of(ProjectDir(self.machines.run(name).config).files)
+
+    # The invariants
+
+    def choose(self, entry: str, value: int | None, instead_of: int | None) -> None:
+        self.chosen_at[entry, value] = next(self.clock)
+        self.replaces[entry, value] |= {instead_of, *self.replaces[entry, instead_of]}
+
+    def observe(self, place: str, contents: Contents) -> None:
+        for entry, value in contents.items():
+            history = self.history[place, entry]
+            if history and history[-1][0] == value:
+                continue
+            if history:
+                current, since = history[-1]
+                earlier = {old for old, _ in history} | self.replaces[entry, current]
+                assert value not in earlier or self.chosen_at[entry, value] > since, (
+                    f"{place}: {entry} went back from {current} to {value}"
+                )
+            history.append((value, self.chosen_at[entry, value]))
+
+    @contextmanager
+    def task(self, name: str) -> Iterator[None]:
+        """Run the block in the store's current state; a refusal is always allowed."""
+        answered = threading.Event()
+        before = self.contents(name)
+        with ExitStack() as stack:
+            if self.store_state == "down":
+                stack.enter_context(self.machines.store_down())
+            if self.store_state == "slow":
+                stack.callback(answered.set)
+                stack.enter_context(mock.patch.object(sync, "STORE_TIMEOUT", 0.01))
+                hang = mock.patch.object(
+                    LocalStore, "files", lambda *_: answered.wait(30) and {}
+                )
+                stack.enter_context(hang)
+            try:
+                yield
+            except Refused as refusal:
+                assert refusal.kind in ("stale-directory", "older-pki")
+                self.log.append(f"  refused: {refusal}")
+        after = self.contents(name)
+        self.log.append(f"  {before} -> {after}")
+        self.observe(name, {k: v for k, v in after.items() if v != before[k]})
+
+    # Edits by hand
+
+    def write(self, name: str, entry: str, value: int | None) -> None:
+        self.choose(entry, value, self.contents(name)[entry])
+        if entry != CA:
+            self.machines.set(name, entry, value)
+        elif value:
+            self.machines.write(f"{name}/{CA}", str(value))
+        else:
+            (self.root / name / CA).unlink(missing_ok=True)
+
+    def edit(self, name: str) -> None:
+        self.write(name, self.random.choice(ENTRIES), next(self.clock))
+
+    def remove_ca(self, name: str) -> None:
+        self.write(name, CA, None)
+
+    def save(self, name: str) -> None:
+        for what in (name, "store"):
+            copy = self.root / f"saved-{next(self.clock)}"
+            shutil.copytree(self.root / what, copy, ignore=shutil.ignore_patterns(".*"))
+            self.saved[what].append(copy)
+
+    def copy_old_files(self, name: str) -> None:
+        """Overwrite files with an older copy of any directory, but not its origin."""
+        old = self.random.choice(self.saved[self.random.choice(DIRECTORIES)])
+        for file in (CONFIG, CA):
+            if (old / file).exists():
+                self.machines.write(f"{name}/{file}", (old / file).read_text())
+
+    def restore_directory(self, name: str) -> None:
+        shutil.rmtree(self.root / name / "pki")
+        old = self.random.choice(self.saved[name])
+        shutil.copytree(old, self.root / name, dirs_exist_ok=True)
+        for entry in ENTRIES:
+            self.history[name, entry].clear()
+
+    # Git
+
+    def git(self, name: str, *words: str) -> None:
+        with suppress(subprocess.CalledProcessError):  # for example, nothing to commit
+            git(self.root / name, *words)
+
+    def commit(self, name: str) -> None:
+        self.git(name, "commit", "-qam", f"change {next(self.clock)}")
+        self.git(name, "push", "-q", "origin", "HEAD:main")
+
+    def pull(self, name: str) -> None:
+        self.git(name, "fetch", "-q")
+        self.git(name, "reset", "-q", "--hard", "origin/main")
+
+    def check_out_old_commit(self, name: str) -> None:
+        self.git(name, "reset", "-q", "--hard", f"HEAD~{self.random.randint(0, 2)}")
+
+    def revert(self, name: str) -> None:
+        self.pull(name)
+        before = self.contents(name)
+        self.git(name, "checkout", "HEAD~1", "--", CONFIG)
+        for entry, value in self.contents(name).items():
+            if value != before[entry]:
+                self.choose(entry, value, before[entry])
+        self.commit(name)
+
+    # Tasks
+
+    def deploy(self, name: str) -> None:
+        with self.task(name):
+            self.machines.deploy(name)
+        self.observe("hosts", contents_of(self.machines.hosts.files))
+
+    def backup(self, name: str) -> None:
+        with self.task(name):
+            self.machines.sync(name, Sync.REPORTS_STALE)
+
+    def configure(self, name: str) -> None:
+        entry = self.random.choice(SETTINGS)
+        earlier = [value for key, value in self.chosen_at if key == entry]
+        value = self.random.choice([*earlier, next(self.clock)])
+        policy = Sync.LOCAL | Sync.NEVER_BLOCKED
+        run = self.machines.run(name)
+        with self.task(name), sync.syncing(run, policy, setting=entry):
+            self.write(name, entry, value)
+
+    def deploy_while_colleague_works(self, name: str) -> None:
+        colleague = self.random.choice([one for one in DIRECTORIES if one != name])
+        with self.task(name), self.machines.task(name, Sync.DEPLOYS) as run:
+            self.machines.hosts.lock(run)
+            self.configure(colleague)
+            self.write(name, CA, next(self.clock))
+            self.machines.hosts.change(run)
+        self.observe("hosts", contents_of(self.machines.hosts.files))
+
+    def resolve(self, name: str, keep: str = "") -> None:
+        if self.store_state != "up":
+            return
+        conflicts = self.machines.stored(name).conflicts
+        before = self.contents(name)
+        with self.task(name), suppress(OpsError):  # the store may have no copy
+            self.machines.fetch(
+                name, keep=keep or self.random.choice(["mine", "theirs"])
+            )
+            for entry in conflicts:
+                self.choose(entry, self.contents(name)[entry], before[entry])
+
+    # The store
+
+    def change_store_state(self, name: str) -> None:
+        self.store_state = self.random.choice(["up", "up", "up", "down", "slow"])
+
+    def roll_store_back(self, name: str) -> None:
+        shutil.rmtree(self.root / "store")
+        shutil.copytree(self.random.choice(self.saved["store"]), self.root / "store")
+
+    def empty_store(self, name: str) -> None:
+        for record in self.machines.records:
+            record.unlink()
+
+    def step(self) -> None:
+        name = self.random.choice(DIRECTORIES)
+        actions: dict[Callable[[str], None], int] = {
+            self.edit: 4,
+            self.remove_ca: 1,
+            self.save: 2,
+            self.copy_old_files: 1,
+            self.restore_directory: 1,
+            self.deploy: 8,
+            self.deploy_while_colleague_works: 1,
+            self.backup: 3,
+            self.configure: 3,
+            self.resolve: 4,
+            self.change_store_state: 3,
+            self.roll_store_back: 1,
+            self.empty_store: 1,
+        }
+        if name in CLONES:
+            actions |= {self.commit: 4, self.pull: 3, self.revert: 2}
+            actions[self.check_out_old_commit] = 1
+        (action,) = self.random.choices([*actions], [*actions.values()])
+        self.log.append(f"{name}: {action.__name__} (store {self.store_state})")
+        action(name)
+
+    def converge(self) -> None:
+        """Let everyone settle their conflicts, after which all must agree."""
+        self.store_state = "up"
+        # Only a person can give up changes that no directory has any longer.
+        with terminal("mine"):
+            for name in DIRECTORIES:
+                self.machines.deploy(name)
+        for name in DIRECTORIES:
+            self.machines.deploy(name)
+        deployed = contents_of(self.machines.hosts.files)
+        assert [self.contents(name) for name in DIRECTORIES] == [deployed] * 3
+        records = self.machines.records
+        for name in DIRECTORIES:
+            self.machines.deploy(name)
+            assert self.machines.stored(name).warning is None
+        assert self.machines.records == records
+
+
+@pytest.mark.parametrize(
+    "offset", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 20))]
+)
+def test_nothing_is_undone_and_all_converge(
+    machines: Machines, seed: int, offset: int
+) -> None:
+    model = Model(machines, seed + offset)
+    try:
+        for _ in range(80):
+            model.step()
+        model.converge()
+    finally:
+        print("\n".join(model.log))
