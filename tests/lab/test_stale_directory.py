@@ -522,7 +522,8 @@ def test_team_keeps_working_while_one_operator_rotates_the_cas(
         application.ended.set()
         application.join(60)
     print(f"{len(application.written)} writes, {application.failures} failed")
-    assert {*application.written} <= {*alice.inv("keys", "/shop/").ok().lines}
+    keys = alice.etcdctl(HOST, "get /shop/ --prefix --keys-only").split()
+    assert {*application.written} <= {*keys}
     ca = (alice.directory / "pki/ca.pem").read_text()
     assert (bob.directory / "pki/ca.pem").read_text() == ca
     server.gets(ca.strip(), "pki/ca.pem")
