@@ -15,7 +15,7 @@ import pytest
 from etcdops import paths
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from tests.hosts import BARE, VERSION, Hosts, Project, members
-from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything
+from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything, hinted
 from tests.lab.conftest import NewProject
 from tests.lab.directories import (
     HOST,
@@ -152,8 +152,12 @@ def test_restore_from_a_directory_with_old_cas_reports_a_lockout(
     assert old.inv("get", "/a").ok().stdout == "1"
     assert not gets_in(old, "shop")
 
-    (command,) = set(re.findall("inv (init .*)", done.stderr))
-    run_all(old, f"{command} --yes", "destroy --yes", "restore latest --yes")
+    run_all(
+        old,
+        shlex.join(hinted(done.stderr, "init")),
+        "destroy --yes",
+        "restore latest --yes",
+    )
     assert gets_in(old, "shop")
 
 

@@ -22,6 +22,7 @@ from etcdops.recovery.project_dir.records import CONFIG, StoredRecord, digest_of
 from etcdops.recovery.project_dir.update import RECIPIENTS, Update
 from etcdops.recovery.project_dir.versions import (
     INCLUDE,
+    MEMBERS,
     NO_DECISIONS,
     Decisions,
     changes_of,
@@ -226,7 +227,8 @@ class StoreComparison:
                 f"{newer}, whose {CONFIG} is not valid for this release",
                 "upgrade etcdops on this machine",
             )
-        theirs = self.newer_copy and self._merge.stored_config.peer_hosts
+        is_moved = MEMBERS in self._merge.merge.incoming
+        theirs = is_moved and self._merge.stored_config.peer_hosts
         if theirs and theirs.isdisjoint(config.peer_hosts):
             # Following the copy could point a task at the hosts of a rehearsal.
             addresses = " ".join(member.address for member in config.members)

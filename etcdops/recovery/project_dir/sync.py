@@ -95,7 +95,8 @@ def syncing(
     if syncer.has_changed or syncer.has_compared or (setting and syncer.has_copies):
         observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
         syncer.push(observes=observes, has_succeeded=True)
-    if Sync.DEPLOYS in policy:
+    # A task such as upgrade edits config.yaml after it has changed the hosts.
+    if Sync.DEPLOYS in policy or syncer.is_changing_hosts:
         syncer.record_on_hosts()
 
 
@@ -170,7 +171,7 @@ class Syncer:
         self._earlier_edits = len(edit_config.EDITS)
         self._warned: set[str] = set()
         self._version: Version = {}
-        self._is_changing_hosts = False
+        self.is_changing_hosts = False
         self._supersedes_store = False
         self.has_compared = False
 
@@ -348,8 +349,8 @@ class Syncer:
 
     def checkpoint(self) -> None:
         """Store the directory, and record its version on the hosts about to change."""
-        is_first = not self._is_changing_hosts
-        self._is_changing_hosts = True
+        is_first = not self.is_changing_hosts
+        self.is_changing_hosts = True
         if (is_first and self.has_copies) or self.has_changed:
             self.push(is_final=False)
         self.record_on_hosts()
@@ -431,10 +432,12 @@ class Syncer:
         made = {*filter(is_file, _differences(before or files, files, path))}
         for old, new in edit_config.EDITS[self._earlier_edits :]:
             made |= _differences({CONFIG: old}, {CONFIG: new}, path)
-        accepts_members = self._is_changing_hosts or (
-            has_succeeded and Sync.DEPLOYS in self._policy
+        has_changed_members = (
+            versions.MEMBERS in made and self._run.interrupts.has_touched_hosts
         )
-        if self._is_changing_hosts:
+        has_deployed = has_succeeded and Sync.DEPLOYS in self._policy
+        accepts_members = self.is_changing_hosts or has_changed_members or has_deployed
+        if accepts_members:
             made.add(versions.MEMBERS)
         ours = self._chosen(comparison) if has_succeeded else set()
         decisions = Decisions(made, ours, accepts_members=accepts_members)
@@ -445,7 +448,7 @@ class Syncer:
         section = self._setting
         return {
             name
-            for name in comparison.conflicts
+            for name in comparison.conflicts - {versions.MEMBERS}
             if section and is_within(name, section)
         }
 

@@ -204,6 +204,16 @@ def test_member_list_is_stored_only_once_deploy_accepts_it(machines) -> None:
     assert machines.sync("second").config.names == ["etcd01", "b"]
 
 
+def test_member_list_that_a_task_writes_last_is_stored_and_recorded(machines) -> None:
+    with machines.task("first") as run:
+        machines.hosts.lock(run)
+        machines.hosts.change(run)
+        machines.set("first", "members", MISTYPED)
+    with machines.store_down(), pytest.raises(Refused, match="members"):
+        machines.deploy("second")
+    assert machines.sync("second").config.names == ["etcd01", "b"]
+
+
 # An old value is not a new decision
 
 
