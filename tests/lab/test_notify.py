@@ -60,9 +60,9 @@ def test_scheduled_backups_report_success_and_failure(
     url = notifying.config["notify"]["url"]
     notifying.config["notify"]["url"] = f"file:{tmp_path}/url"
     notifying.write()
-    for words in (["snapshot.schedule"], ["upkeep", "--dry-run"]):
+    for words, code in ((["snapshot.schedule"], 0), (["upkeep", "--dry-run"], 2)):
         done = notifying.inv(*words)
-        assert done.code, done
+        assert done.code == code, done
         assert "notify.url" in done.stderr
         assert f"{tmp_path}/url" in done.stderr
     (tmp_path / "url").write_text(f"{url}\n")

@@ -282,6 +282,11 @@ def test_hosts_refuse_a_directory_that_missed_their_last_change(
     assert not gets_in(ours, "dropped")
 
     run_all(ours, "backup --new-store")
+    (safe / "store/folder").rename(safe / "records")
+    (safe / "store/folder").write_text("unreadable")
+    ours.inv("upkeep").failed(5, phrase("could not compare"))
+    (safe / "store/folder").unlink()
+    (safe / "records").rename(safe / "store/folder")
     run_all(stale, "deploy")
     assert not gets_in(ours, "dropped")
     run_all(stale, "destroy --yes")
@@ -539,7 +544,9 @@ def test_team_with_a_server_survives_a_total_loss(
     run_all(alice, "deploy", "backup", "client.add gone /gone/", "auth-enable --yes")
     command = way_back(alice)
     bob = _new_laptop(alice, safe, "bob", command)
+    run_all(alice, f"config notify.url file:{safe}/missing.txt")  # only a warning
     server = Server(hosts, safe, command)
+    run_all(alice, "config --unset notify.url")
 
     run_all(bob, "client.renew gone", f"config {QUOTA} 3GiB", "deploy")
     keep_files(bob, "gone")

@@ -16,6 +16,7 @@ from etcdops.tasks.deploy import unused_settings
 from etcdops.tasks.monitoring.prometheus_files import render_files
 from etcdops.tasks.upkeep.schedule import unit_files
 from tests.unit.build import config, serving
+from tests.unit.project_dirs import public
 from tests.unit.remote.firewall.samples import firewalld, keeping, zone
 
 MEMBERS = "members: [{name: etcd01, address: 192.0.2.11, port: 22, peer_port: 2390}]"
@@ -43,6 +44,12 @@ def parsed(directory: Path, cluster: str, rest: str) -> Config:
         ("", "upkeep: {backup: 1h}", ["upkeep.backup", "upkeep"]),
         ("", "backup: {schedule: {every: 1h}}", ["backup.schedule"]),
         ("", "backup: {continuous: {keep: 7d}}", ["backup.continuous"]),
+        (
+            "",
+            "backup: {continuous: {keep: 7d}, include_folder: true,"
+            f" age: {{recipients: [{public('a')[0]}]}}}}",
+            [],
+        ),
         ("", "monitoring: {textfiles: /srv/a}", ["monitoring.textfiles"]),
         ("", "notify: {command: mail}", ["notify"]),
         ("", "copy_of: {cluster: b, dir: c}", []),
