@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Iterator
@@ -68,7 +69,8 @@ class Origin(BaseModel):
             return cls()
 
     def write(self, pki: Path) -> None:
-        content = f"{self.model_dump_json()}\n".encode()
+        text = json.dumps(self.model_dump(), sort_keys=True, default=sorted)
+        content = f"{text}\n".encode()
         atomic_file.create_secret_dir(pki)
         with atomic_file.locked(pki):
             atomic_file.write([NewFile(pki / ORIGIN, content, 0o644)])

@@ -114,12 +114,12 @@ class Update:
             own[REVOCATION_LIST] = revocation.union(
                 revoked, own.get(REVOCATION_LIST, revoked)
             )
-        found = _versions_of_copies(directory, history, keys)
+        by_path = _versions_of_copies(directory, history, keys)
         # 0.2.0 did not know whether the config.yaml that it kept was newer.
         base = origin.version or (
-            {} if origin.kept_config else found.get(origin.path, {})
+            {} if origin.kept_config else by_path.get(origin.path, {})
         )
-        theirs = found[copy.path] if copy else {}
+        theirs = by_path[copy.path] if copy else {}
         return cls(directory, copy, own, stored, base, theirs, decisions)
 
     def keeping(self, ours: Names[str] = set(), theirs: Names[str] = set()) -> Self:
@@ -131,7 +131,7 @@ class Update:
     @cached_property
     def merge(self) -> versions.Merge:
         author = f"{socket.gethostname()}:{self._path.parent}"
-        signed = versions.Change(0, ABSENT, author, secrets.token_hex(4))
+        signed = versions.EntryChange(0, ABSENT, author, secrets.token_hex(4))
         plan = self.keeping(
             {REVOCATION_LIST} & self.own.keys(), self._outdated_groups()
         )
@@ -150,11 +150,14 @@ class Update:
 
         An interrupted update leaves such a mixture, which is not a local edit.
         """
-        ours, theirs = digests(self.own), digests(self.stored)
-        outdated, edited = set(), set()
+        ours = digests(self.own)
+        theirs = digests(self.stored)
+        outdated = set()
+        edited = set()
         for file in {*ours, *theirs} - {CONFIG, REVOCATION_LIST}:
             name = name_of(_key_of(file))
-            known, other = changes_of(self.base, name), changes_of(self.theirs, name)
+            known = changes_of(self.base, name)
+            other = changes_of(self.theirs, name)
             if ours.get(file) == theirs.get(file) or has_seen(known, other):
                 continue
             outdated.add(name)
@@ -467,15 +470,15 @@ def _versions_of_copies(
     """
     origin = directory.origin
     has_old_origin = origin.path and not origin.checksum
-    found: dict[str, Version] = {}
+    by_path: dict[str, Version] = {}
     for copy in reversed(history.copies):
-        parent = found.get(history.parent_of(copy), {})
-        version = found[copy.path] = copy.record.version or {}
+        parent = by_path.get(history.parent_of(copy), {})
+        version = by_path[copy.path] = copy.record.version or {}
         if has_old_origin or not version:
             with suppress(OpsError):  # the key for that copy may no longer be here
                 values = values_of(records.decrypt(copy, keys), directory.config.path)
-                found[copy.path] = versions.successor(values, parent, version)
-    return found
+                by_path[copy.path] = versions.successor(values, parent, version)
+    return by_path
 
 
 def _write_pki(directory: ProjectDir, files: Files) -> None:

@@ -31,7 +31,7 @@ MEMBERS = "members"
 INCLUDE = "backup.include_folder"
 
 
-class Change(NamedTuple):
+class EntryChange(NamedTuple):
     """The decision to give an entry a value.
 
     Attributes:
@@ -46,10 +46,10 @@ class Change(NamedTuple):
     nonce: str = ""
 
 
-Changes = frozenset[Change]
+Changes = frozenset[EntryChange]
 Version = Mapping[str, Changes]
 
-ANONYMOUS = Change(0, ABSENT)
+ANONYMOUS = EntryChange(0, ABSENT)
 NEVER_SET = frozenset({ANONYMOUS})
 
 
@@ -144,7 +144,9 @@ def has_seen(ours: Changes, theirs: Changes) -> bool:
     return not theirs or max(theirs) in ours
 
 
-def with_value(changes: Changes, value: str, signed: Change = ANONYMOUS) -> Changes:
+def with_value(
+    changes: Changes, value: str, signed: EntryChange = ANONYMOUS
+) -> Changes:
     """Return ``changes``, with one more unless ``value`` is already the latest."""
     if latest(changes) == value:
         return changes
@@ -167,7 +169,7 @@ def merge(
     theirs: Version,
     decisions: Decisions,
     read_log: Callable[[], Sequence[Commit]],
-    signed: Change,
+    signed: EntryChange,
 ) -> Merge:
     """Decide for each entry whether to keep ours, take theirs, or ask.
 
