@@ -21,6 +21,8 @@ def a_setting(walk: Walk) -> Sequence[str]:
     settings[key] = walk.chance.choice(
         [value for value in SETTINGS[key] if value != settings.get(key)]
     )
+    # An earlier value that is written by hand would be a conflict.
+    walk.inv("config", f"cluster.settings.{key}", str(settings[key])).ok()
     walk.project.write()
     return ["deploy"]
 

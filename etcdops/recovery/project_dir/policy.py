@@ -18,6 +18,8 @@ class Sync(Flag):
             may run it.
         DEPLOYS: On success, the hosts have the settings and CAs of this directory.
         NEW_CAS: The task replaces the CAs, so it may supersede an unrelated copy.
+        NEW_MEMBERS: The task makes the cluster match an edited member list, so an
+            earlier list is deliberate.
     """
 
     DEFAULT = 0
@@ -27,3 +29,4 @@ class Sync(Flag):
     LOCAL = auto()
     DEPLOYS = auto()
     NEW_CAS = auto()
+    NEW_MEMBERS = auto()

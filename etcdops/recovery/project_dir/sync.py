@@ -240,8 +240,9 @@ class Syncer:
             return None  # the task reports or repairs the error
         self._version = self._version or directory.origin.version
         history = History()
+        made = {versions.MEMBERS} if Sync.NEW_MEMBERS in self._policy else set()
         if not reads_store:
-            return StoreComparison(directory, history)
+            return StoreComparison(directory, history, Decisions(made))
         run.sync.store_error = ""
         try:
             reading = in_background(
@@ -257,7 +258,7 @@ class Syncer:
                 or "could not compare this directory with the store, which has no"
                 " record of it; its disk may not be mounted"
             )
-        comparison = StoreComparison(directory, history)
+        comparison = StoreComparison(directory, history, Decisions(made))
         if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
             self._supersedes_store = True
         return comparison
@@ -430,6 +431,7 @@ class Syncer:
         before = (self._at_start and self._at_start.files) or {}
         files = comparison.directory.files
         made = {*filter(is_file, _differences(before or files, files, path))}
+        made |= comparison.decisions.made
         for old, new in edit_config.EDITS[self._earlier_edits :]:
             made |= _differences({CONFIG: old}, {CONFIG: new}, path)
         has_changed_members = (

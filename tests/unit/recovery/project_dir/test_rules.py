@@ -214,6 +214,15 @@ def test_member_list_that_a_task_writes_last_is_stored_and_recorded(machines) ->
     assert machines.sync("second").config.names == ["etcd01", "b"]
 
 
+def test_only_a_membership_task_accepts_an_earlier_member_list(machines) -> None:
+    machines.set("first", "members", MISTYPED)
+    machines.deploy("first")
+    machines.write("first/config.yaml", machines.text)
+    refusal(machines, "first")
+    machines.deploy("first", Sync.NEW_MEMBERS)
+    assert machines.sync("second").config.names == ["etcd01", "etcd02"]
+
+
 # An old value is not a new decision
 
 
