@@ -28,9 +28,10 @@ if TYPE_CHECKING:
             "The name of the cluster (default: prompt, or etcd-cluster without a"
             " terminal)."
         ),
-        "yes": "Do not prompt for the name, or before --from replaces your changes.",
+        "yes": "Do not prompt for the name, or about conflicts.",
         "from": "The store of an existing cluster: a directory, sftp://... or s3://...",
         "identity": "With --from: the file that contains the age secret key.",
+        "keep": "With --from: which side of each conflict to keep, mine or theirs.",
         "of_cluster": (
             "With --from: create a project directory for a copy of this cluster."
         ),
@@ -44,6 +45,7 @@ def init(
     from_: str = "",
     identity: str = "",
     of_cluster: str = "",
+    keep: str = "",
 ) -> None:
     """Create a config.yaml to start from.
 
@@ -57,7 +59,7 @@ def init(
 
     With --from, restores config.yaml and pki/ from the store, or merges the store's
     changes with yours. Any addresses that you pass replace the members' addresses.
-    Replaced files are set aside.
+    Replaced files are set aside. See docs/team.md.
 
     With --of-cluster and a different --name, creates a project directory for a copy
     of the cluster on other hosts. The copy only reads from the original's store.
@@ -73,11 +75,13 @@ def init(
         from etcdops.tasks.init.fetch import fetch_directory, report
 
         run.yes = yes  # not declared in @task, which would take the cluster lock
-        source = fetch_directory(run, from_, identity, hosts, name)
+        source = fetch_directory(run, from_, identity, hosts, name, keep)
         if is_new:
             program_name.use_wrapper_script(script)
         report(run, source)
         return
+    if keep:
+        raise UsageError("--keep needs --from=STORE, without --of-cluster")
     if of_cluster:
         from etcdops.tasks.init.copy_config import write_copy
 
@@ -146,7 +150,8 @@ def config(
         elif value is None and not unset:
             get_set.show(run, key)
         else:
-            with synced(run, _policy_for_setting(key), is_dry=dry_run):
+            policy = Sync.LOCAL | Sync.NEVER_BLOCKED
+            with synced(run, policy, is_dry=dry_run, setting=key):
                 if unset or value is None:
                     get_set.unset(run, key, value, dry_run=dry_run)
                 else:
@@ -156,20 +161,6 @@ def config(
         for suggestion in error.suggestions:
             run.ui.line(suggestion)
         exit_on_failure(error.exit_code)
-
-
-def _policy_for_setting(key: str) -> Sync:
-    """Return the sync policy for changing the setting ``key``.
-
-    A stale project directory does not block changes to per-machine settings or to
-    backup.include_folder, because it may need such a change before it can sync.
-    """
-    from etcdops.config.keys import full_key
-    from etcdops.recovery.project_dir.settings import is_per_machine
-
-    key = full_key(key)
-    is_for_sync = is_per_machine(key) or key == "backup.include_folder"
-    return Sync.LOCAL | Sync.NEVER_BLOCKED if is_for_sync else Sync.LOCAL
 
 
 @task("dry_run", "without")

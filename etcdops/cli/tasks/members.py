@@ -30,6 +30,7 @@ def move_leader(run: Run, to: str = "") -> None:
 @task(
     "dry_run",
     "yes",
+    sync=Sync.NEW_MEMBERS,
     help={
         "name": (
             "The name of the new member. If you pass an address instead, the next"
@@ -143,6 +144,7 @@ def replace_member(
 @task(
     "dry_run",
     "yes",
+    sync=Sync.NEW_MEMBERS,
     help={
         "name": "The name of the member.",
         "address": "The new IP address of its host, if it is not in config.yaml yet.",

@@ -33,7 +33,7 @@ done
 """
 ADDED_ELSEWHERE_HINT = (
     "if client.add was run from another copy of that directory, get that copy:"
-    " docs/install.md#work-in-a-team"
+    " docs/team.md"
 )
 # The values of etcd's Permission.Type enum.
 READ = 0

@@ -540,9 +540,9 @@ def change_hosts(run: Run, plan: DeployPlan) -> None:
     etcd validates the running members' new configuration before any host is changed. On
     a host that does not have the release yet, this has to wait until it is installed.
     """
-    if run.sync.is_unverified and not run.can_confirm:
-        trust_changes.refuse_unverified(plan.changes, plan.facts)
     tested = _test_config(run, plan)
+    if plan.lines():
+        run.sync.checkpoint()  # the firewall's rules come from config.yaml too
     plan.firewall.add.do()
     run.ui.changes("Change", plan.host_lines())
     deferred_changes = plan.deferred_changes
@@ -697,9 +697,7 @@ def change_files(
     withheld = []
     if unattended:
         plan = plan.preserving_unmanaged_files()
-        if run.sync.is_unverified or trust_changes.is_new_trust_decision(
-            plan.changes, plan.facts
-        ):
+        if trust_changes.is_new_trust_decision(plan.changes, plan.facts):
             withheld = trust_changes.affected_hosts(plan.changes, plan.facts)
             plan = replace(
                 plan,
