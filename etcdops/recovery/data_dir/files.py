@@ -142,8 +142,9 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
 def _unpack(archive: Path, work: Path) -> list[Path]:
     member = work / "member"
     origins: list[PurePosixPath] = []
+    linked_targets: dict[str, Path] = {}  # by the name that holds their content
 
-    def target_of(name: str, start: bytes) -> Path | None:
+    def target_of(name: str) -> Path | None:
         path = PurePosixPath(name)
         if path.parts[-2:] == ("snap", "db") or RECEIVED_SNAPSHOT.fullmatch(path.name):
             target = member / "snap" / path.name
@@ -159,7 +160,16 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
         target.parent.mkdir(parents=True, exist_ok=True)
         return target
 
-    unpack.extract(archive, work, target_of)
+    def note_hard_link(name: str, first_name: str) -> None:
+        target = target_of(name)
+        if target and not target.exists():
+            linked_targets[first_name] = target
+
+    unpack.extract(archive, work, lambda name, _: target_of(name), note_hard_link)
+    # On our hosts, each WAL file has a hard link in old-wal/, which tar may have read
+    # first. Its content has already gone by when the link appears, so read it again.
+    if linked_targets:
+        unpack.extract(archive, work, lambda name, _: linked_targets.pop(name, None))
     return [member] if origins else []
 
 

@@ -101,15 +101,21 @@ def names_in(compressed: Path) -> Iterator[str]:
 
 
 def extract(
-    compressed: Path, directory: Path, target_of: Callable[[str, bytes], Path | None]
+    compressed: Path,
+    directory: Path,
+    target_of: Callable[[str, bytes], Path | None],
+    on_hard_link: Callable[[str, str], object] | None = None,
 ) -> None:
     """Extract selected files from ``compressed``.
 
     ``target_of`` receives the name and the first bytes of each file. It returns the new
     path in ``directory`` to write the file to, or None to skip it.
+
+    A tar file stores hard-linked content only once, under its first name. Each further
+    name is passed to ``on_hard_link`` instead, followed by that first name.
     """
     with _decompression_errors(compressed, f"decompressed into {directory}"):
-        for name, stream in _files_in(compressed):
+        for name, stream in _files_in(compressed, on_hard_link):
             header = stream.read(BBOLT_MAGIC_OFFSET + len(BBOLT_MAGIC))
             if target := target_of(name, header):
                 _copy(header, stream, compressed, target)
@@ -127,7 +133,9 @@ def _decompression_errors(compressed: Path, action: str) -> Iterator[None]:
             ) from None
 
 
-def _files_in(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
+def _files_in(
+    compressed: Path, on_hard_link: Callable[[str, str], object] | None = None
+) -> Iterator[tuple[str, BufferedIOBase]]:
     """Yield the name and a stream for each file in ``compressed``."""
     header = _first_bytes(compressed)
     if header.startswith(ZIP_MAGIC):
@@ -145,6 +153,8 @@ def _files_in(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
                 tar.members.clear()  # type: ignore[attr-defined]  # bound memory use
                 if member.isfile() and (file := tar.extractfile(member)):
                     yield member.name, cast(BufferedIOBase, file)
+                elif member.islnk() and on_hard_link:
+                    on_hard_link(member.name, member.linkname)
         # Read to the end, where gzip stores what may be the only checksum.
         while stream.read(CHUNK):
             pass

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import lzma
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -30,6 +31,30 @@ def test_path_inside_a_data_directory_resolves_to_the_directory(
         file.parent.mkdir(parents=True)
         file.touch()
     assert opened(tmp_path / part).files == files
+
+
+@pytest.mark.parametrize(
+    "order",
+    [("old-wal", "wal"), ("wal", "old-wal"), ("old-wal", "wal", "wal")],
+    ids="+".join,
+)
+def test_hard_linked_wal_files_are_extracted_from_a_tar_file(
+    tmp_path: Path, order: tuple[str, ...]
+) -> None:
+    """tar stores a file's content under whichever of its names it reads first."""
+    member = tmp_path / "host/member"
+    for directory in ("wal", "old-wal"):
+        (member / directory).mkdir(parents=True)
+    purged, *current = (f"{number:016x}-{number:016x}.wal" for number in range(3))
+    for name in (purged, *current):
+        (member / "old-wal" / name).write_text(name)
+    for name in current:
+        (member / "wal" / name).hardlink_to(member / "old-wal" / name)
+    with tarfile.open(tmp_path / "data.tgz", "w:gz") as tar:
+        for directory in order:
+            tar.add(member / directory, f"member/{directory}")
+    wal_files = opened(tmp_path / "data.tgz").wal_files
+    assert [file.read_text() for file in wal_files] == current
 
 
 def test_a_lone_database_is_a_directory_without_a_wal(tmp_path: Path) -> None:
