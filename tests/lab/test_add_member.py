@@ -11,9 +11,9 @@ import subprocess
 import pytest
 
 from etcdops.config.load import load_config
-from tests.hosts import NAMES, NEW, VERSION, Hosts, Project
+from tests.hosts import BARE, NAMES, NEW, VERSION, Hosts, Project
 from tests.hosts import members as section
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived, NewProject
 from tests.lab.members import CLEAN, REMAINS, address, is_whole, killed_at, listed
 from tests.lab.writer import Writer
 from tests.phrases import phrase
@@ -39,8 +39,15 @@ def state(project: Project) -> tuple[str, dict[str, str]]:
 
 @pytest.mark.slow
 def test_cluster_grows_to_five_members_and_shrinks_back(
-    ours: Project, five: Hosts
+    long_lived: LongLived, five: Hosts
 ) -> None:
+    """The leader's log is truncated, so each new member starts from a Raft snapshot.
+
+    No write may be lost, and the three original members must never restart.
+    """
+    five.each(BARE, ("etcd04", "etcd05"))
+    cluster = long_lived()
+    ours = cluster.project
     before, pids = state(ours), five.each("systemctl show -P MainPID etcd")
     with Writer(ours) as writer:
         lines = ours.inv(*add("etcd04", "--dry-run")).ok().lines
@@ -51,6 +58,7 @@ def test_cluster_grows_to_five_members_and_shrinks_back(
         assert phrase("an even number of members") in done.stderr
         ours.inv(*add("etcd05")).ok()
         is_whole(ours, five, *NAMES, "etcd04", "etcd05")
+        cluster.assert_contents_survived("etcd04", "etcd05")
         for again in (add("etcd05"), ("add-member", "etcd05", "--dry-run")):
             assert phrase("nothing to do") in ours.inv(*again).ok().stdout
         ours.inv("remove-member", "etcd05", "--yes").ok()
@@ -59,6 +67,7 @@ def test_cluster_grows_to_five_members_and_shrinks_back(
         # Reuse the host of a removed member under a new name.
         ours.inv("add-member", "other", f"--address={address('etcd04')}").ok()
         is_whole(ours, five, *NAMES, "other")
+        cluster.assert_contents_survived("etcd04")
     assert writer.lost() == {}
     assert five.each("systemctl show -P MainPID etcd") == pids
 

@@ -23,7 +23,7 @@ from tests.lab.archiver import (
     stored_files,
 )
 from tests.lab.authentication import WORD
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived, NewProject
 from tests.lab.members import address
 from tests.lab.releases import archives
 from tests.lab.writer import Writer
@@ -121,11 +121,21 @@ def test_cluster_is_restored_from_the_bucket_alone(
 @pytest.mark.fault
 @pytest.mark.timeout(600)
 def test_archive_survives_member_store_and_archiver_failures(
-    project: NewProject, hosts: Hosts, tmp_path: Path
+    long_lived: LongLived, hosts: Hosts, tmp_path: Path
 ) -> None:
+    """The archive stays contiguous, and restores every write that it has caught up to.
+
+    The archiver starts on a cluster whose first WAL file is gone. It then has to
+    switch members twice, share the store with a second archiver, resume after being
+    killed, and wait for a missing store.
+    """
     notifications = tmp_path / "notifications"
     notifications.touch()
-    cluster = deployed(project, notify={"command": f"cat >>{notifications}"})
+    old = long_lived()
+    cluster = old.project
+    cluster.config["backup"]["continuous"] = CONTINUOUS
+    cluster.config["notify"] = {"command": f"cat >>{notifications}"}
+    cluster.write()
     store = cluster.directory / "backups"
     with Writer(cluster, patience=1) as writer, ArchiverProcess(cluster) as archiver:
         archiver.says(reads_from("etcd01"))
@@ -164,6 +174,7 @@ def test_archive_survives_member_store_and_archiver_failures(
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
     assert written <= set(kept.keys(cluster))
+    old.assert_contents_survived()
 
 
 @pytest.mark.fault

@@ -21,7 +21,7 @@ from tests.compatibility import stored
 from tests.hosts import OLD, VERSION, Hosts
 from tests.lab import dead_folder as dead
 from tests.lab import kept
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived
 from tests.lab.dead_folder import (
     History,
     bumped_revision,
@@ -409,11 +409,15 @@ def test_rebuild_replays_auth_an_upgrade_and_an_uncommitted_write(
 
 @pytest.mark.slow
 def test_unprivileged_user_rebuilds_from_the_wal_of_a_follower(
-    project: NewProject, hosts: Hosts, tmp_path: Path
+    long_lived: LongLived, hosts: Hosts, tmp_path: Path
 ) -> None:
-    """Simulate a follower that lost power and its database."""
-    cluster = project()
-    cluster.inv("deploy").ok()
+    """Simulate a follower that lost power and its database.
+
+    Its first WAL file is purged, so the replay needs a backup as its starting point,
+    and has to continue from one WAL file into the next.
+    """
+    old = long_lived()
+    cluster = old.project
     kept.fill(cluster, "before")
     cluster.inv("move-leader", "etcd01").ok()
     kept.fill(cluster, "after")
@@ -426,8 +430,11 @@ def test_unprivileged_user_rebuilds_from_the_wal_of_a_follower(
 
     etcd = unpack(VERSION, tmp_path / "release") / "etcd"
     words = "snapshot.rebuild", "data.tgz", "new.db", f"--etcd={etcd}"
-    done = inv(tmp_path, *words, via=NOT_ROOT)
-    assert FIRST in done.stdout and phrase("other members") in done.stderr
+    refused = inv(tmp_path, *words, via=NOT_ROOT)
+    assert refused.returncode == 3
+    assert "--base" in refused.stderr
+    done = inv(tmp_path, *words, f"--base={old.history.backup}", via=NOT_ROOT)
+    assert phrase("other members") in done.stderr
     assert named_revision(done) == kept.revision(cluster)
     _, rebuilt = keys_in(tmp_path / "new.db")
     assert {key.decode(): rebuilt[key][0].decode() for key in rebuilt} == keys

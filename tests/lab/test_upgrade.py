@@ -12,7 +12,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project, members
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import LongLived, NewProject
 from tests.lab.held_commands import AT_RESTART
 from tests.lab.releases import BREAK, MEND, RUNS, archives, goes, on, written
 from tests.lab.restarts import PROCESS, leader, left
@@ -162,10 +162,17 @@ def test_upgrade_and_downgrade_by_one_step(
     "broken", [False, True], ids=["between two", "while one is down with the new one"]
 )
 def test_killed_upgrade_resumes(
-    project: NewProject, hosts: Hosts, broken: bool
+    long_lived: LongLived, hosts: Hosts, broken: bool
 ) -> None:
-    new = project(version=OLD, release=archives(hosts, OLD, VERSION))
-    new.inv("deploy").ok()
+    """The run is killed at a follower's restart, and a second run completes it.
+
+    With ``broken``, that follower is left down with the new release. The checks before
+    etcd 3.6 read the WAL and the removed members, so the cluster needs a history.
+    """
+    cluster = long_lived(OLD)
+    new = cluster.project
+    new.config["release"] = archives(hosts, OLD, VERSION)
+    new.write()
     first, second = sorted(set(NAMES) - {leader(new)})
     name, program = (first, f"/opt/etcd/{VERSION}/etcd") if broken else (second, "")
     held = hosts.hold(name, "timeout", when=AT_RESTART)
@@ -189,6 +196,7 @@ def test_killed_upgrade_resumes(
             hosts.eventually(lambda: new.inv("health").code == 0)
     goes(new, hosts, "upgrade", VERSION)
     assert writer.lost() == {}
+    cluster.assert_contents_survived()
 
 
 @pytest.mark.slow
