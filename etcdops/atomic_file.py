@@ -147,9 +147,11 @@ def create_secret_dir(path: Path, *, needs_chmod: bool = True) -> None:
 
 
 def make_private(path: Path) -> None:
-    """Restrict an existing file to its owner (mode 0600)."""
+    """Restrict an existing file to its owner (mode 0600), and sync it."""
     with file_errors(path):
         path.chmod(0o600)
+        with path.open("rb") as file:
+            sync_file(file)
 
 
 @contextmanager

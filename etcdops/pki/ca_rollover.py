@@ -140,6 +140,7 @@ class CaRollover:
             self._move(self._next.certificate(stem), self._files.certificate(stem))
         with contextlib.suppress(OSError):  # a killed run may have left files in it
             self._next.directory.rmdir()
+            atomic_file.sync(self._next.directory.parent)
 
     def retire_old_cas(self, now: datetime) -> Path:
         """Rename old/ and return its new path.

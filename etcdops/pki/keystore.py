@@ -228,7 +228,7 @@ class Keystore(PkiDir):
             stem = item.path.removesuffix(".pem")
             certificate = self.certificate(stem)
             if self.has_interrupted_write(stem):
-                atomic_file.temporary_path(certificate).replace(certificate)
+                atomic_file.move(atomic_file.temporary_path(certificate), certificate)
             elif item.action == "make":
                 name = COMMON_NAMES[stem] + self.ca_name_suffix
                 ca = CA.create(name, self.settings.key, self.settings.ca_lifetime, now)

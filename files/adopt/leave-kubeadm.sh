@@ -53,13 +53,15 @@ back_to_container() { # from wherever the move has come to
     tar -xpPf "$moved/host.tar"
     systemctl daemon-reload
     systemctl start etcdops-times.timer 2>/dev/null || : # if backups are scheduled
-    to_disk /etc /var/lib/etcd
+    sync -f /etc /usr/local /var/lib/etcd
     [ ! -e "$moved/etcd.yaml" ] || mv -T -- "$moved/etcd.yaml" "$manifests/etcd.yaml"
     to_disk "$manifests"
     rm -rf -- "$moved"
+    to_disk "${moved%/*}"
     systemctl restart kubelet # or it may go on showing etcd as stopped
 }
 stay_outside() { # from here on there is no way back
     [ ! -e "$moved" ] || mv -- "$moved/etcd.yaml" /etc/etcd/adopted/
     rm -rf -- "$moved"
+    sync -f /etc
 }

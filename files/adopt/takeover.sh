@@ -8,6 +8,7 @@ keep() { # FILE ...: copies files that will be replaced or removed, with their p
         if [ ! -f "$file" ] || [ -e "$kept$file" ]; then continue; fi
         mkdir -p -- "$kept${file%/*}"
         cp -p -- "$file" "$kept$file.new"
+        to_disk "$kept$file.new"
         mv -T -- "$kept$file.new" "$kept$file"
     done
 }
@@ -71,6 +72,7 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     chmod 700 -- "$new"
 }
 taken_over() {
-    to_disk /etc /var/lib/etcd
+    sync -f /etc /var/lib/etcd
     mv -T -- "$member_record" "$kept/adopted.conf"
+    to_disk "$kept" /etc/etcd
 }

@@ -12,5 +12,6 @@ systemctl stop etcdops-backup.service 2>/dev/null || :
 systemctl clean --what=state etcdops-backup.timer 2>/dev/null || : # the time of the last run
 rm -f -- "$@"
 rmdir /usr/local/lib/etcdops 2>/dev/null || : # unless other programs are in it
+sync -f /etc /usr/local /var/lib
 systemctl daemon-reload
 systemctl reset-failed etcdops-backup.service 2>/dev/null || :

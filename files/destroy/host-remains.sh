@@ -100,3 +100,7 @@ delete-data)
     ! has_own_account || userdel etcd
     ;;
 esac
+[ "$1" = list ] || for path in /etc /opt /usr/local /var/lib/etcd "$backups"; do
+    existing "$path"
+    sync -f -- "${dir:?}" || [ "$path" = "$backups" ] # a share may deny root access
+done

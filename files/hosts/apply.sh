@@ -13,6 +13,7 @@ clean() {
     status=$?
     rm -rf -- "$work"
     for path in $staged; do rm -rf -- "$path.etcdops-new"; done
+    to_disk /opt || : # $work held private keys
     exit $status
 }
 trap clean EXIT
@@ -58,6 +59,7 @@ while IFS=$tab read -r step a b c d; do
         group=--user-group
         ! getent group etcd >/dev/null || group=--gid=etcd # userdel may have left it
         getent passwd etcd >/dev/null || useradd --system "$group" --no-create-home --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
+        set -- "$@" /etc # to be synced
         ;;
     dir)
         if [ -n "$taken" ] && [ -d "$c" ]; then
@@ -66,6 +68,7 @@ while IFS=$tab read -r step a b c d; do
             make_labelled_folder "${c%/*}/"
             install -d -m "$a" -o "${b%:*}" -g "${b#*:}" -- "$c"
         fi
+        set -- "$@" "$c" "${c%/*}/"
         ;;
     data-folder)
         folder=$a mount=$work/$b
@@ -94,7 +97,7 @@ done <"$work/manifest"
 
 [ -z "$syncing" ] || wait "$syncing" # Linux may report an error of the disk only once
 # shellcheck disable=SC2046,SC2086 # managed paths have no spaces
-[ -z "$staged" ] || to_disk $(find $(printf '%s.etcdops-new ' $staged) -type f)
+[ -z "$staged" ] || to_disk $(find $(printf '%s.etcdops-new ' $staged) ! -type l)
 trap '' HUP INT TERM PIPE # from here on the changes must be completed
 if [ -n "$taken" ]; then
     take_over "$folder"
@@ -121,6 +124,7 @@ for path in $staged; do
 done
 # shellcheck disable=SC2086 # a list of words
 [ -z "$staged" ] || to_disk $parents # what is reported as done must survive a power cut
+[ $# = 0 ] || to_disk "$@" || : # a network share may not sync directories
 staged=
 
 [ -z "$taken" ] || taken_over # before `enable`: etcd does not start at boot while the record is there
@@ -128,6 +132,7 @@ staged=
 # `enable` also reloads the units.
 if grep -qx enable "$work/manifest"; then
     systemctl enable --quiet etcd.service
+    to_disk /etc/systemd/system /etc/systemd/system/*.wants
 elif grep -qx reload "$work/manifest"; then
     systemctl daemon-reload
 fi

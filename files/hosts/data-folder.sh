@@ -35,6 +35,7 @@ move_data_folder() { # FOLDER UNIT: from now on /var/lib/etcd is this folder, wh
     if [ -e "$mount_unit" ]; then
         systemctl disable --quiet --now "$name" || give_up "$(data_folder) cannot be unmounted from /var/lib/etcd"
         rm -f -- "$mount_unit"
+        sync -f -- "${mount_unit%/*}"
         systemctl daemon-reload
     fi
     [ "$1" != /var/lib/etcd ] || return 0
@@ -42,9 +43,11 @@ move_data_folder() { # FOLDER UNIT: from now on /var/lib/etcd is this folder, wh
     [ -z "$(ls -A /var/lib/etcd 2>/dev/null)" ] || mv -T -- /var/lib/etcd "/var/lib/etcd.old-$(date -u +%Y%m%dT%H%M%SZ)"
     make_labelled_folder "$1"
     install -d -m 700 -o etcd -g etcd -- /var/lib/etcd "$1" "$1/default.etcd" # the unit asserts that the last exists
+    to_disk /var/lib "$1" "$1/default.etcd"
     install -m 644 -- "$2" "$mount_unit"
     to_disk "$mount_unit" "${mount_unit%/*}" # an empty unit, as a power cut may leave it, would mount nothing
     systemctl daemon-reload
     systemctl enable --quiet "$name"
+    sync -f -- "${mount_unit%/*}"
     systemctl start "$name" || give_up "$1 cannot be mounted at /var/lib/etcd: $(systemctl show "$name" --property=Result --value)"
 }

@@ -13,13 +13,17 @@ put_log() { # DATA FOLDER: the WAL of this data directory moves to a new folder 
     rm -rf -- "$1/member/old-wal" # of record-times.sh, which now has it beside the WAL
     link_log "$1" "$log"
 }
+erase() { # PATH: deletes it durably, if it exists
+    [ -e "$1" ] || [ -L "$1" ] || return 0
+    rm -rf -- "$1" && to_disk "$(dirname -- "$1")"
+}
 delete_data() { # FOLDER ...: deletes them, with the WALs of the data directories in them
     for folder; do
         [ ! -d "$folder" ] || find "$folder" -path '*/member/log' -type l | while read -r link; do
             log=$(readlink "$link")
             [ "$log" != "$(readlink /var/lib/etcd/default.etcd/member/log)" ] || continue # of a copy of the member's data
-            case $log in */etcd-????????T??????Z | */etcd-takeover) rm -rf -- "$log" ;; esac
+            case $log in */etcd-????????T??????Z | */etcd-takeover) erase "$log" ;; esac
         done
-        rm -rf -- "$folder"
+        erase "$folder"
     done
 }

@@ -21,7 +21,7 @@ elif [ "$(stat -c %d "$data")" = "$(stat -c %d "$home")" ]; then
     mv -T -- "$data" "$aside/default.etcd"
     mkdir -p -- "$aside/etc/etcd"
     for each in /etc/etcd/*.conf /etc/etcd/*.json; do [ ! -f "$each" ] || cp -p -- "$each" "$aside/etc/etcd"; done
-    to_disk "$home" "$aside"
+    sync -f -- "$aside" # the copies, before their originals are deleted
 else
     echo "$data is a mount point, and stays as it is"
 fi
@@ -30,6 +30,6 @@ for each in server peer client; do rm -f -- "/etc/etcd/ssl/$each"*.pem.before-*Z
 rm -f -- "$@"
 rm -rf -- /etc/etcd/adopted/etc/etcd/ssl # keys from before `inv adopt`, whose CA may still be trusted
 for each in /etc/etcd/ssl /etc/etcd /usr/local/lib/etcdops; do [ ! -d "$each" ] || rmdir --ignore-fail-on-non-empty -- "$each"; done
-to_disk /etc
+sync -f /etc /usr/local /var/lib
 systemctl daemon-reload
 systemctl reset-failed etcd.service 2>/dev/null || :

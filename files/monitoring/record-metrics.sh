@@ -6,5 +6,7 @@ if [ -e /usr/local/lib/etcdops/metrics ]; then
     name=$1
     shift
     echo "$*" >"/var/lib/etcdops/.$name.new"
+    to_disk "/var/lib/etcdops/.$name.new"
     mv -fT -- "/var/lib/etcdops/.$name.new" "/var/lib/etcdops/$name"
+    to_disk /var/lib/etcdops
 fi

@@ -8,6 +8,8 @@ if [ -e $unit.service ]; then
     rm -f -- /var/lib/etcdops/backup /var/lib/etcdops/drill /var/lib/etcdops/upkeep
     rm -f -- /usr/local/lib/etcdops/metrics $unit.service $unit.timer
     rmdir --ignore-fail-on-non-empty /usr/local/lib/etcdops || :
+    existing "$textfiles"
+    sync -f -- /etc /usr/local /var/lib "$dir"
     systemctl daemon-reload
     systemctl reset-failed etcdops-metrics.service 2>/dev/null || :
 fi

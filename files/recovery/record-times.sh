@@ -45,17 +45,20 @@ lines() { # TEST: the lines of $file whose revision passes it, compared with the
         [ "${old:-0}" "$1" "${first:-1}" ] && [ "$old" -le "$revision" ] && [ "$old" -gt 0 ] && echo "$time $old"
     done
 } 2>/dev/null
+publish() { # PATH: replaces it with $file.new, which a power cut must not leave empty
+    to_disk "$file.new" && mv -fT -- "$file.new" "$1" && to_disk "${1%/*}"
+}
 compacted=$(lines -lt)
 if [ -n "$compacted" ]; then
     {
         tail -n $((records - 1)) -- "$file.compacted" 2>/dev/null
         echo "$compacted"
-    } >"$file.new" && mv -fT -- "$file.new" "$file.compacted"
+    } >"$file.new" && publish "$file.compacted"
 fi
 {
     lines -ge
     echo "$now $revision"
-} >"$file.new" 2>/dev/null && mv -fT -- "$file.new" "$file"
+} >"$file.new" 2>/dev/null && publish "$file"
 
 # TIME REVISION ENTRY, because the log itself has neither times nor revisions
 [ -z "$entry" ] || {
@@ -63,7 +66,7 @@ fi
         [ "${before:-0}" -le "$entry" ] && [ "${before:-0}" -gt 0 ] && echo "$time $old $before"
     done
     echo "$now $revision $entry"
-} >"$file.new" 2>/dev/null && mv -fT -- "$file.new" "$file.applied"
+} >"$file.new" 2>/dev/null && publish "$file.applied"
 
 # Only while etcd serves: if its database is damaged, old files may be all that has its writes.
 [ "$percent" = 0 ] || keep_old_wal "$wal" "$minutes"

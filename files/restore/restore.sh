@@ -115,7 +115,7 @@ swap() { # ID
     tar -C / -cf old/host.tar --files-from /dev/null $present || exit 1
     # The WAL in the old data has no times, and record-times.sh soon deletes these.
     cp -p -- /var/lib/etcdops/times* old 2>/dev/null
-    to_disk old/host.tar old || exit 1 # before `swapping`, which says that they are complete
+    to_disk old/* old || exit 1 # before `swapping`, which says that they are complete
     had=nothing boot=disabled
     [ ! -d "$data" ] || had=data
     ! systemctl is-enabled --quiet etcd.service 2>/dev/null || boot=enabled
@@ -124,6 +124,7 @@ swap() { # ID
     [ $had = nothing ] || mv -T -- "$data" old/$part || exit 1
     mv -T -- new/$part "$data" || exit 1
     forget_cluster
+    ! is_adopted || to_disk "$member_record"
     to_disk "$home" . /etc/etcd
 }
 
@@ -184,6 +185,7 @@ commit() { # ID
             mkdir -p old/etc
             [ ! -e old/host.tar ] ||
                 tar -C old -xpf old/host.tar --wildcards 'etc/etcd/*.conf' 'etc/etcd/*.json' 2>/dev/null
+            sync -f old || exit 1 # the copies, before their archive is deleted
             rm -f old/host.tar
             mv -T -- old "$home/aside-$1" || exit 1
         fi

@@ -117,7 +117,7 @@ class LocalStore(Store):
         with file_errors(path):
             if not path.parent.is_dir():
                 self._require_backup()
-            path.parent.mkdir(mode=0o700, exist_ok=True)
+                atomic_file.create_private_dir(path.parent, needs_chmod=False)
             try:
                 with create_private(part) as stream:
                     stream.write(content)
@@ -138,6 +138,9 @@ class LocalStore(Store):
                     path.unlink(missing_ok=True)
             except OpsError as error:
                 errors[name] = error
+        for directory in {(self._directory / name).parent for name in names}:
+            with suppress(OSError):  # at worst, a deleted file reappears
+                atomic_file.sync(directory)
         return errors
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:

@@ -85,6 +85,9 @@ def workspace(directory: Path) -> Iterator[Path]:
         finally:
             shutil.rmtree(path, ignore_errors=True)
             _in_use.discard(path)
+            # Otherwise, a power cut could bring unencrypted snapshots back.
+            with suppress(OSError):
+                atomic_file.sync(directory)
 
 
 def delete_own_workspaces() -> None:

@@ -61,7 +61,7 @@ def install(
 
     def change(host: Host) -> None:
         if unwanted := timers[host.name].unwanted:
-            host.run('rm -- "$@"', *unwanted)
+            host.run('rm -- "$@" && sync -f /etc /usr/local', *unwanted)
         if changes[host.name]:
             apply.push(host, changes[host.name])
         host.run(f"{restart} && {then}")

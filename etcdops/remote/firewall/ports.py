@@ -258,7 +258,8 @@ def _step(run: Run, title: str, commands: Mapping[str, Sequence[str]]) -> Step:
     names = [name for name in commands if commands[name]]
 
     def change(host: Host) -> None:
-        host.run(" &&\n".join(commands[host.name]))
+        # Neither ufw nor firewalld syncs its permanent rules.
+        host.run(" &&\n".join([*commands[host.name], "sync -f /etc"]))
 
     def change_all() -> None:
         run.ui.step(f"{title} {', '.join(names)}")

@@ -129,10 +129,12 @@ class LocalUnits:
             atomic_file.write(files)
         self.systemctl("daemon-reload")
         self.systemctl("enable", unit.name)
+        _sync_links(unit.parent)
         self.systemctl("restart", unit.name)
 
     def _remove(self, unit: Path, files: Sequence[Path]) -> None:
         self.systemctl("disable", "--now", unit.name)
+        _sync_links(unit.parent)
         # Delete systemd's record of when the timer last elapsed.
         self.systemctl("clean", "--what=state", unit.name, check=False)
         for path in files:
@@ -143,3 +145,10 @@ class LocalUnits:
     def journal(self, unit: Path) -> str:
         """Return the shell command that shows the log of ``unit``."""
         return shlex.join(["journalctl", *self.options, "-u", unit.name])
+
+
+def _sync_links(directory: Path) -> None:
+    """Make `systemctl enable` or `disable` durable for the units in ``directory``."""
+    with atomic_file.file_errors(directory):
+        for path in (*directory.glob("*.wants"), directory):
+            atomic_file.sync(path)

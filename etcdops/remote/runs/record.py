@@ -112,7 +112,13 @@ class RunRecord:
         with self._lock:
             if self._handle is not None:
                 self.write("end", calls=self._calls, **fields)
-                os.close(self._handle)
+                # The task is over, so a failed sync must not change its result.
+                with (
+                    contextlib.suppress(OSError),
+                    os.fdopen(self._handle, "ab") as file,
+                ):
+                    atomic_file.sync_file(file)
+                    atomic_file.sync(self._path.parent)
                 self._handle = None
             self._ended = True
 

@@ -22,6 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from etcdops import atomic_file
 from etcdops.errors import HostError
 
 SYSTEM = Path("/etc/ssh/ssh_known_hosts")
@@ -240,6 +241,8 @@ class KnownHosts:
                 # A truncated key would look like a conflicting key for this host.
                 file.truncate(len(contents))
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            atomic_file.sync_file(file)
+        atomic_file.sync(self._path.parent)
 
 
 def _strip_port(name: str) -> str:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from etcdops.atomic_file import file_errors
+from etcdops.atomic_file import file_errors, sync
 from etcdops.errors import (
     NeedsAttention,
     OpsError,
@@ -202,6 +202,7 @@ def _resolve_output_path(run: Run, name: str) -> Path:
     with file_errors(path):
         if name.endswith("/") or not path.suffix:
             path.mkdir(mode=0o700, exist_ok=True)
+            sync(path.parent)
         if path.is_dir():
             path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
         if run.config.backup.age:  # use the suffixes of the encrypted file in the store

@@ -51,6 +51,4 @@ def verify_and_move(path: Path, target: Path, *, raw: bool = False) -> None:
     """
     verify_snapshot(path, raw=raw)
     atomic_file.make_private(path)
-    with atomic_file.file_errors(target), path.open("rb") as file:
-        atomic_file.sync_file(file)
     atomic_file.move(path, target)

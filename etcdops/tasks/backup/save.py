@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from dataclasses import dataclass
 from pathlib import Path
 
+from etcdops import atomic_file
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
@@ -117,6 +118,7 @@ def _write(content: Iterable[bytes], target: Path) -> None:
         try:
             with create_private(part) as stream:
                 stream.writelines(content)
-            part.rename(target)
+                atomic_file.sync_file(stream)
+            atomic_file.move(part, target)
         finally:
             part.unlink(missing_ok=True)

@@ -38,6 +38,11 @@ client --command-timeout=10s user delete {RESCUE_USER} || :
 """
 
 
+def _delete_rescue_file(run: Run) -> None:
+    if (path := _rescue_file(run)).exists():
+        atomic_file.remove(path)
+
+
 def _rescue_file(run: Run) -> Path:
     """Return the file that holds ``RESCUE_USER``'s password until access is tested.
 
@@ -76,7 +81,7 @@ def auth_enable(run: Run) -> None:
         ):
             return
         if not run.dry_run:
-            _rescue_file(run).unlink(missing_ok=True)
+            _delete_rescue_file(run)
         run.ui.result(f"nothing to do: authentication is on, and {login_summary}")
         return
     usage = lockout_checks.read_usage(run, facts)
@@ -130,7 +135,7 @@ def _enable_steps(run: Run, users: Collection[str]) -> list[Step]:
         _etcdctl_step(run, "auth", "enable"),
         Step([], lambda: _test_access(run)),
         _etcdctl_step(run, "user", "delete", RESCUE_USER),
-        Step([], lambda: _rescue_file(run).unlink(missing_ok=True)),
+        Step([], lambda: _delete_rescue_file(run)),
     ]
     return [
         Step([], prepare),
@@ -276,7 +281,7 @@ def _roll_back_auth(run: Run, rescue: Credentials) -> str:
                 # If this login or member fails, try the next one.
                 with contextlib.suppress(OpsError):
                     run.fleet[name].run_with_credentials(DISABLE_AUTH_SCRIPT, user=user)
-                    _rescue_file(run).unlink(missing_ok=True)
+                    _delete_rescue_file(run)
                     password = (
                         f"; {task_user} has the password that you entered"
                         if task_user

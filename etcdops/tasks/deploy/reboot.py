@@ -51,9 +51,10 @@ file=/var/lib/etcdops/reboot
 """
 WRITE_MARKER = r"""
 mkdir -p /var/lib/etcdops &&
-    cat /proc/sys/kernel/random/boot_id >/var/lib/etcdops/reboot
+    cat /proc/sys/kernel/random/boot_id >/var/lib/etcdops/reboot &&
+    sync /var/lib/etcdops/reboot /var/lib/etcdops
 """
-DELETE_MARKER = "rm -f /var/lib/etcdops/reboot"
+DELETE_MARKER = "rm -f /var/lib/etcdops/reboot && sync -f /var/lib"
 READ_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 REBOOT = "systemctl --no-block reboot"
 

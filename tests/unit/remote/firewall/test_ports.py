@@ -45,7 +45,9 @@ class Hosts:
             )
 
     def _host(self, name: str) -> SimpleNamespace:
-        def run(command: str) -> None:
+        def run(script: str) -> None:
+            command, _, last = script.rpartition(" &&\n")
+            assert last == "sync -f /etc"
             if command == self.failing:
                 raise HostError("failed", host=name)
             self.log.append((name, command))
