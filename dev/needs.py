@@ -26,6 +26,7 @@ class Machine:
     has_namespaces: bool  # false in most containers, and for non-root on Ubuntu
     has_apt: bool  # Debian or Ubuntu
     has_sshd: bool
+    has_loop_disks: bool  # loop devices, and XFS in the kernel
 
     @classmethod
     def detect(cls) -> Machine:
@@ -35,6 +36,7 @@ class Machine:
             has_namespaces=_has_namespaces(),
             has_apt=_has_apt(),
             has_sshd=SSHD.exists(),
+            has_loop_disks=_has_loop_disks(),
         )
 
 
@@ -55,13 +57,15 @@ def skipped_tests(machine: Machine) -> list[SkippedTests]:
         "permission to create namespaces": machine.has_namespaces,
         "Debian or Ubuntu": machine.has_apt,
         "the openssh-server package": machine.has_sshd,
+        "loop devices and XFS": machine.has_loop_disks,
     }
-    linux, root, namespaces, apt, sshd = has
+    linux, root, namespaces, apt, sshd, loop = has
     groups = [
         ("hosts", "the tests on real hosts", [linux, apt, root, namespaces]),
         ("root", "a few disk and shell tests", [linux, apt, root, namespaces]),
         ("sshd", "the SSH connection tests", [linux, sshd, namespaces]),
         ("linux", "the host script tests", [linux]),
+        ("loop", "the power cut tests", [loop]),
     ]
     return [
         SkippedTests(mark, tests, missing[0])
@@ -95,6 +99,13 @@ def _has_namespaces() -> bool:
         return subprocess.run(argv, capture_output=True, timeout=60).returncode == 0
     except FileNotFoundError:
         return False
+
+
+def _has_loop_disks() -> bool:
+    if not Path("/dev/loop-control").exists():
+        return False
+    modules = Path("/lib/modules", os.uname().release, "kernel/fs/xfs")
+    return modules.exists() or "\txfs\n" in Path("/proc/filesystems").read_text()
 
 
 def _has_apt() -> bool:

@@ -194,11 +194,13 @@ class Matrix:
         log.unlink(missing_ok=True)
         with self._writing() as clients:
             clean = self._start(log).end(LONGEST).ok()
+            logged = log.read_text()
+            self._after_exit()
             self._bring_back()
         end = self._end(before, clients)
         # This also holds for every trial that ends in the same state.
         assert self.project.inv("deploy", "--json").ok().json()["changes"] == []
-        places = boundaries(log.read_text(), chance)
+        places = [*filter(self._is_candidate, boundaries(logged, chance))]
         chosen = sample(places, count, chance)
         self.say(
             f"{self.name}: {clean.seconds:.1f} s undisturbed, {len(places)} boundaries,"
@@ -253,6 +255,15 @@ class Matrix:
         self.task.before(self.project)
         reread(self.project)
 
+    def _is_candidate(self, place: Boundary) -> bool:
+        return True
+
+    def _after_exit(self) -> None:
+        """Inject a further fault after the undisturbed run; by default, none."""
+
+    def _after_kill(self) -> None:
+        """Inject a further fault after a killed run; by default, none."""
+
     def _start(self, log: Path, at: str = "") -> Process:
         hook = {
             "PYTHONPATH": str(HOOK),
@@ -277,6 +288,7 @@ class Matrix:
             assert killed.code in {0, -signal.SIGKILL}, ("was not killed", killed)
             died = death(at, log.read_text()) if killed.code else None
             self.hits.update([died.kind] if died else [])
+            self._after_kill()
             if clients and not self._is_down_on_purpose():
                 clients.go_on()
             again = self.project.start(*self._words).end(LONGEST)

@@ -10,121 +10,24 @@ at random; set ETCDOPS_CRASH_SEED to the printed seed to repeat a run.
 
 from __future__ import annotations
 
-import functools
-import os
 import random
-import sys
 from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.chaos import leftovers
-from tests.chaos.crash import Matrix, Task
+from tests.chaos.crash import Matrix
+from tests.chaos.crash_tasks import SAMPLE, SEED, TASKS, new_project
 from tests.chaos.states import State
-from tests.hosts import NEW, VERSION, Hosts, Project
-from tests.lab import kept
-from tests.lab.members import FIVE, address
-from tests.lab.outages import lose_a_disk
-from tests.lab.releases import archives
-
-SAMPLE = int(os.environ.get("ETCDOPS_CRASH_SAMPLE") or 40)
-SEED = int(
-    os.environ.get("ETCDOPS_CRASH_SEED") or random.SystemRandom().randrange(10**6)
-)
-OLD = VERSION
-
-
-def change_a_setting(project: Project) -> None:
-    project.config["cluster"]["settings"] = {"snapshot-count": 5000}
-    project.write()
-
-
-TASKS = {
-    "deploy": Task("bare", ("deploy",)),
-    "deploy with a changed setting": Task("deployed", ("deploy",), change_a_setting),
-    "restart": Task("deployed", ("restart",)),
-    "defrag": Task("deployed", ("defrag", "--force")),
-    "backup": Task("deployed", ("backup",)),
-    "restore": Task("deployed", ("restore", "latest", "--yes"), interrupts=True),
-    "add-member": Task(
-        "deployed", ("add-member", "etcd04", f"--address={address('etcd04')}")
-    ),
-    "remove-member": Task("deployed", ("remove-member", "etcd03", "--yes")),
-    "replace-member": Task(
-        "deployed",
-        (
-            "replace-member",
-            "etcd02",
-            "--with=etcd04",
-            f"--address={address('etcd04')}",
-            "--yes",
-        ),
-    ),
-    "replace-member after a lost disk": Task(
-        "deployed", ("replace-member", "etcd02", "--yes"), lose_a_disk
-    ),
-    "upgrade": Task("deployed", ("upgrade", f"--to={NEW}")),
-    "rotate-certs": Task("deployed", ("rotate-certs",)),
-    "rotate-ca": Task("deployed", ("rotate-ca", "--yes")),
-    "client.add": Task("deployed", ("client.add", "patroni")),
-    "client.renew": Task("applications", ("client.renew", "shop")),
-    "client.revoke": Task("applications", ("client.revoke", "shop", "--yes")),
-    "destroy": Task("deployed", ("destroy", "--delete-data", "--yes"), destroys=True),
-    "enable-tls": Task("plain", ("enable-tls", "--close-http", "--yes")),
-    "disable-tls": Task("deployed", ("disable-tls", "--close-https", "--yes")),
-}
+from tests.hosts import Hosts, Project
+from tests.lab.members import FIVE
 
 
 @pytest.fixture(scope="module")
 def place(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     """A project on five hosts, which the tests reset to saved states."""
-    directory = tmp_path_factory.mktemp("crash") / "project"
-    directory.mkdir()
     with hosts.more(len(FIVE)):
         hosts.bare()
-        project = Project(
-            hosts,
-            directory,
-            version=OLD,
-            release=archives(hosts, OLD, NEW),
-            ssh={"connect_timeout": 5},
-        )
-        leftovers.temporary(project)
-        yield project
-
-
-@pytest.fixture(scope="module")
-def state(place: Project) -> Callable[[str], State]:
-    """A function that returns a saved state by name, building it on first use."""
-    bare = State.save(place, "bare")
-
-    @functools.cache
-    def made(name: str) -> State:
-        if name == "bare":
-            return bare
-        bare.come_back(place)
-        place.config["cluster"]["tls"] = name != "plain"
-        place.write()
-        place.inv("deploy").ok()
-        if name == "applications":
-            place.inv("client.add", "shop", "--prefix=/shop/").ok()
-        kept.fill(place, "before")
-        place.inv("backup").ok()
-        kept.fill(place, "after")
-        return State.save(place, name)
-
-    return made
-
-
-@pytest.fixture
-def say(capfd: pytest.CaptureFixture[str]) -> Callable[[str], None]:
-    """A function that prints immediately, even in a pytest-xdist worker."""
-
-    def print_(text: str) -> None:
-        with capfd.disabled():
-            print(text, file=sys.stderr, flush=True)
-
-    return print_
+        yield new_project(hosts, tmp_path_factory.mktemp("crash") / "project")
 
 
 @pytest.mark.timeout(900 + SAMPLE * 300)

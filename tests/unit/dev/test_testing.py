@@ -19,7 +19,12 @@ from etcdops.paths import ROOT
 from etcdops.remote.runs.run import Run
 
 DEBIAN = Machine(
-    is_linux=True, is_root=True, has_namespaces=True, has_apt=True, has_sshd=True
+    is_linux=True,
+    is_root=True,
+    has_namespaces=True,
+    has_apt=True,
+    has_sshd=True,
+    has_loop_disks=True,
 )
 USER = replace(DEBIAN, is_root=False)
 NOT_SLOW = f"not {IS_SLOW}"
@@ -135,6 +140,7 @@ def test_invalid_tier_or_part_is_rejected(
     [
         (DEBIAN, []),
         (USER, ["hosts", "root"]),
+        (replace(DEBIAN, has_loop_disks=False), ["loop"]),
         (replace(DEBIAN, has_namespaces=False), ["hosts", "root", "sshd"]),
         (replace(DEBIAN, has_apt=False), ["hosts", "root"]),
         (replace(USER, has_sshd=False), ["hosts", "root", "sshd"]),

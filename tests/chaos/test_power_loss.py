@@ -1,0 +1,103 @@
+"""The crash matrix with power cuts that lose unsynced writes (see tests/disks.py).
+
+The hosts and the control machine, with its local store, lose power together. After a
+task has exited with 0, every file must survive. After a cut within a task, repeating
+the command must reach the same state as an undisturbed run.
+
+ETCDOPS_CRASH_SAMPLE and ETCDOPS_CRASH_SEED apply as in test_crash.py.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.chaos.crash import Boundary, Matrix
+from tests.chaos.crash_tasks import SAMPLE, SEED, TASKS, new_project
+from tests.chaos.states import State
+from tests.disks import Power, on_disks
+from tests.hosts import Hosts, Project
+from tests.lab.members import FIVE
+
+pytestmark = pytest.mark.loop
+
+# The rows of the crash matrix to run
+NAMES = (
+    "add-member",
+    "backup",
+    "client.add",
+    "deploy",
+    "destroy",
+    "remove-member",
+    "restore",
+    "rotate-certs",
+)
+# The modules whose commands write no files. A cut there shows little.
+QUERIES = ("canary.", "connected_clients.", "facts.", "host_ports.", "query_members.")
+# etcd02 has a single disk. No task uses etcd05, which therefore keeps running.
+WITH_DATA_DISK = ("etcd01", "etcd03", "etcd04")
+
+
+@dataclass(kw_only=True)
+class PowerCutMatrix(Matrix):
+    """A matrix in which the power fails whenever a run exits or is killed."""
+
+    power: Power
+    chance: random.Random
+
+    def _prepare(self) -> None:
+        super()._prepare()
+        self.power.sync()
+
+    def _is_candidate(self, place: Boundary) -> bool:
+        return not place.what.startswith(QUERIES)
+
+    def _after_exit(self) -> None:
+        lost = self.power.cut()
+        assert not lost, "\n".join(lost)
+
+    def _after_kill(self) -> None:
+        keeps_journal = self.chance.choice((False, True))
+        self.say(f"{self.name}: cutting the power, {keeps_journal=}")
+        self.power.cut(keeps_journal=keeps_journal)
+
+
+@pytest.fixture(scope="module")
+def control_disk(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("control")
+
+
+@pytest.fixture(scope="module")
+def power(hosts: Hosts, control_disk: Path) -> Iterator[Power]:
+    with hosts.more(len(FIVE)):
+        hosts.bare()
+        with on_disks(hosts, 4, WITH_DATA_DISK, control_disk) as supply:
+            yield supply
+
+
+@pytest.fixture(scope="module")
+def place(hosts: Hosts, power: Power, control_disk: Path) -> Project:
+    return new_project(hosts, control_disk / "project")
+
+
+@pytest.mark.timeout(900 + SAMPLE * 300)
+@pytest.mark.parametrize("name", NAMES)
+def test_task_survives_power_cuts_after_and_within_it(
+    place: Project,
+    state: Callable[[str], State],
+    power: Power,
+    say: Callable[[str], None],
+    name: str,
+) -> None:
+    task = TASKS[name]
+    chance = random.Random(f"{SEED} {name}")
+    matrix = PowerCutMatrix(
+        name, task, place, state(task.state), say, power=power, chance=chance
+    )
+    say(f"\nETCDOPS_CRASH_SEED={SEED} ETCDOPS_CRASH_SAMPLE={SAMPLE}")
+    matrix.run(SAMPLE, chance)
+    assert not matrix.wrong, "\n".join(matrix.wrong)
