@@ -1,4 +1,4 @@
-"""Install requirements-dev.lock into a checkout's virtual environment."""
+"""Install requirements/dev.lock into a checkout's virtual environment."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from etcdops.paths import ROOT
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
-DEV_LOCK = ROOT / "requirements-dev.lock"
+DEV_LOCK = "requirements/dev.lock"  # relative to the checkout
 # --no-deps is safe because the lock files list every package.
 LOCKED_INSTALL_FLAGS = ("--quiet", "--no-deps", "--require-hashes", "-r")
 UV = (sys.executable, "-m", "uv", "pip")
@@ -36,8 +36,8 @@ def install(run: Run) -> None:
         )
     venv = Path(sys.prefix)
     # The stamp is a copy of the lock file, written after a successful installation.
-    stamp = venv / DEV_LOCK.name
-    wanted = DEV_LOCK.read_bytes()
+    stamp = venv / "requirements-dev.lock"
+    wanted = (ROOT / DEV_LOCK).read_bytes()
     if stamp.exists() and stamp.read_bytes() == wanted:
         return
     if not os.access(venv, os.W_OK):
@@ -46,7 +46,7 @@ def install(run: Run) -> None:
             f"the test tools cannot be installed: {venv} belongs to another user",
             hint=f"delete it before you retry: {remove}",
         )
-    run.ui.step(f"Install the test tools from {DEV_LOCK.name}")
+    run.ui.step(f"Install the test tools from {DEV_LOCK}")
     with _preserving_ownership(venv):
         _install(wanted.decode())
         stamp.write_bytes(wanted)
@@ -102,12 +102,12 @@ def _install(lock: str) -> None:
                 "--python",
                 sys.executable,
                 *LOCKED_INSTALL_FLAGS,
-                str(DEV_LOCK),
+                DEV_LOCK,
             ],
             None,
         )
     except OpsError:
-        call([*pip, str(DEV_LOCK)])
+        call([*pip, DEV_LOCK])
 
 
 @spinner.paused()

@@ -27,10 +27,12 @@ from .packages import (
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
-LOCK = ROOT / "requirements.lock"
-EXTRAS_LOCK = ROOT / "requirements-extras.lock"
-WITHOUT_AGE_LOCK = ROOT / "requirements-without-age.lock"
-MUTANTS_LOCK = ROOT / "requirements-mutants.lock"
+# These are relative to the checkout, because uv writes their paths into the locks.
+LOCK = "requirements.lock"
+EXTRAS_LOCK = "requirements/extras.lock"
+WITHOUT_AGE_LOCK = "requirements/without-age.lock"  # pyrage has no wheel for musl
+MUTANTS_LOCK = "requirements/mutants.lock"
+LOCKS = (LOCK, EXTRAS_LOCK, DEV_LOCK, WITHOUT_AGE_LOCK, MUTANTS_LOCK)
 # The supported platforms, in uv's notation. Each needs a wheel of every package,
 # because few users can compile one.
 PLATFORMS = (
@@ -70,7 +72,7 @@ def mutants(run: Run, area: str, only: str, again: bool) -> None:
             "--python",
             sys.executable,
             *LOCKED_INSTALL_FLAGS,
-            str(MUTANTS_LOCK),
+            MUTANTS_LOCK,
         ]
     )
     pytest = [sys.executable, "-m", "pytest", "-q", "-p", "tests.mutants.plugin"]
@@ -118,16 +120,16 @@ def lock(run: Run, upgrade: bool) -> None:
     install(run)
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
+        (work / "requirements").mkdir()
         # uv takes the versions to keep from its output file.
-        for path in (ROOT / "pyproject.toml", *ROOT.glob("requirements*.lock")):
-            shutil.copy(path, work)
+        for name in ("pyproject.toml", *LOCKS):
+            shutil.copy(ROOT / name, work / name)
         run.ui.step("Resolve the dependencies")
         _resolve(work, upgrade)
-        run.ui.step(f"Look for wheels of {WITHOUT_AGE_LOCK.name}")
+        run.ui.step(f"Look for wheels of {WITHOUT_AGE_LOCK}")
         _require_wheels(work)
         new = [
-            NewFile(ROOT / path.name, path.read_bytes(), 0o644)
-            for path in sorted(work.glob("requirements*.lock"))
+            NewFile(ROOT / name, (work / name).read_bytes(), 0o644) for name in LOCKS
         ]
     if upgrade and sys.platform == "linux":
         run.ui.step("Resolve the Python of the single-file executable")
@@ -158,15 +160,15 @@ def _resolve(work: Path, upgrade: bool) -> None:
         *(["--upgrade"] if upgrade else []),
     ]
     product = [*compile_, "pyproject.toml"]
-    call([*product, "-o", LOCK.name])
+    call([*product, "-o", LOCK])
     # With the constraints (-c), the tests use the same versions as a user.
-    call([*product, "--all-extras", "-c", LOCK.name, "-o", EXTRAS_LOCK.name])
+    call([*product, "--all-extras", "-c", LOCK, "-o", EXTRAS_LOCK])
     tools = ["--all-extras", "--group=dev"]
-    call([*product, *tools, "-c", EXTRAS_LOCK.name, "-o", DEV_LOCK.name])
+    call([*product, *tools, "-c", EXTRAS_LOCK, "-o", DEV_LOCK])
     extras = ["--extra=s3", "--extra=verify", "--no-annotate"]
-    call([*product, *extras, "-c", EXTRAS_LOCK.name, "-o", WITHOUT_AGE_LOCK.name])
+    call([*product, *extras, "-c", EXTRAS_LOCK, "-o", WITHOUT_AGE_LOCK])
     mutants = ["--group=mutants", "--no-annotate"]
-    call([*compile_, *mutants, "-c", DEV_LOCK.name, "-o", MUTANTS_LOCK.name])
+    call([*compile_, *mutants, "-c", DEV_LOCK, "-o", MUTANTS_LOCK])
 
 
 def _require_wheels(work: Path) -> None:
@@ -181,7 +183,7 @@ def _require_wheels(work: Path) -> None:
         # This has no wheel for musl, but installs as pure Python without a compiler.
         "--no-binary=google-crc32c",
         "--python-version=3.11",
-        WITHOUT_AGE_LOCK.name,
+        WITHOUT_AGE_LOCK,
     ]
     for platform in PLATFORMS:
         try:

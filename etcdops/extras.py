@@ -32,7 +32,7 @@ def _install_command(extra: str) -> list[str]:
     if not paths.IS_INSTALLED:
         # pyrage has no musl wheel, which must not block the other extras on musl.
         lock_name = "extras" if extra == "age" else "without-age"
-        lock = str(paths.ROOT / f"requirements-{lock_name}.lock")
+        lock = str(paths.ROOT / "requirements" / f"{lock_name}.lock")
         return [*_pip_install(), "--no-deps", "--require-hashes", "-r", lock]
     environment = Path(sys.prefix)
     if (environment / "pipx_metadata.json").exists():

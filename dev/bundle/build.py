@@ -54,7 +54,7 @@ def build(run: Run, machine: str) -> None:
         interpreter.assemble(packages, tree)
         call([_strip(machine), "--strip-unneeded", *map(str, elf_files(tree))])
 
-        run.ui.step(f"Install etcdops and {EXTRAS_LOCK.name}")
+        run.ui.step(f"Install etcdops and {EXTRAS_LOCK}")
         _install_packages(machine, tree, work)
         _add_own_files(tree, packages)
         _require_portable(tree)
@@ -108,7 +108,7 @@ def _install_packages(machine: str, tree: Path, work: Path) -> None:
             "--only-binary=:all:",
             "--link-mode=copy",
             *LOCKED_INSTALL_FLAGS,
-            str(EXTRAS_LOCK),
+            str(ROOT / EXTRAS_LOCK),
         ]
     )
     shutil.unpack_archive(wheel, site, "zip")

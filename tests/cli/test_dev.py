@@ -61,7 +61,7 @@ def test_the_tools_are_installed_once(run: Run, tools: Tools, tmp_path: Path) ->
         "--python",
         sys.executable,
     ]
-    assert second[-4:] == ["--no-deps", "--require-hashes", "-r", str(dev.DEV_LOCK)]
+    assert second[-4:] == ["--no-deps", "--require-hashes", "-r", dev.DEV_LOCK]
     tools.calls.clear()
     dev.install(run)
     assert tools.calls == []
@@ -84,17 +84,15 @@ def test_install_falls_back_to_pip_if_uv_fails(
         "uv",
         "pip",
     ]
-    assert tools.calls[-1][-1] == str(dev.DEV_LOCK)
+    assert tools.calls[-1][-1] == dev.DEV_LOCK
 
 
-@pytest.mark.parametrize(
-    "lock", [dev.LOCK, dev.EXTRAS_LOCK, dev.DEV_LOCK], ids=lambda path: path.stem
-)
-def test_intel_macs_get_an_older_cryptography(lock: Path) -> None:
+@pytest.mark.parametrize("lock", [dev.LOCK, dev.EXTRAS_LOCK, dev.DEV_LOCK])
+def test_intel_macs_get_an_older_cryptography(lock: str) -> None:
     """Newer versions have no wheel for that platform."""
     packages = [
         Requirement(line.rstrip(" \\"))
-        for line in lock.read_text().splitlines()
+        for line in (ROOT / lock).read_text().splitlines()
         if "==" in line
     ]
 
@@ -122,8 +120,8 @@ def checkout(
 ) -> dict[Path, str]:
     """The lock files of a checkout in which each call of uv changes its output file."""
     root = tmp_path / "checkout"
-    root.mkdir()
-    files = {root / path.name: "old\n" for path in ROOT.glob("requirements*.lock")}
+    (root / "requirements").mkdir(parents=True)
+    files = {root / name: "old\n" for name in dev.LOCKS}
     for path, text in {**files, root / "pyproject.toml": ""}.items():
         path.write_text(text)
 
@@ -205,11 +203,11 @@ def test_lock_files_are_written_with_chained_constraints(
         call for call in tools.calls if "--universal" in call
     ]
     assert fourth[-3:] == [
-        "requirements-extras.lock",
+        "requirements/extras.lock",
         "-o",
-        "requirements-without-age.lock",
+        "requirements/without-age.lock",
     ]
-    assert fifth[-3:] == ["requirements-dev.lock", "-o", "requirements-mutants.lock"]
+    assert fifth[-3:] == ["requirements/dev.lock", "-o", "requirements/mutants.lock"]
     for call in (first, second, third, fourth, fifth):
         assert call[2:5] == ["uv", "pip", "compile"]
         assert {
@@ -225,14 +223,14 @@ def test_lock_files_are_written_with_chained_constraints(
         "-c",
         "requirements.lock",
         "-o",
-        "requirements-extras.lock",
+        "requirements/extras.lock",
     ]
     assert third[-6:-4] == ["--all-extras", "--group=dev"]
     assert third[-4:] == [
         "-c",
-        "requirements-extras.lock",
+        "requirements/extras.lock",
         "-o",
-        "requirements-dev.lock",
+        "requirements/dev.lock",
     ]
 
 

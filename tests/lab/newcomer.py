@@ -14,7 +14,7 @@ from etcdops.paths import ROOT
 from tests.namespaces import outside
 from tests.process import Done
 
-FOLDERS = ("etcdops", "dev", "docs", "files", "templates")
+FOLDERS = ("etcdops", "dev", "docs", "files", "requirements", "templates")
 FILES = ("inv", "tasks.py", "pyproject.toml", "README.md", "LICENSE", "*.lock")
 # These variables would point to the home or the tools of the user who runs the tests.
 FOREIGN = ("ETCDOPS", "PYTHON", "VIRTUAL_ENV", "XDG_", "PIPX_", "UV_TOOL", "UV_CACHE")

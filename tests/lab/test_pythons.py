@@ -118,7 +118,7 @@ def test_locked_packages_have_wheels_for_other_platforms(
         user.types(
             f"uv pip install --target={version} --python-version={version}"
             f" --python-platform={platform} --only-binary=:all: --no-deps"
-            " --require-hashes -r requirements.lock -r requirements-extras.lock"
+            " --require-hashes -r requirements.lock -r requirements/extras.lock"
         ).ok()
         (wheel,) = user.home.glob(f"{version}/cryptography-*/WHEEL")
         assert re.search(tag, wheel.read_text())

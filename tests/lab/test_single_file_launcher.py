@@ -98,7 +98,7 @@ def test_manual_includes_the_license_of_every_locked_package(node: Node) -> None
     listed = {
         re.sub("[_.]", "-", name) for name in re.findall(r"(?m)^## (\S+)", page.lower())
     }
-    lock = (ROOT / "requirements-extras.lock").read_text()
+    lock = (ROOT / "requirements/extras.lock").read_text()
     locked = set(re.findall(r"(?m)^([\w-]+)==(?!.*win32)", lock))
     assert locked | {"etcdops", "python", "openssl"} <= listed
     assert "GNU LESSER GENERAL PUBLIC LICENSE" in page  # paramiko

@@ -40,7 +40,7 @@ def owner(directory: Path) -> Newcomer:
 def clone(owner: Newcomer) -> Path:
     """Create a clone that locks only the two test tools that ``WITH_TOOLS`` needs."""
     clone = copy_project(owner.home / "etcdops")
-    lock = clone / "requirements-dev.lock"
+    lock = clone / "requirements/dev.lock"
     tools = re.findall(r"(?m)^(?:ruff|uv)==.*\n(?:[ #].*\n)*", lock.read_text())
     lock.write_text("".join(tools))
     owner.is_given(clone)
@@ -58,7 +58,7 @@ def test_owner_can_use_and_update_a_venv_created_by_root(
     owner.types("echo >>requirements.lock && ./inv --list", clone).ok()
 
     root.types(WITH_TOOLS, clone).ok()
-    owner.types(f"echo >>requirements-dev.lock && {WITH_TOOLS}", clone).ok()
+    owner.types(f"echo >>requirements/dev.lock && {WITH_TOOLS}", clone).ok()
     assert root.types("find . ! -user root").ok().stdout == ""
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.paths import ROOT
 
-LOCK = ROOT / "requirements-extras.lock"
+LOCK = ROOT / "requirements/extras.lock"
 
 
 @dataclass(frozen=True)

@@ -86,7 +86,8 @@ def _program_files() -> list[Path]:
     return [
         *paths.PACKAGE.rglob("*.py"),
         *paths.FILES.rglob("*.sh"),
-        *paths.ROOT.glob("requirements*.lock"),
+        *paths.ROOT.glob("requirements.lock"),
+        *paths.ROOT.glob("requirements/*.lock"),
     ]
 
 

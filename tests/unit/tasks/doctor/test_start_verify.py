@@ -24,4 +24,4 @@ def test_missing_packages_are_not_installed(tmp_path, monkeypatch, capsys):
     assert raised.value.code == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert "verify needs the Python packages" in line
-    assert line.endswith("requirements-without-age.lock")
+    assert line.endswith("requirements/without-age.lock")
