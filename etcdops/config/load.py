@@ -38,6 +38,7 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd import flag_values, flags
 
 Location = tuple[int | str, ...]  # the path to a value in the file
+EMPTY = "is empty"
 MISSING = "is missing"
 NOT_A_MAPPING = "must be a mapping"
 MAX_PROBLEMS_SHOWN = 20  # more errors suggest that it is not a config.yaml at all
@@ -276,7 +277,7 @@ def _with_syntax_hints(text: str, problems: list[Problem]) -> list[Problem]:
         for problem in problems
     }
     causes = [Problem(line, "", hint) for line, hint in hints_by_line.items() if hint]
-    effects = (MISSING, "is empty") if causes else ()
+    effects = (MISSING, EMPTY) if causes else ()
     others = [
         problem
         for problem in problems
@@ -340,7 +341,7 @@ def _describe_error(item: Any) -> str:
     if value is None:
         is_section = kind in ("model_type", "dict_type")
         remedy = "indent the lines below it" if is_section else "give it a value"
-        return f"is empty: {remedy}"
+        return f"{EMPTY}: {remedy}"
     wanted = _TYPE_DESCRIPTIONS.get(kind) or str(item["msg"]).removeprefix(
         "Input should be "
     )

@@ -104,6 +104,10 @@ def remedy(clause: Clause) -> str:
     return clause.command if not clause.text or clause.text.startswith("to ") else ""
 
 
-def first_remedy(hint: str) -> str:
-    """Return the first clause's unconditional fix in backticks, or '' if none."""
-    return str(Clause("", remedy(next(clauses(hint)))))
+def recommended_tasks(message: str) -> list[str]:
+    """Return the tasks that the marked commands in ``message`` run.
+
+    The prose around the commands has no effect on the result.
+    """
+    commands = "\n".join(re.findall(MARKED, message))
+    return re.findall(r"\binv ([a-z][\w.-]*)", commands)

@@ -20,6 +20,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
 from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, unhealthy_members
+from etcdops.output.markup import recommended_tasks
 
 LAG_LIMIT = 1000  # the most Raft entries that a healthy member may lag by
 
@@ -39,18 +40,10 @@ class ClusterHealth:
     def __str__(self) -> str:
         return join_reasons(self.reasons)
 
-    def hint(self, *remedies: str) -> str:
-        """Join ``remedies`` into a hint.
-
-        If one of the reasons already recommends an inv command, omit the remedies that
-        start with one.
-        """
-        names_command = any("`inv " in reason.hint for reason in self.reasons)
-        return "; ".join(
-            remedy
-            for remedy in remedies
-            if not (names_command and remedy.startswith("`inv "))
-        )
+    def hint(self, fallback: str, *further: str) -> str:
+        """Join the remedies, omitting ``fallback`` if a reason recommends a task."""
+        has_remedy = any(recommended_tasks(reason.hint) for reason in self.reasons)
+        return "; ".join(further if has_remedy else (fallback, *further))
 
 
 def check_health(names: Collection[str], views: Views) -> ClusterHealth:

@@ -36,6 +36,10 @@ CONTAINER_COMMANDS = {
 }
 
 
+class DeployHint(str):
+    """The hint for a cause that `inv deploy` removes, but `inv start` does not."""
+
+
 @dataclass(frozen=True)
 class ServiceFacts:
     """The facts about a host on which etcd is not serving."""
@@ -167,7 +171,7 @@ def _causes(
     if problem := disk_problem(service, name, start):
         yield problem
     if service.is_new:
-        yield "nothing is deployed here", DEPLOY
+        yield "nothing is deployed here", DeployHint(DEPLOY)
     if service.lost_data:
         yield (
             "its data directory is empty or not mounted, so etcd cannot start",
@@ -183,11 +187,14 @@ def _causes(
         )
     if service.missing:
         state = "etcd is running, but" if service.runs else "etcd is not running, and"
-        yield f"{state} {service.missing[-1]} is missing", DEPLOY
+        yield f"{state} {service.missing[-1]} is missing", DeployHint(DEPLOY)
     if service.runs:
         yield _unresponsive_cause(service, name, start)
     if service.replaced_conf:
-        yield f"etcd cannot start: another tool has replaced {paths.CONF}", DEPLOY
+        yield (
+            f"etcd cannot start: another tool has replaced {paths.CONF}",
+            DeployHint(DEPLOY),
+        )
     directory = paths.STATE_DIR
     if service.read_only:
         mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})"
@@ -248,9 +255,8 @@ def _selinux_denial(line: str, start: str) -> tuple[str, str]:
         f" which has the label {fields.get('tcontext')}"
     )
     if program == "systemd" and target in {"wal", "log"}:
-        return (
-            message,
-            f"to install a unit that does not make systemd follow a symlink: {DEPLOY}",
+        return message, DeployHint(
+            f"to install a unit that does not make systemd follow a symlink: {DEPLOY}"
         )
     relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
     return (

@@ -20,12 +20,12 @@ from etcdops.formats.etcd.quorum_and_leader import (
 from etcdops.formats.etcd.why_down import (
     DEPLOY,
     START,
+    DeployHint,
     ServiceFacts,
     disk_problem,
     find_cause,
     host_command_hint,
 )
-from etcdops.output.markup import first_remedy
 
 IN_OLD_CLUSTER = (
     "still belongs to the old cluster from before a restore or recovery, and clients"
@@ -57,7 +57,7 @@ def unhealthy_members(views: Views) -> list[Reason]:
         return [reason for reason in reasons if reason]
 
     reasons = reasons_with(START)
-    if any(first_remedy(reason.hint) == DEPLOY for reason in reasons):
+    if any(isinstance(reason.hint, DeployHint) for reason in reasons):
         return reasons_with(DEPLOY)
     return reasons
 

@@ -39,9 +39,12 @@ OTHER_FILE_TYPES = {
             " `inv snapshot.rebuild --data=FOLDER --to=FILE`"
         ),
     ),
-    rb"\x28\xb5\x2f\xfd": ("is compressed with zstd", "decompress it first: unzstd"),
-    rb"\xfd7zXZ\0": ("is compressed with xz", "decompress it first: unxz"),
-    rb"BZh[1-9]1AY": ("is compressed with bzip2", "decompress it first: bunzip2"),
+}
+# The compression formats that etcdops cannot read, with the commands that can.
+OTHER_COMPRESSIONS = {
+    rb"\x28\xb5\x2f\xfd": ("zstd", "unzstd"),
+    rb"\xfd7zXZ\0": ("xz", "unxz"),
+    rb"BZh[1-9]1AY": ("bzip2", "bunzip2"),
 }
 # The read size in bytes. With smaller chunks, the two threads would mostly wait for
 # each other.
@@ -130,12 +133,23 @@ def seal(path: Path) -> SnapshotInfo:
         return _read_info(db, file.tell(), digest.hexdigest(), raw=False)
 
 
+class UnsupportedCompression(NotADatabase):
+    """A file that the operator has to decompress first."""
+
+
 def refuse_other_files(path: Path) -> None:
     """Raise ``OpsError`` if ``path`` is unreadable or is a known other type of file."""
     start = next(read_chunks(path, 300), b"")
     for signature, (what, hint) in OTHER_FILE_TYPES.items():
         if re.match(signature, start, re.DOTALL):
             raise NotADatabase(what, path=path, hint=hint)
+    for signature, (name, command) in OTHER_COMPRESSIONS.items():
+        if re.match(signature, start):
+            raise UnsupportedCompression(
+                f"is compressed with {name}",
+                path=path,
+                hint=f"decompress it first: {command}",
+            )
     first_line = file_encoding.decode(start).strip().partition("\n")[0]
     # The text is not shown, because it may be a key or a password.
     if first_line and first_line.isprintable():

@@ -13,7 +13,7 @@ from pathlib import Path, PurePosixPath
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd_files.damaged_database import is_database
 from etcdops.formats.etcd_files.file_damage import DamagedFile
-from etcdops.formats.etcd_files.verify import refuse_other_files
+from etcdops.formats.etcd_files.verify import UnsupportedCompression, refuse_other_files
 from etcdops.recovery.plan.member_wal import FILE_NAME
 from etcdops.recovery.snapshots.snapshot_file import require_unchanged
 from etcdops.recovery.store import unpack
@@ -129,7 +129,7 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
         try:
             refuse_other_files(path)
         except DamagedFile as other:
-            is_compressed = other.problem.startswith("is compressed")
+            is_compressed = isinstance(other, UnsupportedCompression)
             raise UsageError(
                 other.message, hint=other.hint if is_compressed else hint
             ) from None

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from etcdops.errors import OpsError, UsageError
+from etcdops.output.markup import recommended_tasks
 from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -62,6 +63,6 @@ def _adjust_hint_without_config(run: Run) -> Iterator[None]:
     try:
         yield
     except OpsError as error:
-        if "inv snapshot.list" in error.hint and not run.has_config:
+        if "snapshot.list" in recommended_tasks(error.hint) and not run.has_config:
             error.hint = "pass a different file"
         raise

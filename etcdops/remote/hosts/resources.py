@@ -116,16 +116,23 @@ class File:
     def command(self) -> Command:
         return ("file", f"{self.mode:o}", self.owner, self.path)
 
+    def replaces_content(self, facts: HostFacts) -> bool:
+        """Return whether the host has this file with different content."""
+        fact = facts.paths.get(self.path)
+        if fact is None:
+            return False
+        if self.content is None:
+            return True
+        digest = hashlib.sha256(self.content).hexdigest()
+        return fact.kind == "file" and fact.sha256 != digest
+
     def why(self, facts: HostFacts) -> str:
         fact = facts.paths.get(self.path)
         if fact is None:
             return "new"
         if self.content is None:
             return "changed"  # a new certificate will be issued
-        if (
-            fact.kind == "file"
-            and fact.sha256 != hashlib.sha256(self.content).hexdigest()
-        ):
+        if self.replaces_content(facts):
             return self._difference(facts)
         # The content is correct, but rewriting the file records its digest. Otherwise
         # it would be reported as hand-edited forever.

@@ -8,7 +8,7 @@ from the record once the advice has been followed.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import ClassVar
 
@@ -22,7 +22,11 @@ from etcdops.remote.runs.local_state import LocalRecord
 
 AGAIN = "then `inv upkeep`"
 # Advice to run these tasks becomes obsolete once the data has been replaced.
-DATA_TASKS_PATTERN = "restore|recover|check-data"
+DATA_TASKS = ("restore", "recover", "check-data")
+# Older records have only the text of each failure. These match what their releases
+# wrote, so they must not follow later changes in wording.
+OLD_ADVICE = r"(inv|etcdops) (-f .+? )?{task}(?![\w-]|\.\w)"
+OLD_STILL_FULL = "there is still not enough space"
 AGE = re.compile(r"\d+ \w+ (?:ago|old)")  # changes while a finding stays the same
 
 
@@ -40,6 +44,10 @@ class UpkeepRecord(LocalRecord):
     error: str = ""  # the final error, such as "jobs that need attention: backup"
     # The jobs that need attention, such as {"backup": "etcd02: no answer within 10 s"}.
     failed: Mapping[str, str] = {}
+    # The tasks that each failure recommends. Older records do not have this field.
+    advice: Mapping[str, list[str]] | None = None
+    # Whether the space job found that live keys fill the quota; None in older records.
+    still_full: bool | None = None
     # When each job last completed, in this run or an earlier one.
     done: Mapping[str, AwareDatetime] = {}
     # The value of backup.age.recipients at the last test restore. Records from older
@@ -55,23 +63,32 @@ class UpkeepRecord(LocalRecord):
     def age_text(self) -> str:
         return f"{format_duration(datetime.now(UTC) - self.ended)} ago"
 
-    def without_advice(self, tasks: str) -> UpkeepRecord:
-        """Return a copy without the failures that advise running one of ``tasks``.
+    @property
+    def is_still_full(self) -> bool:
+        """Whether the space job still needs the operator to delete keys."""
+        if self.still_full is None:
+            return OLD_STILL_FULL in self.failed.get("space", "")
+        return self.still_full and "space" in self.failed
 
-        ``tasks`` is a regular expression for task names.
-        """
-        advice = re.compile(rf"(inv|etcdops) (-f .+? )?({tasks})(?![\w-]|\.\w)")
+    def _advises(self, job: str, task: str) -> bool:
+        if self.advice is None:
+            pattern = OLD_ADVICE.format(task=re.escape(task))
+            return bool(re.search(pattern, self.failed[job]))
+        return task in self.advice[job]
+
+    def without_advice(self, tasks: Collection[str]) -> UpkeepRecord:
+        """Return a copy without the failures that advise running one of ``tasks``."""
         remaining = {
             job: reason
             for job, reason in self.failed.items()
-            if not advice.search(reason)
+            if not any(self._advises(job, task) for task in tasks)
         }
         return self.model_copy(update={"failed": remaining})
 
     def after_restore(self, restored_at: datetime | None) -> UpkeepRecord:
         """Drop the advice that a later restore, from any machine, has made obsolete."""
         if restored_at and self.ended < restored_at:
-            return self.without_advice(DATA_TASKS_PATTERN)
+            return self.without_advice(DATA_TASKS)
         return self
 
     def reasons(self, now: datetime, shown: Iterable[Reason] = ()) -> Iterator[Reason]:
@@ -110,7 +127,7 @@ def forget_followed_advice(config: Config, task: str) -> None:
     last = UpkeepRecord.read(config)
     if not last or task == "upkeep":
         return
-    followed = DATA_TASKS_PATTERN if task in {"restore", "recover"} else re.escape(task)
+    followed = DATA_TASKS if task in {"restore", "recover"} else [task]
     current = last.without_advice(followed)
     if current.failed != last.failed:
         current.write(config)

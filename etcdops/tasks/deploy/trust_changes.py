@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from etcdops import paths
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.hosts.resources import Change, written_paths
+from etcdops.remote.hosts.resources import Change, File
 
 CA_FILES = {paths.CLIENT_CA, paths.PEER_CA}
 TRUST_FILES = {*CA_FILES, paths.TRUST, paths.REVOKED}
@@ -58,5 +58,8 @@ def without_trust_changes(
 
 def _replaced_trust_files(changes: Sequence[Change], facts: HostFacts) -> set[str]:
     """Return the CA files and revocation lists whose content changes."""
-    changed = [change for change in changes if change.why.startswith("changed")]
-    return {*CA_FILES, paths.REVOKED} & {*written_paths(changed)} & facts.paths.keys()
+    return {*CA_FILES, paths.REVOKED} & {
+        change.resource.path
+        for change in changes
+        if isinstance(change.resource, File) and change.resource.replaces_content(facts)
+    }

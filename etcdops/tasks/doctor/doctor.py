@@ -84,7 +84,7 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
     is_empty = cluster.is_new and not running_restore(cluster.answers)
     if lost := is_empty and health and lost_cluster_reason(health.catalog):
         run.ui.warn(lost.text)
-    skipped = DEPLOY_ONLY_RULES if cluster.is_managed else set()
+    skipped = DEPLOY_ONLY_RULES if cluster.runtime.in_container else set()
     rules = {name: rule for name, rule in DOCTOR_RULES.items() if name not in skipped}
     report(run, rules, cluster, _member_row, show_all=show_all)
 

@@ -302,11 +302,6 @@ class Inspection:
         return max(runtimes, key=attrgetter("in_container"), default=MANAGED_UNIT)
 
     @property
-    def is_managed(self) -> bool:
-        """Whether another tool, such as kubeadm, runs the members."""
-        return self.runtime.in_container
-
-    @property
     def is_new(self) -> bool:
         """Whether some hosts are reachable and none has any trace of this cluster.
 

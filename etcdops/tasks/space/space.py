@@ -43,12 +43,15 @@ case $listed in *CORRUPT*) echo 'CORRUPT is raised, too' >&2; exit 1 ;; esac
 client --command-timeout=10s alarm disarm
 """
 
-# upkeep looks for this text in the stored error of its previous run.
 STILL_FULL = "there is still not enough space"
 DELETE_KEYS_HINT = (
     "to see which keys use the space: `inv snapshot.sizes latest`; delete some, then"
     " run: `inv space`; see docs/upkeep.md#free-space-in-a-full-database"
 )
+
+
+class StillFull(Unhealthy):
+    """A database that live keys fill, so that only deleting some can free space."""
 
 
 def space(run: Run, *, ask: bool = False) -> None:
@@ -114,7 +117,7 @@ def _clear_alarm(run: Run) -> None:
     databases, raised = _inspect_databases(run)
     if sizes := describe_members_near_quota(databases):
         stays = ", so the NOSPACE alarm remains" if raised else ""
-        raise Unhealthy(f"{STILL_FULL}{stays}: {sizes}", hint=DELETE_KEYS_HINT)
+        raise StillFull(f"{STILL_FULL}{stays}: {sizes}", hint=DELETE_KEYS_HINT)
     if raised:
         run.ui.step("Clear the alarm")
         run.fleet.on(run.names[0], _disarm_nospace)

@@ -244,7 +244,7 @@ class RollingUpgrade:
         if not health:
             raise Refused(
                 f"the cluster is not healthy: {health}",
-                hint=health.hint("`inv start`", "`inv status`"),
+                hint=health.hint("`inv start`; `inv status`"),
                 kind="unhealthy",
             )
         has_no_space = partial(preflight.host.not_enough_space, self.new.config)

@@ -62,7 +62,7 @@ from etcdops.tasks.doctor.rules import certificates, rejected
 from etcdops.tasks.doctor.rules.rule import summarize_first
 from etcdops.tasks.restore import set_aside
 from etcdops.tasks.space.defrag import databases, defrag
-from etcdops.tasks.space.space import DELETE_KEYS_HINT, STILL_FULL, space
+from etcdops.tasks.space.space import DELETE_KEYS_HINT, STILL_FULL, StillFull, space
 from etcdops.tasks.upkeep.schedule import needs_archiver
 
 # How long to wait before repeating the space job if live keys fill the quota.
@@ -178,7 +178,7 @@ def _send_records(run: Run, state: UpkeepState) -> None:
 
 def certificates_due(state: UpkeepState) -> str:
     """Check the member and operator certificates, in pki.dir and on the hosts."""
-    if state.is_managed:
+    if state.runtime.in_container:
         return ""
     if state.pki_error:
         raise state.pki_error
@@ -251,8 +251,8 @@ def clients_due(state: UpkeepState) -> str:
     """
     locked_out = [
         finding.reason
-        for finding in rejected.rejection_findings(state)
-        if finding.level == "warning" and rejected.EXPIRED in finding.message
+        for finding in rejected.rejection_findings(state, rejected.EXPIRED)
+        if finding.level == "warning"
     ]
     return _require_operator([*certificates.application_reasons(state), *locked_out])
 
@@ -272,19 +272,18 @@ def space_due(state: UpkeepState) -> str:
     """Check for an alarm, or for data that nearly fills the quota.
 
     Free pages do not count as data, because the defrag job reclaims them. Raise
-    ``Unhealthy`` if an attempt within the last day showed that live keys fill the
+    ``StillFull`` if an attempt within the last day showed that live keys fill the
     quota, and since then no space was freed and the quota was not raised.
     """
     was_tried = state.was_done("space", within=DAY)
     sizes = databases(state.hosts)
     kinds = {kind for host in state.hosts.values() for kind in host.view.alarm_kinds}
     if kinds:
-        last = state.last_upkeep
-        last_error = last.failed.get("space", "") if last else ""
+        was_full = state.last_upkeep and state.last_upkeep.is_still_full
         alarm = f"active alarm: {' and '.join(sorted(kinds))}"
         usage = describe_members_near_quota(sizes)
-        if was_tried and STILL_FULL in last_error and usage and not defrag_due(state):
-            raise Unhealthy(f"{STILL_FULL}: {usage}; {alarm}", hint=DELETE_KEYS_HINT)
+        if was_tried and was_full and usage and not defrag_due(state):
+            raise StillFull(f"{STILL_FULL}: {usage}; {alarm}", hint=DELETE_KEYS_HINT)
         return alarm
     if was_tried:
         return ""

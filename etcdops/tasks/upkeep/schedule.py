@@ -256,6 +256,4 @@ def _explain_failed_test(stderr: str) -> str:
     """Build an error message from a failed test's stderr, without links to docs."""
     errors = re.findall(r"(?m)^(?:error|refused): (.*?)(?:; [^;\n]*docs/\S+)?$", stderr)
     cause = "; ".join(errors) or stderr.strip()
-    # An unreadable notify.url fails only the dry run. A real run warns and continues.
-    effect = "cannot notify you" if cause.startswith("notify.url:") else "will fail"
-    return f"the timer is installed, but its runs {effect}: {cause}"
+    return f"the timer is installed, but a test in its environment failed: {cause}"

@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from etcdops.config.notify_url import resolve_notify_url
@@ -24,7 +24,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import error_lines
-from etcdops.output.markup import plain_document
+from etcdops.output.markup import plain_document, recommended_tasks
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import (
@@ -40,6 +40,7 @@ from etcdops.remote.hosts import preflight
 from etcdops.remote.runs.notify import notify, title
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
+from etcdops.tasks.space.space import StillFull
 from etcdops.tasks.status.status import backup_line
 from etcdops.tasks.upkeep.due_jobs import (
     CLUSTER_JOBS,
@@ -71,6 +72,12 @@ class JobResult:
     result: str
     left: str
     exit_code: int = 0
+    error: OpsError | None = None
+
+    @property
+    def document(self) -> dict[str, object]:
+        """The job's entry in the output of --json."""
+        return {key: value for key, value in vars(self).items() if key != "error"}
 
 
 def upkeep(run: Run) -> None:
@@ -242,12 +249,15 @@ def _finish_record(
     drilled_for = last.drilled_for if last else None
     if drilled_for is None or {"drill", "drill-key"} & {*done}:
         drilled_for = recipients_of(run.config)
+    failed = {result.job: result.left for result in results if result.exit_code}
     ended = UpkeepRecord(
         began=began,
         ended=now,
         exit_code=exit_code(error),
         error=error_text,
-        failed={result.job: result.left for result in results if result.exit_code},
+        failed=failed,
+        advice={job: recommended_tasks(left) for job, left in failed.items()},
+        still_full=any(isinstance(result.error, StillFull) for result in results),
         # Use the hosts' clocks, like ``UpkeepState.now``; the local one may be wrong.
         done={**(last.done if last else {}), **dict.fromkeys(done, run.now())},
         drilled_for=drilled_for,
@@ -297,7 +307,8 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         run.ui.error(error)
         # Exit code 3 means that nothing was changed, but other jobs may have run.
         code = Unhealthy.exit_code if isinstance(error, Refused) else error.exit_code
-        return JobResult(job.name, why, "failed", "; ".join(error_lines(error)), code)
+        left = "; ".join(error_lines(error))
+        return JobResult(job.name, why, "failed", left, code, error)
     finally:
         run.json = as_json
 
@@ -324,7 +335,7 @@ def _report(
         "cluster": run.config.cluster.name,
         "healthy": bool(health),
         "back_to": back_to and back_to.isoformat(),
-        "jobs": [asdict(result) for result in results],
+        "jobs": [result.document for result in results],
     }
 
     def show() -> None:

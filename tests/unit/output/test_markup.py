@@ -176,3 +176,8 @@ def test_no_sentence_has_an_unmarked_command(messages):
         text for text in messages if INV.search(re.sub(markup.MARKED, "", text), 1)
     }
     assert unmarked == NOT_MESSAGES
+
+
+def test_only_marked_commands_recommend_a_task() -> None:
+    hint = "inv stop failed; try `inv snapshot.list`, then `inv restore x`; `kill 1`"
+    assert markup.recommended_tasks(hint) == ["snapshot.list", "restore"]

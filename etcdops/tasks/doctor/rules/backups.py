@@ -81,7 +81,7 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
                 name,
                 "install curl or GNU wget on that host",
             )
-        if script.why(fact) == "changed":
+        if script.replaces_content(fact) and not fact.is_manually_edited(script.path):
             yield Finding(
                 "note",
                 "its scheduled backup script is from a different version of etcdops",

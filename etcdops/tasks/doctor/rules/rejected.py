@@ -80,14 +80,20 @@ def rejected(cluster: Inspection) -> FindingsAndSummary:
         yield "no connections rejected recently"
 
 
-def rejection_findings(cluster: Inspection) -> Iterator[Finding]:
-    """Yield one finding for each combination of address and reason."""
+def rejection_findings(cluster: Inspection, error: str = "") -> Iterator[Finding]:
+    """Yield one finding for each combination of address and reason.
+
+    With ``error``, consider only the rejections that etcd logged with that text.
+    """
     groups: dict[tuple[str, str], list[Rejection]] = defaultdict(list)
     serious = set()
     for name, host in cluster.running.items():
         rejections = REJECTIONS.of(host.view)
         for rejection in () if isinstance(rejections, str) else rejections:
-            if rejection.why.startswith(FILE_ERROR_PREFIX):
+            if (
+                rejection.why.startswith(FILE_ERROR_PREFIX)
+                or error not in rejection.why
+            ):
                 continue
             is_local = rejection.address in host.addresses
             group_key = (

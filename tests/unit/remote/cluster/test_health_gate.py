@@ -522,8 +522,8 @@ def test_hint_does_not_repeat_what_a_reason_says() -> None:
     verdict = check_health(NAMES, views(etcd03=silent()))
     assert verdict.hint("`inv start`", "then the same again") == "then the same again"
     assert (
-        check_health(NAMES, views(etcd03=DOWN)).hint("`inv start`", "`inv status`")
-        == "`inv start`; `inv status`"
+        check_health(NAMES, views(etcd03=DOWN)).hint("`inv start`", "then retry")
+        == "`inv start`; then retry"
     )
 
 

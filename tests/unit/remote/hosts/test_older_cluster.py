@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.output.markup import first_remedy
+from etcdops.output.markup import clauses, remedy
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts
@@ -57,7 +57,7 @@ def test_remedy_is_add_member_for_each_host_with_old_data(old: type[HostFacts]) 
     assert [reason.host for reason in reasons] == ["etcd02", "etcd03"]
     for reason in reasons:
         assert "from before a restore" in reason.message
-        assert first_remedy(reason.hint) == f"`inv add-member {reason.host}`"
+        assert remedy(next(clauses(reason.hint))) == f"inv add-member {reason.host}"
 
 
 def test_host_with_old_data_may_rejoin() -> None:

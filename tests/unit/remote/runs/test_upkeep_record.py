@@ -55,3 +55,13 @@ def test_failed_job_is_reported_once(tick: str) -> None:
         "the upkeep job backup needs attention: it is full; inv space; then inv upkeep"
     )
     assert not list(last.reasons(now, [Reason("it is full; `inv space`")]))
+
+
+@pytest.mark.parametrize(
+    "text", ["./inv -f a b.yaml snapshot.prune.", "`etcdops snapshot.prune --yes`"]
+)
+def test_advice_in_an_older_record_is_found_in_its_text(text: str) -> None:
+    now = datetime.now(UTC)
+    last = UpkeepRecord(began=now, ended=now, exit_code=5, failed={"prune": text})
+    assert last.without_advice(["snapshot"]).failed
+    assert not last.without_advice(["snapshot.prune"]).failed

@@ -85,9 +85,8 @@ REPLACEMENTS = {
     ("on_host", "content", "is_replaced"), REPLACEMENTS.values(), ids=REPLACEMENTS
 )
 def test_only_replaced_content_changes_trust(file, on_host, content, is_replaced):
-    """The decision depends on ``Change.why``, so use the real ``diff``."""
     facts = serving(paths={file: on_host} if on_host else {})
-    changes = {"etcd01": diff([File(file, content)], facts)}
+    changes = {"etcd01": [Change(File(file, content), "any wording")]}
     hosts = trust_changes.affected_hosts(changes, {"etcd01": facts})
     assert hosts == ["etcd01"] * is_replaced
 

@@ -20,7 +20,8 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.certificates.rotate_ca import CaRotation
 from etcdops.tasks.doctor.inspection import Inspection
-from etcdops.tasks.space.space import STILL_FULL
+from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
+from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import due_jobs
 from etcdops.tasks.upkeep.due_jobs import (
     JOBS,
@@ -252,11 +253,12 @@ def full(
     )
 
 
-KEYS_FILL_IT = f"{STILL_FULL}, so the NOSPACE alarm remains; delete some keys"
+# Records from 0.3.0 and earlier have only this text.
+KEYS_FILL_IT = "there is still not enough space, so the NOSPACE alarm remains"
 
 
 def test_space_is_not_retried_while_the_keys_fill_the_quota() -> None:
-    with pytest.raises(Unhealthy) as caught:
+    with pytest.raises(StillFull) as caught:
         due_jobs.space_due(full(2047, 2040, HOUR, KEYS_FILL_IT))
     assert str(caught.value).startswith(f"{STILL_FULL}: etcd01 ")
     assert "`inv snapshot.sizes latest`" in caught.value.hint
@@ -324,6 +326,17 @@ def test_upkeep_failure_is_not_reported_twice() -> None:
         " upkeep`"
     )
     assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]
+
+
+def test_only_a_client_with_an_expired_certificate_fails_the_clients_job() -> None:
+    def rejecting(why: str) -> UpkeepState:
+        probed = {REJECTIONS: [Rejection("10.0.0.7", why, 9, NOW)]}
+        host = examined(serving(view=view("etcd01", probed=probed)))
+        return look(cluster={"hosts": HostResults({"etcd01": host})})
+
+    assert due_jobs.clients_due(rejecting("tls: bad record MAC")) == ""
+    with pytest.raises(Unhealthy, match=r"10\.0\.0\.7"):
+        due_jobs.clients_due(rejecting("x509: certificate has expired or is not valid"))
 
 
 def test_certificates_to_copy_manually_are_reported_on_every_run() -> None:

@@ -13,6 +13,7 @@ from etcdops.errors import Locked, OpsError, Refused, Unhealthy, UsageError
 from etcdops.output import Reporter
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
+from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
 from tests.unit.build import config
@@ -163,6 +164,28 @@ def test_failed_space_job_is_recorded_as_attempted(written: list[UpkeepRecord]) 
         ]
     assert written[0].done == {"space": NOW}
     assert set(written[0].failed) == {"space", "drill"}
+
+
+@pytest.mark.parametrize(
+    ("error", "is_full", "is_followed"),
+    [
+        (StillFull("reworded", hint="now try `inv space`"), True, True),
+        (Unhealthy(f"{STILL_FULL}, and inv space does not help"), False, False),
+    ],
+)
+def test_record_does_not_depend_on_the_wording_of_a_failure(
+    written: list[UpkeepRecord], error: OpsError, is_full: bool, is_followed: bool
+) -> None:
+    run = Mock(config=config(), now=lambda: NOW)
+    job = upkeep.Job("space", lambda state: "due", Mock(side_effect=error))
+    with upkeep._recorded(run) as results:
+        results.append(upkeep._run_if_due(run, job, look()))
+    last = UpkeepRecord.model_validate_json(written[0].model_dump_json())
+    after_space = last.without_advice(["space"])
+    assert last.is_still_full is is_full
+    assert (not after_space.failed) is is_followed
+    assert not after_space.is_still_full
+    assert [*results[0].document] == ["job", "why", "result", "left", "exit_code"]
 
 
 def test_skipped_space_job_is_not_recorded_as_attempted(
