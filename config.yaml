@@ -1,7 +1,7 @@
 # The cluster that the tasks of this project work on. Every key: docs/config.md
 cluster:
   name: etcd-cluster          # names the cluster in messages and in its token
-  version: 3.6.14             # any release of 3.4 to 3.7
+  version: 3.6.14             # the etcd release
   tls: true                   # false: plain http
 members:                      # name, address; optional: ssh (host or alias to reach it), port
   - {name: etcd01, address: 192.168.40.100}

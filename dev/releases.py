@@ -77,9 +77,9 @@ def review(run: Run, *, update: bool) -> None:
         table.write_text(with_newest(table.read_text(), new))
         for version in new:
             if minor(version) not in releases.LATEST_PATCHES:
-                run.ui.result(
-                    f"{version} is a new minor version: add it and its flags to"
-                    f" {table.name} by hand"
+                raise OpsError(
+                    f"{version} is a new minor version, which no test would run yet",
+                    hint="add it first: CONTRIBUTING.md#support-a-new-etcd-release",
                 )
         install(run)
         run.ui.step(f"Test upgrades; to repeat: inv test -- {' '.join(TESTS)}")

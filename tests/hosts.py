@@ -37,9 +37,10 @@ from tests.launcher import CLOCK, REFUSALS
 from tests.namespaces import Namespaces, outside
 from tests.phrases import phrase
 from tests.process import Done, Launcher, Process
+from tests.releases import NEWEST
 
 NAMES = ("etcd01", "etcd02", "etcd03")
-OLD, PATCH, NEW = (LATEST_PATCHES[minor] for minor in ("3.5", "3.6", "3.7"))
+OLD, PATCH, NEW = LATEST_PATCHES["3.5"], LATEST_PATCHES["3.6"], NEWEST
 # The samples in tests/compatibility use the same release, because building another one
 # takes a minute.
 VERSION = "3.6.16"

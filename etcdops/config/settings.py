@@ -21,7 +21,7 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.flag_values import convert_units
 from etcdops.formats.etcd.flags import format_flag_value
-from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
+from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES, minor
 
 LOOPBACK = "127.0.0.1"
 EXAMPLE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
@@ -218,7 +218,7 @@ class ClusterSection(MemberDefaults):
     """The cluster's name, version and TLS mode, and its etcd and systemd settings."""
 
     name: types.Name = Field(examples=["prod"])
-    version: types.Version = Field(examples=[LATEST_PATCHES["3.6"]])
+    version: types.Version = Field(examples=[LATEST_PATCHES[DEFAULT_MINOR]])
     tls: bool = True
     # None means that ssh.command_timeout applies.
     start_timeout: types.Seconds | None = Field(

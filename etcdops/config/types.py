@@ -17,7 +17,11 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo
 
 from etcdops import paths
-from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS
+from etcdops.formats.etcd.releases import (
+    DEFAULT_MINOR,
+    LATEST_PATCHES,
+    SUPPORTED_MINORS,
+)
 
 ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
 LOOPBACK6 = "::1"  # where kubeadm's API servers reach etcd over IPv6
@@ -194,7 +198,9 @@ def _version(value: object) -> object:
     version = str(value).strip().removeprefix("v")
     match = re.fullmatch(rf"({number}\.{number})\.{number}", version)
     if match is None:
-        newest = LATEST_PATCHES.get(version.removesuffix(".x"), LATEST_PATCHES["3.6"])
+        newest = LATEST_PATCHES.get(
+            version.removesuffix(".x"), LATEST_PATCHES[DEFAULT_MINOR]
+        )
         raise MalformedVersion(f"expected a full etcd version, such as {newest}")
     if match[1] not in SUPPORTED_MINORS:
         raise ValueError(f"only {', '.join(SUPPORTED_MINORS)} are supported")

@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 from dev import go_modules
-from tests.hosts import Hosts, Project
+from tests.hosts import PATCH, Hosts, Project
 from tests.lab.restarts import watched
 from tests.lab.writer import Writer
 from tests.namespaces import outside
+from tests.releases import NEWEST, and_newer
 
 RUNS = "readlink /proc/$(systemctl show etcd -P MainPID)/exe"
 BREAK = (
@@ -23,6 +24,8 @@ MEND = "mv {0}.good {0}; rm -f /usr/local/sbin/timeout"
 
 def archives(hosts: Hosts, *versions: str) -> dict[str, str]:
     """Return a ``release`` section that covers all of ``versions``."""
+    if NEWEST in versions:  # an upgrade to it passes through every minor release
+        versions += (*and_newer(PATCH)[1:],)
     directories = {hosts.archive(version).parent for version in versions}
     (directory,) = directories
     return {"archive": f"{directory}/etcd-v{{version}}-linux-{{arch}}.tar.gz"}

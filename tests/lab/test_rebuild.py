@@ -16,7 +16,6 @@ from urllib.request import urlopen
 
 import pytest
 
-from etcdops.formats.etcd.releases import LATEST_PATCHES
 from tests.compatibility import stored
 from tests.hosts import OLD, VERSION, Hosts
 from tests.lab import dead_folder as dead
@@ -35,6 +34,7 @@ from tests.lab.random_requests import Etcd, RandomClient, coded
 from tests.lab.recorded import held_in, put
 from tests.lab.releases import unpack
 from tests.phrases import phrase
+from tests.releases import NEWEST
 
 OLDEST = "3.4.23"  # the last 3.4 release that is available as a package
 OWN = phrase("the database's ")
@@ -115,7 +115,7 @@ CASES = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [OLDEST, OLD, VERSION, LATEST_PATCHES["3.7"]])
+@pytest.mark.parametrize("version", [OLDEST, OLD, VERSION, NEWEST])
 def test_each_kind_of_damage_is_rebuilt_and_reported(
     histories: Histories, tmp_path: Path, version: str
 ) -> None:

@@ -28,10 +28,11 @@ from tests.lab.recorded import put
 from tests.lab.releases import unpack
 from tests.namespaces import outside
 from tests.phrases import phrase
+from tests.releases import NEWEST
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-VERSIONS = ["3.4.23", OLD, VERSION, LATEST_PATCHES["3.7"]]
+VERSIONS = ["3.4.23", OLD, VERSION, NEWEST]
 INDEX = b"consistent_index"
 LATEST = phrase("the database's latest commit")
 PREVIOUS = phrase("the database's previous commit")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import json
+from itertools import pairwise
 
 import pytest
 
@@ -19,6 +20,7 @@ from tests.lab.moments import back_to, record
 from tests.lab.releases import archives
 from tests.lab.scheduled_backups import one, schedule_only
 from tests.phrases import phrase
+from tests.releases import and_newer
 
 MANY = 12  # number of recorded revisions to compare
 
@@ -73,7 +75,7 @@ def test_compacted_revision_is_restored_from_a_scheduled_backup(
 
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("version", ["3.4.23", "3.5.36", "3.6.16", "3.7.4"])
+@pytest.mark.parametrize("version", and_newer("3.4.23", "3.5.36", "3.6.16", "3.7.4"))
 def test_replay_spans_crashes_and_membership_changes(
     project: NewProject, hosts: Hosts, version: str
 ) -> None:
@@ -99,7 +101,7 @@ def test_replay_spans_crashes_and_membership_changes(
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize(
     ("old", "version"),
-    [("3.4.23", "3.5.36"), ("3.5.36", "3.6.16"), ("3.6.16", "3.7.4")],
+    [*pairwise(and_newer("3.4.23", "3.5.36", "3.6.16", "3.7.4"))],
 )
 def test_replay_spans_an_upgrade(
     project: NewProject, hosts: Hosts, old: str, version: str

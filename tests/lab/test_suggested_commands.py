@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.paths import ROOT
 from tests.chat import chat
 from tests.examples import example_with
@@ -20,6 +19,7 @@ from tests.hosts import VERSION, Hosts, Project, install, members
 from tests.lab.conftest import NewProject
 from tests.lab.operators_host import HOME, INV, OPERATOR, install_on_operators_host
 from tests.phrases import phrase
+from tests.releases import NEWEST
 from tests.stores.conftest import age
 from tests.unit import registry
 
@@ -91,7 +91,7 @@ def test_printed_commands_work_in_a_shell(
     cluster.inv("config", "release.archive", "etcd-{version}.tar.gz").ok()
     said = cluster.inv("upgrade", "--plan").ok().stderr
     (command,) = re.findall(r"inv upgrade [\d.]+", said)
-    assert LATEST_PATCHES["3.7"] in type_in_shell(cluster, f"{command} --plan")
+    assert NEWEST in type_in_shell(cluster, f"{command} --plan")
 
     # Send failures to a chat.
     with chat() as (url, messages):

@@ -12,6 +12,7 @@ from tests.lab import kept
 from tests.lab.application import FILES
 from tests.lab.conftest import NewProject
 from tests.phrases import phrase
+from tests.releases import and_newer
 
 # Each line names a client, a member and a request. Both clients send the same requests,
 # including a transaction whose condition fails and a deletion that matches no key.
@@ -59,7 +60,7 @@ def check(project: Project, hosts: Hosts) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("version", ["3.4.23", "3.5.36", "3.6.16", "3.7.4"])
+@pytest.mark.parametrize("version", and_newer("3.4.23", "3.5.36", "3.6.16", "3.7.4"))
 def test_who_attributes_every_write_to_its_client(
     project: NewProject, hosts: Hosts, version: str
 ) -> None:

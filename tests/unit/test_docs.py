@@ -64,7 +64,14 @@ def anchors(page: Path) -> set[str]:
 
 @pytest.mark.parametrize("version", LATEST_PATCHES)
 def test_limits_page_names_the_latest_etcd_releases(version: str) -> None:
-    assert version in (ROOT / "docs/limits.md").read_text()
+    page = (ROOT / "docs/limits.md").read_text()
+    assert version in page, "list it in docs/limits.md, as tested or as untested"
+
+
+@pytest.mark.parametrize("name", ["README.md", "docs/limits.md"])
+def test_page_states_the_supported_etcd_versions(name: str) -> None:
+    supported = f"{releases.SUPPORTED_MINORS[0]} to {releases.SUPPORTED_MINORS[-1]}"
+    assert supported in (ROOT / name).read_text(), f"write '{supported}' in {name}"
 
 
 def test_readme_links_to_every_page() -> None:

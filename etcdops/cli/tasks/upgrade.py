@@ -41,8 +41,8 @@ def downgrade(run: Run, to: str = "", plan: bool = False) -> None:
         inv downgrade 3.6.16 --plan
         inv downgrade 3.6.16
 
-    Works like upgrade. You can downgrade to an older patch release, from 3.7 to
-    3.6, or from 3.6 to 3.5. To go from 3.5 to 3.4, restore a backup from before the
+    Works like upgrade. You can downgrade to an older patch release, or to an older
+    minor release down to 3.5. To go from 3.5 to 3.4, restore a backup from before the
     upgrade instead.
     """
     from etcdops.tasks.upgrade.upgrade import downgrade

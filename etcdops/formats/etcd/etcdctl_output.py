@@ -1,6 +1,6 @@
 """Parse the output of etcdctl.
 
-The JSON output of 3.4 to 3.7 has some pitfalls. Zero values are omitted, such as
+The JSON output of etcdctl has some pitfalls. Zero values are omitted, such as
 ``leader`` when there is no leader. IDs are printed in decimal, but commands expect them
 in hexadecimal. A command that fails may still print a response.
 """

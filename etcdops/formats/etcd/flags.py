@@ -21,8 +21,10 @@ LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
 # LATEST_PATCHES.
 _RECORDED_FROM = {"3.4": "3.4.23"}
 
-_FLAGS_BY_MINOR = {
-    "3.4 3.5 3.6 3.7": """
+# Each key is the first and the last minor release that has the flags. Without a last
+# one, they still exist, and a newly supported release inherits them.
+_FLAGS_BY_RANGE = {
+    ("3.4", None): """
         auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention
         backend-batch-interval backend-batch-limit bcrypt-cost cipher-suites
         client-cert-allowed-hostname client-crl-file cors election-timeout
@@ -33,23 +35,23 @@ _FLAGS_BY_MINOR = {
         metrics peer-cert-allowed-cn peer-cert-allowed-hostname peer-crl-file pre-vote
         quota-backend-bytes snapshot-count strict-reconfig-check
     """,
-    "3.4 3.5 3.6": """
+    ("3.4", "3.6"): """
         experimental-compaction-batch-limit experimental-corrupt-check-time
         experimental-enable-lease-checkpoint
         experimental-enable-lease-checkpoint-persist experimental-initial-corrupt-check
         experimental-peer-skip-client-san-verification
         experimental-warning-apply-duration experimental-watch-progress-notify-interval
     """,
-    "3.5 3.6 3.7": """
+    ("3.5", None): """
         backend-bbolt-freelist-type enable-log-rotation listen-client-http-urls
         log-rotation-config-json raft-read-timeout raft-write-timeout
         self-signed-cert-validity socket-reuse-address socket-reuse-port tls-max-version
         tls-min-version v2-deprecation
     """,
-    "3.4 3.5": """
+    ("3.4", "3.5"): """
         enable-v2 experimental-enable-v2v3
     """,
-    "3.5 3.6": """
+    ("3.5", "3.6"): """
         experimental-bootstrap-defrag-threshold-megabytes
         experimental-compact-hash-check-enabled experimental-compact-hash-check-time
         experimental-compaction-sleep-interval experimental-distributed-tracing-address
@@ -60,7 +62,7 @@ _FLAGS_BY_MINOR = {
         experimental-snapshot-catchup-entries experimental-stop-grpc-service-on-defrag
         experimental-txn-mode-write-with-shared-buffer
     """,
-    "3.6 3.7": """
+    ("3.6", None): """
         bootstrap-defrag-threshold-megabytes compact-hash-check-time
         compaction-batch-limit compaction-sleep-interval corrupt-check-time
         distributed-tracing-address distributed-tracing-instance-id
@@ -70,10 +72,10 @@ _FLAGS_BY_MINOR = {
         snapshot-catchup-entries warning-apply-duration warning-unary-request-duration
         watch-progress-notify-interval
     """,
-    "3.4": """
+    ("3.4", "3.4"): """
         debug experimental-backend-bbolt-freelist-type log-package-levels
     """,
-    "3.6": """
+    ("3.6", "3.6"): """
         experimental-warning-unary-request-duration
     """,
 }
@@ -109,8 +111,8 @@ def is_setting(name: str) -> bool:
 def flags_of_minor(line: str) -> frozenset[str]:
     return frozenset(
         flag
-        for minors, flag_names in _FLAGS_BY_MINOR.items()
-        if line in minors.split()
+        for (first, last), flag_names in _FLAGS_BY_RANGE.items()
+        if parse_version(first) <= parse_version(line) <= parse_version(last or line)
         for flag in flag_names.split()
     )
 

@@ -1,4 +1,8 @@
-"""Known etcd releases, their capabilities and archives, and version comparison."""
+"""Known etcd releases, their capabilities and archives, and version comparison.
+
+Other packages never compare against an etcd version. They call a predicate from this
+package, which is written as a range, so that it also covers future releases.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +12,13 @@ from pathlib import Path
 
 from etcdops.errors import Reason
 
-# The newest known patch of each minor release. When you add a release, also record its
-# flags in flags.py.
+# The newest known patch of each minor release. To add a release, follow the recipe in
+# CONTRIBUTING.md.
 # etcd 3.8 will drop max-snapshots and v2-deprecation. It will also stop writing *.snap
 # files, which raft-snapshot.sh and raise_index in restore.sh depend on.
 LATEST_PATCHES = {"3.4": "3.4.45", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(LATEST_PATCHES)
+DEFAULT_MINOR = "3.6"  # for a new config.yaml, and for examples
 # How much a restore bumps the revision, because clients remember the revisions they
 # have seen. The etcd and Kubernetes manuals recommend this value, which covers a week
 # at 1500 writes per second.
@@ -87,9 +92,7 @@ def architecture(machine: str) -> str | None:
 def binary_names(version: str) -> tuple[str, ...]:
     """Return the names of a release's binaries. etcd 3.4 has no etcdutl."""
     return (
-        ("etcd", "etcdctl")
-        if version.startswith("3.4.")
-        else ("etcd", "etcdctl", "etcdutl")
+        ("etcd", "etcdctl", "etcdutl") if has_etcdutl(version) else ("etcd", "etcdctl")
     )
 
 
@@ -99,6 +102,66 @@ def archive_root_dir(version: str, arch: str) -> str:
     The archive has the same name, followed by ``.tar.gz``.
     """
     return f"etcd-v{version}-linux-{arch}"
+
+
+def is_recommended(version: str) -> bool:
+    """Return whether a release is at least as new as the default for a new cluster."""
+    return parse_version(version) >= parse_version(DEFAULT_MINOR)
+
+
+def has_etcdutl(version: str) -> bool:
+    return parse_version(version) >= (3, 5)
+
+
+def supports_arm64(version: str) -> bool:
+    """Return whether etcd starts on arm64 without ETCD_UNSUPPORTED_ARCH."""
+    return parse_version(version) >= (3, 5)
+
+
+def logs_json_by_default(version: str) -> bool:
+    """Return whether etcd logs JSON even without the setting ``logger: zap``."""
+    return parse_version(version) >= (3, 5)
+
+
+def logs_slow_requests(version: str) -> bool:
+    return parse_version(version) >= (3, 5)
+
+
+def hashes_passwords_before_wal(version: str) -> bool:
+    """Return whether the WAL contains password hashes instead of passwords.
+
+    Otherwise, etcd picks a new salt whenever it applies such an entry.
+    """
+    return parse_version(version) >= (3, 5)
+
+
+def saves_index_of_rejected_requests(version: str) -> bool:
+    """Return whether the consistent index also counts entries that change nothing."""
+    return parse_version(version) >= (3, 5)
+
+
+def checks_wal_for_v2_keys(version: str) -> bool:
+    """Return whether `etcdutl check v2store` reads the WAL, not just a snapshot."""
+    return parse_version(version) >= (3, 5, 32)
+
+
+def rejects_api_v2(version: str) -> bool:
+    return parse_version(version) >= (3, 6)
+
+
+def stops_members_marked_removed(version: str) -> bool:
+    """Return whether etcd stops an active member that its data lists as removed."""
+    return parse_version(version) >= (3, 6)
+
+
+def serves_http_and_https(version: str) -> bool:
+    """Return whether a release reliably serves both http and https on one port.
+
+    Older releases have a race: after some starts, such a port does not respond to gRPC
+    over http.
+    """
+    number = parse_version(version)
+    return number >= (3, 5, 8) or (3, 4, 25) <= number < (3, 5)
 
 
 def needs_all_voters_to_add_member(version: str) -> bool:
@@ -137,4 +200,4 @@ def unused_revision(known_revision: int, now: float) -> int:
 
 def restore_tool(version: str) -> str:
     """Return the binary that provides `snapshot restore` in this release."""
-    return "etcdctl" if parse_version(version) < (3, 5) else "etcdutl"
+    return "etcdutl" if has_etcdutl(version) else "etcdctl"

@@ -17,12 +17,13 @@ from etcdops.formats.etcd.releases import (
     SUPPORTED_MINORS,
     minor,
     parse_version,
+    rejects_api_v2,
 )
 
 # The oldest release from which a rolling upgrade to each minor release works. When
 # upgrading to 3.6 from an older one, removed members reappear and voters become
 # learners. When upgrading to 3.7 from an older one, the members cannot communicate.
-MIN_UPGRADE_SOURCE = {"3.6": "3.5.26", "3.7": "3.6.11"}
+MIN_UPGRADE_SOURCE = {"3.5": "3.4.0", "3.6": "3.5.26", "3.7": "3.6.11"}
 # The first release that purges removed members from its data at startup.
 REMOVES_OLD_MEMBERS = (3, 5, 26)
 # The first 3.7 release that skips WAL entries written by 3.5.
@@ -67,7 +68,12 @@ class VersionStep:
     @property
     def drops_api_v2(self) -> bool:
         """Whether the new release is the first that rejects v2 keys and requests."""
-        return self.raises_minor and minor(self.end) == "3.6"
+        return rejects_api_v2(self.end) and not rejects_api_v2(self.start)
+
+    @property
+    def changes_auth_entries(self) -> bool:
+        """Whether the releases cannot read each other's WAL entries about users."""
+        return parse_version(self.start) < (3, 5) <= parse_version(self.end)
 
     @property
     def rollback_hint(self) -> str:
@@ -99,7 +105,7 @@ def upgrade_path(start: str, to: str) -> list[VersionStep]:
     first = SUPPORTED_MINORS.index(minor(start)) + 1
     last = SUPPORTED_MINORS.index(minor(to))
     for next_minor in SUPPORTED_MINORS[first : last + 1]:
-        minimum = MIN_UPGRADE_SOURCE.get(next_minor, start)
+        minimum = MIN_UPGRADE_SOURCE[next_minor]
         if parse_version(stops[-1]) < parse_version(minimum):
             stops.append(LATEST_PATCHES[minor(stops[-1])])
         stops.append(to if next_minor == minor(to) else LATEST_PATCHES[next_minor])

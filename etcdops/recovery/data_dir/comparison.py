@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import hashes_passwords_before_wal
 from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_zeroed
 from etcdops.formats.etcd_state import snapshots
@@ -78,7 +78,9 @@ def have_same_state(first: SavedData, second: SavedData) -> bool:
 
     Passwords are not compared for etcd 3.4, which picks a new salt in each replay.
     """
-    has_same_salt = all(minor(saved.release) != "3.4" for saved in (first, second))
+    has_same_salt = all(
+        hashes_passwords_before_wal(saved.release) for saved in (first, second)
+    )
 
     def non_key_state(saved: SavedData) -> tuple[object, ...]:
         with Database(saved.path) as db:

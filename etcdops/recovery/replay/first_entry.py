@@ -14,7 +14,10 @@ from itertools import takewhile
 from pathlib import Path
 
 from etcdops.errors import OpsError
-from etcdops.formats.etcd.releases import parse_version, saves_index_too_early
+from etcdops.formats.etcd.releases import (
+    saves_index_of_rejected_requests,
+    saves_index_too_early,
+)
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
@@ -48,7 +51,7 @@ def first_entries(replay_input: ReplayInput) -> list[int]:
             if entry := next(filter(None, replay_input.entries(index)), None):
                 may_be_applied = _may_be_applied(entry, base.path)
                 candidates = [index + 1, index] if may_be_applied else [index]
-        elif parse_version(replay_input.release) < (3, 5):
+        elif not saves_index_of_rejected_requests(replay_input.release):
             entries = _before_next_write(replay_input, index + 1, base.info.revision)
             for last in _ends_of_rejections(entries, base.path):
                 candidates.insert(0, last + 1)

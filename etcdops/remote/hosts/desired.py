@@ -18,7 +18,7 @@ from typing import Any
 from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.formats.etcd.flags import flag_for_variable
-from etcdops.formats.etcd.releases import architecture, binary_names
+from etcdops.formats.etcd.releases import architecture, binary_names, supports_arm64
 from etcdops.formats.etcd.runtime import MANAGED_UNIT
 from etcdops.pki import revocation
 from etcdops.pki.ca import CertPair
@@ -359,7 +359,8 @@ def etcd_conf(target: DesiredHost) -> bytes:
         state="existing" if target.joining or identity(target) else "new",
         settings=cluster.settings_of(member),
         is_unsupported=(
-            cluster.minor == "3.4" and architecture(target.facts.machine) == "arm64"
+            architecture(target.facts.machine) == "arm64"
+            and not supports_arm64(cluster.version)
         ),
         fingerprint=_fingerprint(target),
     )

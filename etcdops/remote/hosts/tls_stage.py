@@ -19,9 +19,6 @@ from etcdops.remote.hosts.script_report import Report, parse_conf
 
 HTTP = "http"
 HTTPS = "https"
-# Older patch releases have a race: after some starts, a port that serves both http and
-# https does not respond to gRPC over http.
-FIRST_RELIABLE_PATCH = {"3.4": 25, "3.5": 8}
 
 
 class TlsStage(IntEnum):
@@ -91,12 +88,6 @@ def _parse_listeners(report: Report) -> TlsStage | None:
 
 
 STAGE = Probe(_parse_listeners, query="listens")  # the running member's stage
-
-
-def serves_both(version: str) -> bool:
-    """Return whether a release reliably serves both http and https on one port."""
-    minor_version, _, patch = version.rpartition(".")
-    return int(patch) >= FIRST_RELIABLE_PATCH.get(minor_version, 0)
 
 
 def matches_config(stage: TlsStage, tls: bool) -> bool:

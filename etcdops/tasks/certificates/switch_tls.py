@@ -19,6 +19,7 @@ from etcdops.config import edit_config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.formats.etcd.releases import serves_http_and_https
 from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
 from etcdops.remote.cluster import (
@@ -145,7 +146,7 @@ def _refusals(change: TlsChange) -> Iterator[Refused]:
     config = change.run.config
     version = config.cluster.version
     serves_both = change.due(TlsStage.BOTH) or change.due(TlsStage.PEERS)
-    if serves_both and not tls_stage.serves_both(version):
+    if serves_both and not serves_http_and_https(version):
         yield Refused(
             f"with etcd {version}, a member that serves both http and https sometimes"
             " fails to respond over http after it starts",

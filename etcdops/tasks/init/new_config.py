@@ -14,7 +14,7 @@ from etcdops import atomic_file, paths
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.yaml_edit import format_yaml
 from etcdops.errors import Refused, UsageError
-from etcdops.formats.etcd.releases import LATEST_PATCHES
+from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES
 from etcdops.output import Reporter
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
@@ -112,7 +112,7 @@ def render_initial_config(
     )
     text: str = template.render(
         name=format_yaml(name),
-        version=LATEST_PATCHES["3.6"],
+        version=LATEST_PATCHES[DEFAULT_MINOR],
         members=members,
         user=format_yaml(common_user or "root"),
         # Clusters that share a directory need separate keys and backups.

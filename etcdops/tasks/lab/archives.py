@@ -21,6 +21,7 @@ from etcdops.formats.etcd.releases import (
     architecture,
     archive_root_dir,
     binary_names,
+    is_recommended,
     parse_version,
 )
 from etcdops.remote.hosts.release_archives import ReleaseArchives, open_url
@@ -40,10 +41,10 @@ Build = Callable[[str, Path], Path]
 def newest(report: ProgressReporter) -> tuple[str, Path]:
     """Return the newest obtainable etcd version and the path of its archive.
 
-    If version 3.6 or later is already cached, use it without contacting any server.
+    If a recommended version is already cached, use it without contacting any server.
     """
     cached = _cached_versions()
-    if cached and parse_version(cached[-1]) >= (3, 6):
+    if cached and is_recommended(cached[-1]):
         return cached[-1], _archive(cached[-1])
     last_error = OpsError(
         "could not get etcd from either the official server or apt",
@@ -118,7 +119,8 @@ def _debian_packages() -> dict[str, str]:
 def _is_official_server_reachable() -> bool:
     """Probe the official server, using a short timeout to fail fast when offline."""
     url = ReleaseSection().url.format(
-        version=LATEST_PATCHES["3.7"], arch=local_architecture()
+        version=max(LATEST_PATCHES.values(), key=parse_version),
+        arch=local_architecture(),
     )
     with contextlib.suppress(OpsError):
         open_url(url, PROBE_TIMEOUT).close()

@@ -16,7 +16,11 @@ from enum import Enum, auto
 from etcdops import host_scripts
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
-from etcdops.formats.etcd.releases import minor, parse_version
+from etcdops.formats.etcd.releases import (
+    checks_wal_for_v2_keys,
+    has_etcdutl,
+    rejects_api_v2,
+)
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import health_gate
@@ -34,8 +38,6 @@ CHECK_V2 = (
     "readlink /opt/etcd/current &&"
     " etcdutl check v2store --data-dir=/var/lib/etcd/default.etcd"
 )
-# Older etcdutl releases read only the last Raft snapshot.
-WAL_CHECK_VERSION = (3, 5, 32)
 
 
 @dataclass(frozen=True)
@@ -173,10 +175,11 @@ class V2Content(Enum):
 
 def parse_v2_check(output: str, version: str) -> V2Content:
     """Interpret the output of ``CHECK_V2`` from etcd ``version``."""
-    if "No custom content found in both" in output or minor(version) != "3.5":
+    is_checked = version and has_etcdutl(version) and not rejects_api_v2(version)
+    if "No custom content found in both" in output or not is_checked:
         return V2Content.NONE
     if "detected custom content in v2store" in output:
-        has_read_wal = parse_version(version) >= WAL_CHECK_VERSION
+        has_read_wal = checks_wal_for_v2_keys(version)
         return V2Content.KEYS if has_read_wal else V2Content.KEYS_OR_DELETED
     if "detected custom v2 content in both" in output:
         return V2Content.KEYS_OR_DELETED

@@ -17,7 +17,11 @@ from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.messages import DATA_IS_NEWER
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.formats.etcd.releases import minor, parse_version
+from etcdops.formats.etcd.releases import (
+    minor,
+    parse_version,
+    stops_members_marked_removed,
+)
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import open_repository
@@ -303,7 +307,7 @@ class RollingUpgrade:
             raise Refused(unsafe, host=pending[0], hint=hint, kind="would-lose-quorum")
         if not step.raises_minor:
             return
-        if minor(step.start) == "3.4" and auth_state.is_on(run):
+        if step.changes_auth_entries and auth_state.is_on(run):
             raise Refused(
                 "authentication is on, and 3.4 and 3.5 cannot read each other's WAL"
                 " entries about it, so the members cannot be upgraded one by one",
@@ -316,7 +320,7 @@ class RollingUpgrade:
             )
         if step.drops_api_v2:
             preflight.refuse(raft_log.members_with_v2_keys(run))
-        if minor(step.end) in {"3.6", "3.7"}:
+        if stops_members_marked_removed(step.end):
             ids = {
                 status.member_id for status in quorum_and_leader.voters(views).values()
             }

@@ -22,6 +22,7 @@ from etcdops.config.syntax_hints import UNKNOWN
 from etcdops.config.types import certificate_name
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES
+from tests.releases import UNSUPPORTED
 from tests.unit.build import config
 
 FLAG = "write the name of an etcd flag, such as heartbeat-interval"
@@ -689,11 +690,11 @@ def test_invalid_version_is_refused(version: str) -> None:
     ]
 
 
-@pytest.mark.parametrize("version", ["2.3.8", "3.3.27", "3.8.0", "v4.0.0"])
+@pytest.mark.parametrize("version", ["2.3.8", "3.3.27", UNSUPPORTED, "v4.0.0"])
 def test_unsupported_version_is_refused(version: str) -> None:
     text = f"cluster: {{name: c, version: {version}}}\n{MEMBERS}"
     assert mistakes(text) == [
-        "1: cluster.version: only 3.4, 3.5, 3.6, 3.7 are supported"
+        f"1: cluster.version: only {', '.join(LATEST_PATCHES)} are supported"
     ]
 
 

@@ -10,7 +10,12 @@ from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import is_ip_address
 from etcdops.errors import Refused
-from etcdops.formats.etcd.releases import SUPPORTED_MINORS, architecture, minor
+from etcdops.formats.etcd.releases import (
+    SUPPORTED_MINORS,
+    architecture,
+    minor,
+    serves_http_and_https,
+)
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output import format_size
 from etcdops.remote.hosts import tls_stage
@@ -481,7 +486,7 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
         serves_both
         and not facts.runs_foreign_etcd
         and facts.installed_version != version
-        and not tls_stage.serves_both(version)
+        and not serves_http_and_https(version)
     ):
         yield facts.refused(
             f"serves both HTTP and HTTPS, but in that configuration etcd {version}"

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
+from etcdops.formats.etcd.releases import serves_http_and_https
 from etcdops.pki import revocation
 from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts
@@ -44,7 +45,7 @@ def restore_changes_scheme(config: Config, facts: Facts) -> Iterator[Refused]:
     Two-member clusters and releases that cannot serve both schemes are exempt, because
     a restore is their only way to switch.
     """
-    if len(config.members) != 2 and tls_stage.serves_both(config.cluster.version):
+    if len(config.members) != 2 and serves_http_and_https(config.cluster.version):
         for fact in facts.values():
             yield from scheme_mismatch(config, fact)
 

@@ -14,7 +14,7 @@ from datetime import timedelta
 
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import hashes_passwords_before_wal, minor
 from etcdops.formats.etcd.running_restore import refuse_during_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.recovery.plan.catalog import Catalog
@@ -218,7 +218,8 @@ class Archiver:
         return sample
 
     def _refuse_passwords(self, sample: MemberSample) -> None:
-        if minor(sample.status.version) == "3.4" and not self._run.config.backup.age:
+        has_passwords = not hashes_passwords_before_wal(sample.status.version)
+        if has_passwords and not self._run.config.backup.age:
             raise Refused(
                 "etcd 3.4 writes passwords into its WAL, so the WAL is archived only"
                 " with encryption",

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from statistics import median_high
 
 from etcdops import paths
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import logs_slow_requests
 from etcdops.output import count
 from etcdops.tasks.doctor.etcd_metrics import MIN_SAMPLES
 from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection, Inspection
@@ -169,6 +169,6 @@ def requests(cluster: Inspection) -> FindingsAndSummary:
                 f"{slow}, {number:,} of them from {address}",
                 hint="to see the keys involved: `inv who`",
             )
-    # etcd 3.4 does not log slow requests, so a count of zero would be misleading.
-    if {minor(number) for number in cluster.versions.values()} - {"3.4"}:
+    # A count of zero would be misleading if no member logs slow requests.
+    if any(map(logs_slow_requests, cluster.versions.values())):
         yield slow

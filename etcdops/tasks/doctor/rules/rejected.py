@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import timedelta
 
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import logs_json_by_default
 from etcdops.output import count, format_duration
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
@@ -72,8 +72,8 @@ def rejected(cluster: Inspection) -> FindingsAndSummary:
     for name, host in cluster.running.items():
         if isinstance(why := REJECTIONS.of(host.view), str):
             yield NotKnownYet(f"unknown for {name}: {why}")
-        # etcd 3.4 logs JSON only if it is configured to use zap.
-        is_old = minor(cluster.versions.get(name, "0.0.0")) == "3.4"
+        version = cluster.versions.get(name)
+        is_old = version and not logs_json_by_default(version)
         if is_old and host.running.get("ETCD_LOGGER") != "zap":
             yield NotKnownYet(f"unknown for {name}: etcd 3.4 needs logger: zap")
     if cluster.running:

@@ -14,6 +14,7 @@ from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.flag_values import DURATION_FLAGS, invalid_value_hint
 from etcdops.formats.etcd.releases import SUPPORTED_MINORS
 from etcdops.formats.etcd.translate_settings import translate_flags
+from tests.releases import UNSUPPORTED
 from tests.unit.golden import GOLDEN
 
 # Flags that `etcd --help` omits. They are defined in etcdmain/config.go of 3.4.23 and
@@ -142,10 +143,11 @@ def test_flag_table_matches_recorded_releases(minor: str) -> None:
         if version.startswith(f"{minor}.")
         for flag in (GOLDEN / "etcd" / f"{version}.flags").read_text().split()
     }
+    assert recorded, f"record the flags of {minor} with tests/golden/etcd/record.py"
     flags_of_minor = recorded | NOT_IN_HELP.get(minor, set())
     assert flags.known(f"{minor}.0") == {
         flag for flag in flags_of_minor if not MANAGED_SETTINGS.fullmatch(flag)
-    }
+    }, "update the ranges in etcdops/formats/etcd/flags.py"
 
 
 @pytest.mark.parametrize("version", RECORDED)
@@ -154,7 +156,7 @@ def test_default_settings_are_known_flags(version: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "version", ["3.4.24", "3.5.36", "3.6.17", "3.7.4", "3.8.0", "4.0.0"]
+    "version", ["3.4.24", "3.5.36", "3.6.17", "3.7.4", UNSUPPORTED, "4.0.0"]
 )
 def test_newer_releases_may_have_unknown_flags(version: str) -> None:
     assert flags.known(version) == frozenset()

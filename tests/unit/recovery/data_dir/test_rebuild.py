@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.errors import DamagedData, Refused
 from etcdops.output import Reporter
-from etcdops.recovery.data_dir import rebuild
+from etcdops.recovery.data_dir import comparison, rebuild
 from etcdops.recovery.data_dir.rebuild import RebuildResult
 from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.data_dir.start_points import (
@@ -114,6 +114,12 @@ class Scenario:
         path = self.work / f"rewound {snapshot.name}"
         saved = write_snapshot(path, history(b"abc"[: revision - 1]))
         return SavedData(path, saved.info, 1, release), 0
+
+
+@pytest.fixture(autouse=True)
+def _any_release(monkeypatch) -> None:
+    """Accept the origin that the fake replay saves in place of a release."""
+    monkeypatch.setattr(comparison, "hashes_passwords_before_wal", lambda _: True)
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.formats.etcd.releases import BUMP
+from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES
 from etcdops.formats.etcd_files.bbolt_writer import PAGE_SIZE
 from etcdops.formats.etcd_files.wal import WalBeginning
 from etcdops.recovery.data_dir import start_points
@@ -463,12 +463,16 @@ def test_only_a_real_snapshot_has_checksums(name, is_raw, expected) -> None:
         ("", {2: "3.4", 8: "3.5", 9: "3.6", 12: "3.7"}, "3.6.16"),
         ("", {2: "3.4", 8: "3.5"}, "3.5.35"),
         ("3.0.0", {9: "3.0", 10: "3.4"}, "3.4.23"),
-        ("", {}, "3.7.3"),
     ],
 )
 def test_replay_starts_with_the_release_closest_to_the_start(own, versions, expected):
     start = start_at(BASE, 5, 8, cluster_version=own)
     assert start.release(ScannedWal([], versions=versions)) == expected
+
+
+def test_replay_uses_the_newest_release_if_nothing_records_one() -> None:
+    start = start_at(BASE, 5, 8, cluster_version="")
+    assert start.release(ScannedWal([], versions={})) == [*LATEST_PATCHES.values()][-1]
 
 
 @pytest.mark.parametrize(("version", "expected"), [("3.99", "3.99.0"), ("3.0", "")])

@@ -201,7 +201,7 @@ def test_newest_releases_have_built_in_checksums(arch: str) -> None:
     versions = [not_yet.get(version, version) for version in NEWEST_RELEASES]
     assert {
         f"etcd-v{version}-linux-{arch}.tar.gz" for version in versions
-    } <= official_checksums().keys()
+    } <= official_checksums().keys(), "add them with `./inv dev.releases`"
 
 
 # Availability check

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from etcdops.formats.etcd.releases import serves_http_and_https
 from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import TlsStage
 from tests.unit.build import NAMES, fresh, member, number
@@ -316,7 +317,7 @@ def test_only_fixed_releases_serve_both_schemes() -> None:
         "3.6.0",
         "3.7.3",
     )
-    assert [version for version in versions if not tls_stage.serves_both(version)] == [
+    assert [version for version in versions if not serves_http_and_https(version)] == [
         "3.4.23",
         "3.5.1",
         "3.5.7",

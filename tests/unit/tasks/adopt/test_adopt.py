@@ -59,6 +59,7 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
+from tests.releases import UNSUPPORTED
 from tests.unit.build import NAMES, address, member, number, status, view
 from tests.unit.keystore import plan_leaves
 from tests.unit.shell import functions_of
@@ -193,10 +194,13 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         running(view=view(status=status(version="3.3.10"))),
         "runs etcd 3.3.10",
     ),
-    "too new": (running(view=view(status=status(version="3.8.0"))), "runs etcd 3.8.0"),
+    "too new": (
+        running(view=view(status=status(version=UNSUPPORTED))),
+        f"runs etcd {UNSUPPORTED}",
+    ),
     "an alpha": (
-        running(view=view(status=status(version="3.8.0-alpha.0"))),
-        "runs etcd 3.8.0-alpha.0",
+        running(view=view(status=status(version=f"{UNSUPPORTED}-alpha.0"))),
+        f"runs etcd {UNSUPPORTED}-alpha.0",
     ),
     "force-new-cluster": (
         running(force_new_cluster="true"),

@@ -24,6 +24,7 @@ from etcdops.tasks.doctor.inspection import (
 )
 from etcdops.tasks.doctor.rules.rule import Finding
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
+from tests.releases import UNSUPPORTED
 from tests.unit.build import NAMES, config, examined, fresh, serving
 from tests.unit.fleet import Answering
 from tests.unit.tasks.doctor.samples import FIGURES, GOOD
@@ -191,8 +192,8 @@ def test_p99_is_interpolated_from_histogram_buckets(
         ("3.7.1", ["3.7.2", "3.7.3", "3.7.3"]),
         ("3.7.2", ["3.7.3", "3.7.3"]),
         ("3.7.3", []),
-        ("3.8.0", []),
-        ("3.8.0-alpha.0", []),
+        (UNSUPPORTED, []),
+        (f"{UNSUPPORTED}-alpha.0", []),
     ],
 )
 def test_known_bugs_name_the_release_with_the_fix(

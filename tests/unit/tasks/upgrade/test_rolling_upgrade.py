@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,7 @@ from etcdops.remote.runs.steps import run_steps
 from etcdops.tasks.upgrade import raft_log, rolling_upgrade
 from etcdops.tasks.upgrade.raft_log import RaftLog
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
+from tests.releases import UNSUPPORTED, and_newer
 from tests.unit.build import NAMES, VERSION, config, path, serving, status, three, view
 from tests.unit.fleet import Answering, FakeFleet, Fleet, ended, run_of
 
@@ -225,6 +227,20 @@ def test_other_pending_changes_are_refused(
         f"{reason.host}: {reason.message}"
         for reason in rolling(NEXT)._other_changes(facts)
     ] == expected
+
+
+@pytest.mark.parametrize(
+    ("start", "end"), [*pairwise([*and_newer("3.5.35"), UNSUPPORTED])]
+)
+def test_members_marked_removed_block_every_minor_upgrade_from_3_5(
+    monkeypatch: pytest.MonkeyPatch, start: str, end: str
+) -> None:
+    refusal = Refused("marked as removed", kind="marked-removed")
+    monkeypatch.setattr(raft_log, "members_with_v2_keys", lambda run: [])
+    monkeypatch.setattr(raft_log, "members_marked_removed", lambda run, ids: [refusal])
+    with pytest.raises(Refused) as caught:
+        rolling(VersionStep(start, end))._require_supported({}, [])
+    assert caught.value.failures == (refusal,)
 
 
 def test_rollback_ignores_the_checksum_of_the_new_archive() -> None:

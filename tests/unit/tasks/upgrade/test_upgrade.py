@@ -14,7 +14,7 @@ import pytest
 
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.releases import LATEST_PATCHES
+from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
@@ -24,6 +24,7 @@ from etcdops.remote.runs.steps import Step
 from etcdops.tasks.upgrade import downgrade_state, upgrade
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
 from etcdops.tasks.upgrade.target_release import facts_with_release
+from tests.releases import NEWEST
 from tests.unit.build import (
     NAMES,
     VERSION,
@@ -129,19 +130,19 @@ def test_default_target_is_the_configured_or_latest_patch(
 def test_default_target_also_suggests_later_minor_releases(capsys: Any) -> None:
     assert next_release("3.5.30", ["3.5.30"]) == LATEST_PATCHES["3.5"]
     named = re.findall(r"inv upgrade ([\d.]+)", capsys.readouterr().err)
-    assert named == [LATEST_PATCHES["3.6"], LATEST_PATCHES["3.7"]]
+    assert named == [*LATEST_PATCHES.values()][2:]
 
 
 @pytest.mark.parametrize(
     ("running", "minors"),
     [
-        (LATEST_PATCHES["3.5"], ["3.6", "3.7"]),
-        ("3.6.99", ["3.7"]),
-        (LATEST_PATCHES["3.7"], []),
+        (LATEST_PATCHES["3.5"], SUPPORTED_MINORS[2:]),
+        ("3.6.99", SUPPORTED_MINORS[3:]),
+        (NEWEST, ()),
     ],
 )
 def test_latest_patch_error_suggests_only_newer_minors(
-    running: str, minors: list[str]
+    running: str, minors: tuple[str, ...]
 ) -> None:
     with pytest.raises(
         UsageError, match=f"knows of no .* release after {running}"
