@@ -14,6 +14,7 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.remote.firewall import ports
 from etcdops.remote.ssh import Fleet
+from tests.unit.clock import FakeClock
 from tests.unit.fake_host import FakeHosts
 
 
@@ -41,6 +42,14 @@ def _no_real_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         EtcdLocator, "find", lambda *_: pytest.fail("it needs a real etcd")
     )
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
+    """Make every sleep in etcdops return at once, and advance a fake clock instead."""
+    fake = FakeClock()
+    fake.install(monkeypatch)
+    return fake
 
 
 @pytest.fixture

@@ -31,6 +31,7 @@ from etcdops.output import (
     one_line,
 )
 from etcdops.remote.runs.run import Run
+from tests.unit.clock import FakeClock
 
 GROUPED: dict[str, tuple[dict[str, list[str]], list[str]]] = {
     "nothing": ({}, []),
@@ -175,12 +176,11 @@ def test_json_is_the_only_thing_on_stdout(capsys: pytest.CaptureFixture[str]) ->
 
 
 def test_long_transfer_is_reported_periodically(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    capsys: pytest.CaptureFixture[str], clock: FakeClock
 ) -> None:
-    seconds = iter((0, 9, 11, 12, 22))
-    monkeypatch.setattr("time.monotonic", lambda: next(seconds))
     with Reporter().transfer("fetch from") as progress:
-        for part in range(5):
+        for part, seconds in enumerate((0, 9, 11, 12, 22)):
+            clock.now = seconds
             progress("etcd01", part << 20, 8 << 20)
     assert capsys.readouterr().err.splitlines() == [
         "    fetch from etcd01: 2.0 MiB of 8.0 MiB, 186 KiB/s, 33 s left",

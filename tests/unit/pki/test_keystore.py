@@ -34,6 +34,7 @@ from etcdops.pki.keystore import FileAction, Keystore, MemberPki
 from etcdops.pki.read_certificate import inspect, load_key, read_certificate
 from etcdops.pki.renewal import renew_from
 from etcdops.pki.serial_numbers import generation_of, next_serial
+from tests.unit.clock import FakeClock
 from tests.unit.keystore import (
     DAY,
     NOW,
@@ -1054,15 +1055,11 @@ def test_full_disk_changes_nothing(
     assert {item.action for item in make_leaves(full, THREE, NOW)} == {"keep"}
 
 
-def test_run_waits_for_a_concurrent_writer(
-    full: Keystore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_run_waits_for_a_concurrent_writer(full: Keystore, clock: FakeClock) -> None:
     """A client.renew run from cron must not abort rotate-ca between two members."""
     with ExitStack() as other:
         other.enter_context(atomic_file.locked(full.directory))
-        monkeypatch.setattr(
-            "etcdops.atomic_file.time.sleep", lambda seconds: other.close()
-        )
+        clock.on_sleep = lambda seconds: other.close()
         assert make_leaves(full, ONE, NOW)
 
 

@@ -34,6 +34,7 @@ from etcdops.tasks.restore.plan_objects import (
 )
 from tests.unit import registry, snapshots
 from tests.unit.build import status, view
+from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering, run_of
 from tests.unit.logs_on_hosts import set_members
 from tests.unit.registry import made_up, with_spec
@@ -100,7 +101,9 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
+def cluster(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, clock: FakeClock
+) -> Cluster:
     run = run_of(Answering({}))
     run.config, run.yes = snapshots.config(tmp_path, dir=str(tmp_path)), True
     cluster = Cluster(run)
@@ -115,7 +118,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     set_members(monkeypatch, member)
     for module in (restore_objects, restore_keys):
         monkeypatch.setattr(module, "KeyClient", lambda run: cluster)
-    monkeypatch.setattr("time.sleep", lambda seconds: cluster.meanwhile(seconds))
+    clock.on_sleep = lambda seconds: cluster.meanwhile(seconds)
     return cluster
 
 

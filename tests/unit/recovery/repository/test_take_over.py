@@ -12,7 +12,6 @@ from etcdops.errors import HostError, Refused
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository import take_over
-from tests.unit.clock import Clock
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, ID, THERE, base, catalog, config_at, file
 
@@ -47,11 +46,7 @@ def test_a_slow_archiver_is_watched_for_longer(every, wait):
     assert take_over.watch_duration(timeline, NOW, settings).total_seconds() == wait
 
 
-@pytest.fixture(autouse=True)
-def clock(monkeypatch):
-    clock = Clock(monkeypatch)
-    monkeypatch.setattr(take_over, "time", clock)
-    return clock
+pytestmark = pytest.mark.usefixtures("clock")
 
 
 def check(

@@ -24,6 +24,7 @@ from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.workspace import workspace, workspace_for
+from tests.unit.clock import FakeClock
 from tests.unit.snapshots import config, manifest, no_progress, put
 
 DATA = os.urandom(3 << 20) + b"end"
@@ -323,14 +324,12 @@ def test_manifests_reports_incomplete_backups(
 
 
 def test_add_waits_for_another_run(
-    store: LocalStore, directory: Path, source: Path, monkeypatch: pytest.MonkeyPatch
+    store: LocalStore, directory: Path, source: Path, clock: FakeClock
 ) -> None:
     with ExitStack() as other:
         directory.mkdir(exist_ok=True)
         other.enter_context(atomic_file.locked(directory))
-        monkeypatch.setattr(
-            "etcdops.atomic_file.time.sleep", lambda seconds: other.close()
-        )
+        clock.on_sleep = lambda seconds: other.close()
         store.add(source, manifest(DATA), no_progress)
     assert len(store.manifests()) == 1
 

@@ -30,7 +30,7 @@ from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.ssh import CommandResult
 from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
-from tests.unit.clock import Clock
+from tests.unit.clock import FakeClock
 
 FIVE = tuple(f"etcd0{number}" for number in range(1, 6))
 UNREACHABLE = HostError("cannot be reached: Connection refused", host="etcd03")
@@ -319,10 +319,7 @@ def make_run(*looks: Views, timeout: float = 60) -> Any:
     )
 
 
-def test_wait_healthy_returns_when_all_members_are_healthy(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    Clock(monkeypatch)
+def test_wait_healthy_returns_when_all_members_are_healthy(clock: FakeClock) -> None:
     run = make_run(views(etcd03=UNREACHABLE), views(etcd03=DOWN), views())
     assert health_gate.wait_healthy(run) == views()
     assert (run.fleet.asked, run.ui.said) == (3, [])
@@ -337,9 +334,9 @@ def test_wait_healthy_returns_when_all_members_are_healthy(
     ],
 )
 def test_slow_members_are_polled_less_often(
-    monkeypatch: pytest.MonkeyPatch, took: float, pause: float
+    took: float, pause: float, clock: FakeClock
 ) -> None:
-    clock, looks = Clock(monkeypatch), []
+    looks = []
 
     def look() -> int:
         looks.append(clock.now)
@@ -352,10 +349,7 @@ def test_slow_members_are_polled_less_often(
     assert looks[1] - looks[0] == pytest.approx(took + pause)
 
 
-def test_wait_healthy_reports_each_reason_once(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    Clock(monkeypatch)
+def test_wait_healthy_reports_each_reason_once(clock: FakeClock) -> None:
     looks = [*[views(etcd03=UNREACHABLE)] * 40, *[views(etcd03=DOWN)] * 40, views()]
     run = make_run(*looks)
     health_gate.wait_healthy(run)
@@ -366,9 +360,8 @@ def test_wait_healthy_reports_each_reason_once(
 
 
 def test_wait_healthy_starts_over_if_a_member_fails_while_settling(
-    monkeypatch: pytest.MonkeyPatch,
+    clock: FakeClock,
 ) -> None:
-    clock = Clock(monkeypatch)
     run = make_run(views(), views(etcd03=DOWN), views())
     health_gate.wait_healthy(run, settle=1.0)
     assert run.fleet.asked == 2 + 2  # two healthy polls, a second apart
@@ -376,28 +369,21 @@ def test_wait_healthy_starts_over_if_a_member_fails_while_settling(
 
 
 def test_wait_healthy_polls_once_a_second_after_a_member_is_ready(
-    monkeypatch: pytest.MonkeyPatch,
+    clock: FakeClock,
 ) -> None:
-    clock = Clock(monkeypatch)
     run = make_run(views())
     health_gate.wait_healthy(run, settle=1.0, is_ready=True)
     assert (run.fleet.asked, clock.now) == (1, 1001)
 
 
-def test_wait_healthy_starts_over_if_a_ready_member_fails(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    clock = Clock(monkeypatch)
+def test_wait_healthy_starts_over_if_a_ready_member_fails(clock: FakeClock) -> None:
     run = make_run(views(etcd03=DOWN), views())
     health_gate.wait_healthy(run, settle=1.0, is_ready=True)
     assert run.fleet.asked == 1 + 2  # two healthy polls, a second apart
     assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL_INTERVAL + 1)
 
 
-def test_wait_healthy_does_not_wait_for_a_full_quota(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    Clock(monkeypatch)
+def test_wait_healthy_does_not_wait_for_a_full_quota(clock: FakeClock) -> None:
     full = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE ")
     run = make_run(views(etcd01=DOWN, etcd02=full), views(etcd02=full))
     with pytest.raises(
@@ -421,10 +407,7 @@ def test_wait_healthy_polls_at_least_once_and_lists_every_reason() -> None:
     assert caught.value.hint == "to see every member: `inv status`; then `inv restart`"
 
 
-def test_wait_until_can_accept_a_partial_result_on_timeout(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    Clock(monkeypatch)
+def test_wait_until_can_accept_a_partial_result_on_timeout(clock: FakeClock) -> None:
     numbers = iter(range(100))
     number = health_gate.wait_until(
         make_run(),
@@ -687,9 +670,8 @@ def test_require_same_data_names_the_member_that_differs() -> None:
 
 
 def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
-    monkeypatch: pytest.MonkeyPatch,
+    clock: FakeClock,
 ) -> None:
-    clock = Clock(monkeypatch)
     run = make_run(views())
     answering(run, SAME, SAME, MemberData())
     assert compare_data.collect(run)[0] == 41

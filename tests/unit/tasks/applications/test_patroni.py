@@ -12,7 +12,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output.markup import plain
 from etcdops.remote.runs.client_impact import ClientImpact, NewLogin, OldValues, Revoked
 from etcdops.tasks.applications import state_keys
-from etcdops.tasks.applications.patroni import patroni, postgres, restore
+from etcdops.tasks.applications.patroni import postgres, restore
 from etcdops.tasks.applications.patroni.patroni import LeaderLockMonitor, Patroni
 
 PATRONICTL = "patronictl -c /etc/patroni/config.yml "
@@ -219,17 +219,15 @@ def test_assessment_lists_the_remaining_commands(now, is_renewed, works, command
 @pytest.mark.parametrize(
     ("seconds_left", "leads"), [([28, 23, 18], False), ([28, 23, 29], True)]
 )
-def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads):
+def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads, clock):
     reading = state_keys.KeyReading(keys("a", a=PRIMARY), 5)
     answers = (json.dumps({"ttl": left}) for left in seconds_left)
     monkeypatch.setattr(state_keys, "read_prefixes", lambda run, directories: reading)
     monkeypatch.setattr(state_keys, "query_any_member", lambda run, ask: next(answers))
-    monkeypatch.setattr(
-        patroni, "time", SimpleNamespace(monotonic=iter([0, 5, 10]).__next__)
-    )
     locks = LeaderLockMonitor(None, postgres.clusters_in(reading.keys))
     for _ in seconds_left:
         locks.look()
+        clock.now += 5
     assert locks.leads(DEMO) is leads
 
 

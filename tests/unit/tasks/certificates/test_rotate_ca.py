@@ -35,7 +35,6 @@ from etcdops.remote.hosts.facts import (
 )
 from etcdops.remote.hosts.resources import Directory, File, Symlink
 from etcdops.remote.hosts.restart_state import RestartState
-from etcdops.remote.runs import steps
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import plan_lines, run_steps
@@ -53,6 +52,7 @@ from tests.unit.build import (
     three,
     view,
 )
+from tests.unit.clock import FakeClock
 from tests.unit.fakes import given_run, two_members
 from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.keystore import NOW, YEAR, make_ca, make_leaves
@@ -381,6 +381,7 @@ class Hosts:
         make_ca(run.keystore, datetime.now(UTC))
         make_leaves(run.keystore, run.config.members, datetime.now(UTC))
         self.log: list[object] = []
+        self.on_canary = lambda: None
         self.stopped: set[str] = set()
         self.files = {name: self.current(name) for name in names}
         self.loaded = dict(self.files)
@@ -426,6 +427,7 @@ class Hosts:
 
     def canary(self) -> nullcontext[None]:
         self.log.append("canary")
+        self.on_canary()
         return nullcontext()
 
     def push(self, changes: Changes) -> None:
@@ -468,11 +470,9 @@ def single(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hosts:
 
 
 def test_rotation_runs_all_three_stages_in_order(
-    single: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    single: Hosts, tmp_path: Path, clock: FakeClock
 ) -> None:
-    for module in (rotate_ca, steps):
-        clock = SimpleNamespace(monotonic=partial(next, itertools.count(100, 1.23)))
-        monkeypatch.setattr(module, "time", clock)
+    single.on_canary = lambda: clock.sleep(1.23)  # once in each stage
     old = (tmp_path / "ca.pem").read_bytes()
     single.run.emit = Mock()
     rotate_ca.rotate_ca(single.run)
@@ -488,7 +488,7 @@ def test_rotation_runs_all_three_stages_in_order(
     assert document["stages"] == [
         {"stage": stage, "seconds": 1.2, "canary": None} for stage in STAGES
     ]
-    assert document["seconds"] == 1.2
+    assert document["seconds"] == 3.7
     assert Path(document["retired"], "ca.pem").read_bytes() == old
     assert (tmp_path / "ca.pem").read_bytes().count(b"BEGIN") == 1
     assert old not in (tmp_path / "ca.pem").read_bytes()

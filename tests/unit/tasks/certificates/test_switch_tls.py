@@ -27,6 +27,7 @@ from etcdops.tasks.members.join import Join
 from etcdops.tasks.members.join_state import JoinState
 from etcdops.tasks.members.member_list import ClusterSurvey
 from tests.unit.build import NAMES, TOKEN, config, fresh, member, three, view
+from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.tls_stages import at
 
@@ -178,24 +179,20 @@ def test_plan_lists_the_cleanup_after_an_interrupted_change(
 
 
 def test_port_check_waits_as_long_as_for_a_start(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> None:
-    now = [0.0]
-    sleep = lambda seconds: now.__setitem__(0, now[0] + seconds)  # noqa: E731
-    clock = SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
-    monkeypatch.setattr(switch_tls.health_gate, "time", clock)
     monkeypatch.setattr(
         switch_tls.tls_checks, "hosts_without_forwarding", lambda run: []
     )
     monkeypatch.setattr(
         switch_tls.tls_checks,
         "access_errors",
-        lambda *_: ["no answer"] if now[0] < 60 else [],
+        lambda *_: ["no answer"] if sum(clock.sleeps) < 60 else [],
     )
     here = plan()
     here.run._fleet = FakeFleet()
     switch_tls._test_ports(here.run, here.stages)
-    assert now[0] >= 60
+    assert sum(clock.sleeps) >= 60
 
 
 @pytest.mark.parametrize(

@@ -43,6 +43,7 @@ from tests.unit.build import (
     unstarted,
     view,
 )
+from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca, make_leaves
 from tests.unit.tasks.members.runs import run_of
@@ -439,13 +440,15 @@ def test_survey_lists_members_with_a_quorum_leader_first() -> None:
     ],
 )
 def test_failed_join_cleans_the_host_only_of_a_non_voter(
-    answer: View | OpsError, outcome: str, monkeypatch: pytest.MonkeyPatch
+    answer: View | OpsError,
+    outcome: str,
+    monkeypatch: pytest.MonkeyPatch,
+    clock: FakeClock,
 ) -> None:
     survey = survey_of(*map(runs, NAMES), fresh("etcd04"))
     run = run_of()
     join = Join.plan(run, NEW, survey, survey.members, EDIT)
     run._fleet = Answering(dict.fromkeys(NAMES, answer))
-    monkeypatch.setattr("etcdops.tasks.members.join.time.sleep", lambda seconds: None)
     cleaned: list[str] = []
     monkeypatch.setattr(
         "etcdops.tasks.members.clean_host.remove_member",
@@ -522,7 +525,7 @@ def test_new_member_is_a_voter_only_once_promoted(
 
 @pytest.mark.parametrize("delay", [0, 1])
 def test_failed_join_removes_its_learner_and_then_cleans_its_host(
-    monkeypatch: pytest.MonkeyPatch, delay: int
+    monkeypatch: pytest.MonkeyPatch, delay: int, clock: FakeClock
 ) -> None:
     """The learner may only show up in the second poll."""
     run = run_of()
@@ -537,7 +540,7 @@ def test_failed_join_removes_its_learner_and_then_cleans_its_host(
     done = Mock()
     module = "etcdops.tasks.members.join"
     monkeypatch.setattr(f"{module}.query_members", query)
-    monkeypatch.setattr(f"{module}.time", done.time)
+    clock.on_sleep = done.sleep
     monkeypatch.setattr(f"{module}.member_list.removal", done.removal)
     monkeypatch.setattr(f"{module}.clean_host.remove_member", done.clean)
     monkeypatch.setattr(f"{module}.ports", done.ports)
@@ -548,7 +551,7 @@ def test_failed_join_removes_its_learner_and_then_cleans_its_host(
     assert remaining.names == others == [*NAMES]
     rules = call.ports.plan_rules(remaining, others)
     assert done.mock_calls == [
-        *[call.time.sleep(1.0)] * delay,
+        *[call.sleep(1.0)] * delay,
         *call.removal(run, ["etcd02"], LEARNER, "etcd04").do().call_list(),
         call.clean(run, "etcd04"),
         *call.ports.remove_all_rules(run, "etcd04").do().call_list(),

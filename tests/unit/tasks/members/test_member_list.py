@@ -34,7 +34,6 @@ from tests.unit.build import (
     unstarted,
     view,
 )
-from tests.unit.clock import Clock
 from tests.unit.keystore import make_ca, make_leaves
 
 BEFORE = tuple(member(name) for name in NAMES)
@@ -68,11 +67,10 @@ class Cluster:
         return self.answers[min(self.given, len(self.answers)) - 1]
 
 
-def remove(
-    monkeypatch: pytest.MonkeyPatch, cluster: Cluster
-) -> tuple[Any, list[str], Clock]:
-    clock = Clock(monkeypatch)
-    monkeypatch.setattr(member_list, "time", clock)
+pytestmark = pytest.mark.usefixtures("clock")
+
+
+def remove(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> tuple[Any, list[str]]:
     monkeypatch.setattr(member_list, "run_command", cluster.run_command)
     said: list[str] = []
     run: Any = SimpleNamespace(
@@ -88,7 +86,6 @@ def remove(
             run, NAMES[:2], ("remove", "1"), done, "could not remove etcd03"
         ),
         said,
-        clock,
     )
 
 
@@ -120,7 +117,7 @@ def test_member_list_decides_whether_a_change_was_made(
     monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
     cluster, given = CASES[case]
-    members, _, _ = remove(monkeypatch, cluster)
+    members, _ = remove(monkeypatch, cluster)
     assert (members, cluster.given) == (AFTER, given)
 
 
@@ -150,7 +147,7 @@ def test_temporary_error_is_retried_until_the_timeout(
 def test_change_by_the_last_attempt_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """The change takes effect after the timeout has expired."""
     most = round(member_list.RETRY_TIMEOUT / health_gate.POLL_INTERVAL)
-    members, _, _ = remove(
+    members, _ = remove(
         monkeypatch,
         Cluster(*["etcdserver: unhealthy cluster"] * (most - 1), "", works=most),
     )

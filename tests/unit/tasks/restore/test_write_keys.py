@@ -12,6 +12,7 @@ from etcdops.formats.etcd.key_format import KeyValue, request, unchanged_since
 from etcdops.remote.runs.client_impact import OldValues
 from etcdops.tasks.restore import write_keys
 from etcdops.tasks.restore.write_keys import KeyDifferences
+from tests.unit.clock import FakeClock
 from tests.unit.fleet import FakeFleet, run_of
 
 
@@ -120,11 +121,11 @@ def test_group_is_split_only_if_it_exceeds_a_transaction(
     ],
 )
 def test_write_skips_changed_keys_and_the_keys_that_need_them(
-    monkeypatch: pytest.MonkeyPatch, changed: str, events: list, skipped: str
+    changed: str, events: list, skipped: str, clock: FakeClock
 ) -> None:
     """The numbers among the events are the seconds of waiting before a stage."""
     client = Client(changed)
-    monkeypatch.setattr(write_keys, "time", SimpleNamespace(sleep=client.events.append))
+    clock.on_sleep = client.events.append
     run = run_of(FakeFleet())
     stages = [[group("abcd")], [group("ef")]]
     needs = {b"d": {b"a"}, b"e": {b"d"}}

@@ -13,20 +13,17 @@ from etcdops.errors import HostsFailed, OpsError, Unreachable, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.tasks.space import compact
 from tests.unit.build import NAMES, status, view
+from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering, run_of
 
 
-def test_compact_does_not_wait_for_unresponsive_members(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    waits: list[float] = []
-    monkeypatch.setattr(compact.time, "sleep", waits.append)
+def test_compact_does_not_wait_for_unresponsive_members(clock: FakeClock) -> None:
     run: Any = SimpleNamespace(
         fleet=Answering({name: View() for name in NAMES}),
         ui=SimpleNamespace(line_after=lambda *_: nullcontext()),
     )
     compact._wait_until_compacted(run, [*NAMES], 600)
-    assert len(waits) == 1
+    assert len(clock.sleeps) == 1
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
-from etcdops.remote.cluster import compare_data, health_gate, host_changes
+from etcdops.remote.cluster import compare_data, host_changes
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, read_facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
@@ -36,6 +36,7 @@ from tests.unit.build import (
     three,
     view,
 )
+from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering, FakeFleet, run_of
 
 DOWN = serving(
@@ -50,17 +51,12 @@ DOWN = serving(
 
 
 @pytest.fixture
-def again(monkeypatch: pytest.MonkeyPatch) -> Any:
+def again(monkeypatch: pytest.MonkeyPatch, clock: FakeClock) -> Any:
     def run_again(
         facts: Mapping[str, HostFacts], views: Mapping[str, View]
     ) -> list[str]:
         """Run the upgrade and return its actions, in order."""
         done: list[str] = []
-        now = [0.0]
-        sleep = lambda seconds: now.__setitem__(0, now[0] + seconds)  # noqa: E731
-        monkeypatch.setattr(
-            health_gate, "time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
-        )
         monkeypatch.setattr(
             compare_data,
             "require_same_data",

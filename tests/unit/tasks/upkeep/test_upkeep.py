@@ -17,6 +17,7 @@ from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
 from tests.unit.build import config
+from tests.unit.clock import FakeClock
 from tests.unit.snapshots import NOW
 from tests.unit.tasks.upkeep.quiet_cluster import look
 
@@ -38,19 +39,12 @@ class LockedRun:
     def close(self) -> None: ...
 
 
-def test_upkeep_gives_up_if_another_run_keeps_the_lock(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    clock = iter(range(1000))
-    monkeypatch.setattr(
-        upkeep,
-        "time",
-        SimpleNamespace(monotonic=lambda: 60 * next(clock), sleep=lambda seconds: None),
-    )
+def test_upkeep_gives_up_if_another_run_keeps_the_lock(clock: FakeClock) -> None:
     run: Any = LockedRun()
     with pytest.raises(Locked) as error:
         upkeep._wait_for_lock(run)
-    assert (run.tries, error.value.exit_code) == (6, 3)
+    assert sum(clock.sleeps) == upkeep.LOCK_TIMEOUT + upkeep.POLL_INTERVAL
+    assert (run.tries, error.value.exit_code) == (len(clock.sleeps) + 1, 3)
 
 
 def test_failure_to_start_sends_a_notification(monkeypatch: pytest.MonkeyPatch) -> None:

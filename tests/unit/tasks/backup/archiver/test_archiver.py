@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import time
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -35,6 +34,7 @@ from etcdops.tasks.backup.archiver.archiver import Archiver
 from etcdops.tasks.backup.archiver.remote_wal import RemoteWal
 from etcdops.tasks.backup.archiver.tail import WalDiverged
 from tests.unit import build
+from tests.unit.clock import FakeClock
 from tests.unit.fake_host import FakeHosts
 from tests.unit.logs_on_hosts import (
     CLUSTER,
@@ -212,15 +212,11 @@ def test_archive_resumes_from_a_backup_if_an_entry_is_missing(cluster: Cluster) 
 
 
 def test_archiver_waits_for_a_member_that_may_fill_a_gap(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> None:
     monkeypatch.setattr(archiver_module, "GAP_TIMEOUT", 600)
     answers = partial(cluster.member, 2, committed(1, 8), 8)
-    monkeypatch.setattr(
-        archiver_module,
-        "time",
-        SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: answers()),
-    )
+    clock.on_sleep = lambda seconds: answers()
     cluster.member(1, [snapshot(6), *committed(7, 8)], 8)
     cluster.archiver().copy()
     assert cluster.stored() == of_term_1(2, 8)

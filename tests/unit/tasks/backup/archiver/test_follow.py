@@ -17,6 +17,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import follow, notifications
 from etcdops.tasks.upkeep.due_jobs import archiver_due, archiving_due
 from tests.unit import build
+from tests.unit.clock import FakeClock
 from tests.unit.snapshots import config
 from tests.unit.stored_log import base, file, health
 from tests.unit.tasks.upkeep.quiet_cluster import look
@@ -46,15 +47,14 @@ def test_loop_stops_after_a_signal_whose_exception_was_swallowed(
 
 
 @pytest.fixture
-def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """A run's ``notifications``, the clock ``now``, and the sent events ``told``."""
-    world = SimpleNamespace(now=100.0, told=[])
+def world(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: FakeClock
+) -> SimpleNamespace:
+    """A run's ``notifications`` and the sent events ``told``."""
+    world = SimpleNamespace(told=[])
     monkeypatch.setattr(notifications, "in_background", lambda work: work())
     monkeypatch.setattr(
         notifications, "notify", lambda _, event, text, job: world.told.append(event)
-    )
-    monkeypatch.setattr(
-        notifications, "time", SimpleNamespace(monotonic=lambda: world.now)
     )
     run = Run(tmp_path / "config.yaml")
     run.config = config(tmp_path)
@@ -62,11 +62,13 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return world
 
 
-def test_lasting_failure_is_notified_once(world, tmp_path, capsys) -> None:
+def test_lasting_failure_is_notified_once(
+    world, tmp_path, capsys, clock: FakeClock
+) -> None:
     world.notifications.stored("revision 2")
     world.notifications.stored("revision 4")
     for seconds, is_told in ((30, False), (31, True), (300, True)):
-        world.now += seconds
+        clock.now += seconds
         world.notifications.failed(OpsError("the store is away"))
         assert ("fail" in world.told) is is_told
         assert ArchiverRecord.read(config(tmp_path)).has_lasted is is_told
@@ -82,11 +84,13 @@ def test_running_restore_is_not_recorded_as_a_failure(world, tmp_path) -> None:
 
 
 @pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
-def test_failed_maintenance_does_not_suppress_later_failures(world, kind, told) -> None:
+def test_failed_maintenance_does_not_suppress_later_failures(
+    world, kind, told, clock: FakeClock
+) -> None:
     for _ in range(3):
         world.notifications.maintenance_finished(kind("no"))
     assert world.told == ["fail"] * told
-    world.now += 61
+    clock.now += 61
     world.notifications.failed(OpsError("the store is away"))
     assert world.told == ["fail"] * (told + 1)
 

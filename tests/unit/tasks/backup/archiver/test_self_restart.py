@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import MagicMock, Mock
 
 import pytest
@@ -18,6 +17,7 @@ from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import follow, self_restart
 from etcdops.tasks.backup.archiver.self_restart import StartupState
+from tests.unit.clock import FakeClock
 from tests.unit.stored_log import file
 
 CONFIG = """
@@ -36,24 +36,19 @@ def run(tmp_path: Path) -> Run:
 
 
 @pytest.fixture
-def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
-    """Mocks for the store, the archiver and the clock."""
-    world = MagicMock(now=0.0, asleep=0.0)
+def world(monkeypatch: pytest.MonkeyPatch, clock: FakeClock) -> MagicMock:
+    """Mocks for the store and the archiver."""
+    world = MagicMock()
     world.MaintenanceRunner().is_running = False
-
-    def sleep(seconds: float) -> None:
-        world.now += seconds + world.asleep
-
     for name in ("store_of", "Archiver", "MaintenanceRunner", "StartupState", "gc"):
         monkeypatch.setattr(follow, name, getattr(world, name))
-    monkeypatch.setattr(follow, "time", SimpleNamespace(sleep=sleep))
-    monkeypatch.setattr(follow, "boot_time_seconds", lambda: world.now)
+    monkeypatch.setattr(follow, "boot_time_seconds", clock.monotonic)
     return world
 
 
 @pytest.mark.parametrize("error", [HostError("away"), RuntimeError("away")])
 def test_run_and_store_are_reopened_after_each_error(
-    run: Run, world: MagicMock, error
+    run: Run, world: MagicMock, error, clock: FakeClock
 ) -> None:
     failures = [UsageError("no credentials")]
 
@@ -71,17 +66,20 @@ def test_run_and_store_are_reopened_after_each_error(
     assert first_run is not second_run
     assert first_store is not second_store
     assert world.StartupState.now().restart_if_outdated.call_count == 2
-    assert world.now == 2 * follow.MAX_SLEEP
+    assert sum(clock.sleeps) == 2 * follow.MAX_SLEEP
     assert "away" in ArchiverRecord.read(run.config).error
 
 
 def test_archiving_resumes_immediately_after_a_suspend(
-    run: Run, world: MagicMock
+    run: Run, world: MagicMock, clock: FakeClock
 ) -> None:
-    world.asleep = 7200
+    def suspend(seconds: float) -> None:
+        clock.now += 7200
+
+    clock.on_sleep = suspend
     world.Archiver().copy.side_effect = [STORED, KeyboardInterrupt]
     follow.follow(run)
-    assert world.now <= 2 * (world.asleep + follow.MAX_SLEEP)
+    assert len(clock.sleeps) <= 2
     assert ArchiverRecord.read(run.config).error == ""
 
 
