@@ -77,7 +77,7 @@ class Selection:
             return [*_marks([IS_SLOW] if self.is_slow else []), *extra_args]
         conditions.append(IS_SLOW if self.is_slow else f"not {IS_SLOW}")
         directories = [f"tests/{tier}" for tier in self.tiers]
-        is_long = len(self.tiers) > 1 or "lab" in self.tiers
+        is_long = len(self.tiers) > 1 or self.tiers[0] in ("unit", "lab")
         workers = PARALLEL_OPTIONS if is_long else ()
         return [*directories, *_marks(conditions), *workers, *extra_args]
 

@@ -131,12 +131,16 @@ def test_every_field_of_json_is_still_documented(then: Found, now: Found) -> Non
         task: sorted({*names} - {*now["documented_fields"].get(task, ())})
         for task, names in then["documented_fields"].items()
     }
-    assert {task: names for task, names in broken.items() if names} == {}
+    assert {task: names for task, names in broken.items() if names} == {}, (
+        "a release promised this: keep it working, under an alias if necessary"
+    )
 
 
 @each_release
 def test_every_exit_code_is_still_documented(then: Found, now: Found) -> None:
-    assert then["exit_codes"].keys() - now["exit_codes"].keys() == set()
+    assert then["exit_codes"].keys() - now["exit_codes"].keys() == set(), (
+        "a release promised this: keep it working, under an alias if necessary"
+    )
 
 
 def test_exit_codes_keep_their_meaning(

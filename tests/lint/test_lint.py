@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from dev.tools import LOCKS
+
 ROOT = Path(__file__).resolve().parents[2]
 BIN = Path(sys.executable).parent
 
@@ -40,12 +42,13 @@ def test_code_passes_the_check(argv: list[str]) -> None:
         text=True,
     )
     if done.returncode:
-        pytest.fail(f"{' '.join(argv)}\n{done.stdout}", pytrace=False)
+        remedy = "run `./inv dev.format`, then fix the rest" if "ruff" in argv else ""
+        pytest.fail(f"{' '.join(argv)}\n{done.stdout}{remedy}", pytrace=False)
 
 
-@pytest.mark.parametrize("name", sorted(path.name for path in ROOT.glob("*.lock")))
+@pytest.mark.parametrize("name", LOCKS)
 def test_lock_file_mentions_no_registry(name: str) -> None:
     text = (ROOT / name).read_text()
-    assert "://" not in text
-    assert "--find-links" not in text
-    assert "index-url" not in text
+    assert "://" not in text, "regenerate it with `./inv dev.lock`"
+    assert "--find-links" not in text, "regenerate it with `./inv dev.lock`"
+    assert "index-url" not in text, "regenerate it with `./inv dev.lock`"

@@ -25,13 +25,15 @@ def test_no_two_classes_have_the_same_name(trees: dict[Path, ast.Module]) -> Non
         for node in tree.body
         if isinstance(node, ast.ClassDef)
     )
-    assert [name for name, number in classes.items() if number > 1] == []
+    assert [name for name, number in classes.items() if number > 1] == [], (
+        "rename one of the classes"
+    )
 
 
 def test_no_variable_has_a_vague_name(trees: dict[Path, ast.Module]) -> None:
     for source, tree in trees.items():
         names = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
-        assert not names & EMPTY, source
+        assert not names & EMPTY, f"in {source}, name the variable after its contents"
 
 
 def test_no_parallel_assignment(trees: dict[Path, ast.Module]) -> None:
@@ -44,4 +46,4 @@ def test_no_parallel_assignment(trees: dict[Path, ast.Module]) -> None:
         and isinstance(node.targets[0], ast.Tuple)
         and isinstance(node.value, ast.Tuple)
     ]
-    assert places == []
+    assert places == [], "use one assignment per line"

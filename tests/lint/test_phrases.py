@@ -28,4 +28,4 @@ def test_product_contains_every_marked_phrase() -> None:
         for fragment in marked_fragments(source)
         if fragment.value.strip() not in product_text()
     ]
-    assert missing == []
+    assert missing == [], "update these phrase() calls to the current wording"

@@ -38,9 +38,9 @@ def test_shellcheck_finds_nothing(script: str) -> None:
 @pytest.mark.parametrize("script", sorted(SCRIPTS - OLDER))
 def test_no_line_has_more_than_88_columns(script: str) -> None:
     lines = (ROOT / script).read_text().splitlines()
-    assert [line for line in lines if len(line) > 88] == []
+    assert [line for line in lines if len(line) > 88] == [], "wrap these lines"
 
 
 def test_the_older_scripts_exist() -> None:
     """A stale entry would exempt a new script with the same name."""
-    assert OLDER <= SCRIPTS
+    assert OLDER <= SCRIPTS, "remove the name from tests/lint/older_scripts.txt"

@@ -77,7 +77,9 @@ def test_page_states_the_supported_etcd_versions(name: str) -> None:
 def test_readme_links_to_every_page() -> None:
     readme, *pages = MANUAL
     index = readme.read_text().partition("## Documentation")[2]
-    assert [page.name for page in pages if f"(docs/{page.name})" not in index] == []
+    assert [page.name for page in pages if f"(docs/{page.name})" not in index] == [], (
+        "add the page to the table in README.md"
+    )
 
 
 @pytest.mark.parametrize(
@@ -97,24 +99,34 @@ def test_manual_spells_the_program_consistently(page: Path) -> None:
         for program, task in commands
         if program != "./inv" and task in TASKS - {"init", "adopt"}
     ]
-    assert others == []
+    assert others == [], "write ./inv in the manual"
 
 
 def test_readme_commands_are_part_of_the_tutorial() -> None:
     readme = (ROOT / "README.md").read_text()
     # tests/lab/test_install.py runs this command.
     (installation,) = re.findall(r"pipx install .*", readme)
-    assert installation in (ROOT / "docs/install.md").read_text()
-    assert installation in tutorial.PAGE
+    assert installation in (ROOT / "docs/install.md").read_text(), (
+        "make README.md, docs/tutorial.md and docs/install.md agree"
+    )
+    assert installation in tutorial.PAGE, (
+        "make README.md, docs/tutorial.md and docs/install.md agree"
+    )
 
     blocks = [text for language, text in FENCE.findall(readme) if language == "sh"]
     lines = re.findall(r"(?m)^[^#\n].*", "".join(blocks))
     commands = tutorial.commands(tutorial.PAGE)
     # An iterator, so that each line has to come after the one before it.
     typed = (command.typed.removesuffix(" --yes") for command in commands)
-    assert [line for line in lines if line not in typed] == []
-    assert lines[-2].startswith("etcdops init --from=")
-    assert lines[-1] == "./inv restore latest"
+    assert [line for line in lines if line not in typed] == [], (
+        "make README.md, docs/tutorial.md and docs/install.md agree"
+    )
+    assert lines[-2].startswith("etcdops init --from="), (
+        "make README.md, docs/tutorial.md and docs/install.md agree"
+    )
+    assert lines[-1] == "./inv restore latest", (
+        "make README.md, docs/tutorial.md and docs/install.md agree"
+    )
 
 
 @pytest.mark.parametrize(
@@ -138,7 +150,9 @@ def test_documented_data_loss_follows_from_the_defaults() -> None:
     random_delay = defaults.upkeep.every / 10
     lost = defaults.backup.schedule.every + defaults.upkeep.every + random_delay
     hours = lost / timedelta(hours=1)
-    assert f"**{hours:g} hours**" in (ROOT / "docs/recovery.md").read_text()
+    assert f"**{hours:g} hours**" in (ROOT / "docs/recovery.md").read_text(), (
+        "update the hours in docs/recovery.md"
+    )
 
 
 @each_page
@@ -151,7 +165,7 @@ def test_links_resolve(page: Path) -> None:
             file.exists() and (not anchor or anchor in anchors(file))
         ):
             broken.append(link)
-    assert not broken
+    assert not broken, "correct these links, or restore their headings"
 
 
 @each_page
@@ -162,7 +176,9 @@ def test_tasks_named_in_the_manual_exist(page: Path) -> None:
     )
     # the nested collection and the custom task of docs/invoke.md
     known = {*TASKS, "help", "disk-usage"}
-    assert {name.removeprefix("etcd.") for name in named} <= known
+    assert {name.removeprefix("etcd.") for name in named} <= known, (
+        "correct the task name on this page"
+    )
 
 
 def source_text() -> str:
@@ -183,7 +199,7 @@ def test_tasks_named_in_messages_and_help_exist() -> None:
     help_texts = [tasks.ns[name].__doc__ for name in TASKS]
     text = "\n".join([python_text(), *help_texts])
     named = set(re.findall(r"\binv (?!script\b)([a-z][a-z.-]*[a-z])", text))
-    assert named - TASKS == {"help"}
+    assert named - TASKS == {"help"}, "correct the task name in the message"
 
 
 def typed_commands(page: Path) -> Iterator[list[str]]:
@@ -217,20 +233,24 @@ def test_parser_accepts_every_documented_command(
         monkeypatch.setattr(sys, "argv", ["inv", *words])
         with suppress(SystemExit):
             OnlyParses(name="inv", binary="inv").run(["inv", *words])
-    assert capsys.readouterr().err == ""
+    assert capsys.readouterr().err == "", "correct the command in the manual"
 
 
 def test_every_task_is_described_outside_the_command_list() -> None:
     text = "".join(page.read_text() for page in PAGES if page.name != "commands.md")
     described = set(re.findall(r"`(?:\./inv )?([\w.-]+)[` ]", text))
-    assert TASKS - described == set()
+    assert TASKS - described == set(), (
+        "describe the task on its subject's page in docs/"
+    )
 
 
 def test_command_reference_lists_every_task() -> None:
     page = (ROOT / "docs" / "commands.md").read_text()
     rows = [line.split("|")[1] for line in page.splitlines() if line.startswith("| [`")]
     listed = set(re.findall(r"`([\w.-]+)`", " ".join(rows)))
-    assert {name for name in TASKS if "." not in name} - {"test"} <= listed
+    assert {name for name in TASKS if "." not in name} - {"test"} <= listed, (
+        "add the task to docs/commands.md"
+    )
 
 
 def keys(model: type[BaseModel], prefix: str = "") -> Iterator[tuple[str, Any]]:
@@ -275,7 +295,9 @@ def test_every_key_is_documented_with_its_default() -> None:
         (ROOT / "docs/config.md").read_text(),
         re.MULTILINE,
     )
-    assert dict(rows) == {key: shown(default) for key, default in keys(Config)}
+    assert dict(rows) == {key: shown(default) for key, default in keys(Config)}, (
+        "update the tables in docs/config.md"
+    )
 
 
 def yaml_blocks() -> Iterator[Any]:
@@ -314,8 +336,8 @@ def test_error_reference_quotes_the_code() -> None:
         for piece in re.split(STANDS_FOR, message):
             if piece.strip(" ,;") and piece.strip() not in code:
                 missing.append(f"{message}: {piece.strip()}")
-    assert rows
-    assert missing == []
+    assert rows, "quote the current message in the manual"
+    assert missing == [], "quote the current message in the manual"
 
 
 @pytest.mark.parametrize(
@@ -346,17 +368,25 @@ def test_every_json_field_is_documented(step: Any) -> None:
         set(document) if isinstance(document, dict) else set()
     )
     text = documented(step.__name__)
-    assert names
-    assert [name for name in sorted(names) if f"`{name}`" not in text] == []
+    assert names, "document the field in the manual, in backticks"
+    assert [name for name in sorted(names) if f"`{name}`" not in text] == [], (
+        "document the field in the manual, in backticks"
+    )
 
 
 @pytest.mark.parametrize("image", IMAGES, ids=lambda image: image.name)
 def test_image_is_self_contained_and_used(image: Path) -> None:
     text = image.read_text()
-    assert ElementTree.fromstring(text).tag == "{http://www.w3.org/2000/svg}svg"
+    assert ElementTree.fromstring(text).tag == "{http://www.w3.org/2000/svg}svg", (
+        "redraw the image with `./inv dev.pictures`, or delete it"
+    )
     # Only the XML namespace, and no external font.
-    assert re.findall(r"https?://[^\"\s]+", text) == ["http://www.w3.org/2000/svg"]
-    assert any(f"images/{image.name}" in page.read_text() for page in PAGES)
+    assert re.findall(r"https?://[^\"\s]+", text) == ["http://www.w3.org/2000/svg"], (
+        "redraw the image with `./inv dev.pictures`, or delete it"
+    )
+    assert any(f"images/{image.name}" in page.read_text() for page in PAGES), (
+        "redraw the image with `./inv dev.pictures`, or delete it"
+    )
 
 
 def test_image_shows_the_command_and_its_styled_output() -> None:
@@ -381,4 +411,6 @@ def test_image_wraps_long_lines() -> None:
 
 @each_page
 def test_page_has_no_machine_specific_path(page: Path) -> None:
-    assert not re.search(r"/(?:root|home|work|tmp)/(?!resources)\w", page.read_text())
+    assert not re.search(
+        r"/(?:root|home|work|tmp)/(?!resources)\w", page.read_text()
+    ), "use an example path"

@@ -30,7 +30,9 @@ PIP = "PYTHON -m pip install 'boto3<2,>=1.40'"
 
 def test_every_extra_is_known() -> None:
     project = tomllib.loads((paths.ROOT / "pyproject.toml").read_text())["project"]
-    assert extras.EXTRA_MODULES.keys() == project["optional-dependencies"].keys()
+    assert extras.EXTRA_MODULES.keys() == project["optional-dependencies"].keys(), (
+        "update EXTRA_MODULES in etcdops/extras.py"
+    )
 
 
 @pytest.mark.parametrize("name", ["extras", "without-age"])

@@ -34,7 +34,7 @@ def test_script_is_valid_in_every_shell(shell: str, name: str) -> None:
     done = subprocess.run(
         argv, input=ALL[name].text, capture_output=True, text=True, timeout=60
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, done.stderr) == (0, ""), "write POSIX sh"
 
 
 # Features that dash, or a host with only coreutils, does not have. `sh -n` detects none
@@ -48,7 +48,7 @@ BASHISMS = (
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_posix_features_only(name: str) -> None:
     code = re.sub(r"(^|\s)#.*", "", SCRIPTS[name], flags=re.MULTILINE)
-    assert re.findall(BASHISMS, code) == []
+    assert re.findall(BASHISMS, code) == [], "write POSIX sh: hosts need not have bash"
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
@@ -57,13 +57,17 @@ def test_no_here_documents(name: str) -> None:
 
     That directory is read-only during a scheduled backup, and may be full on any host.
     """
-    assert re.findall(r"<<-?\s*['\"\\]?[A-Za-z_]", SCRIPTS[name]) == []
+    assert re.findall(r"<<-?\s*['\"\\]?[A-Za-z_]", SCRIPTS[name]) == [], (
+        "pipe the text from printf instead"
+    )
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_no_long_options_that_busybox_lacks(name: str) -> None:
     code = re.sub(r"(^|\s)#.*", "", SCRIPTS[name], flags=re.MULTILINE)
-    assert re.findall(r"\b(?:date|du|head|stat|tail) [^|;&)\n]*--[a-z]+", code) == []
+    assert re.findall(r"\b(?:date|du|head|stat|tail) [^|;&)\n]*--[a-z]+", code) == [], (
+        "use the short option"
+    )
 
 
 # Programs that are part of systemd, or that the scripts can work without.
@@ -123,7 +127,7 @@ def test_required_programs_are_checked_on_each_host() -> None:
     assert (
         installed - OPTIONAL - NO_PROGRAMS - set(listed.replace("\\", "").split())
         == set()
-    )
+    ), "use a command from docs/hosts.md, or add this one there and to host-facts.sh"
 
 
 @pytest.mark.parametrize(
@@ -135,7 +139,9 @@ def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
     # The backup script runs without an SSH connection, so it need not trap SIGPIPE.
     signals = "HUP INT TERM" if name == "backup" else "HUP INT TERM PIPE"
     text = SCRIPTS["temporary-etcd" if name == "replay" else name]
-    assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
+    assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE), (
+        "add a trap that exits on signals, so that the EXIT trap runs"
+    )
 
 
 # config.yaml.j2, inv.j2 and the subdirectories are used only on the control machine.

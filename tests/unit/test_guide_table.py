@@ -14,12 +14,16 @@ STEPS = [task.name for task in tasks_in(vars(tasks))]
 
 def test_table_has_the_steps_of_tasks_py_in_order():
     cells = " ".join(row[1] for row in table_rows())
-    assert re.findall(r"`([^`]+)`", cells) == STEPS
+    assert re.findall(r"`([^`]+)`", cells) == STEPS, (
+        "list the steps of tasks.py in the guide's table, in order"
+    )
 
 
 def test_second_group_of_the_list_has_the_same_steps():
     # deploy is in the first group.
-    assert list(GROUPS.values())[1].split() == [s for s in STEPS if s != "deploy"]
+    assert list(GROUPS.values())[1].split() == [s for s in STEPS if s != "deploy"], (
+        "update GROUPS in etcdops/cli/tasks/__init__.py"
+    )
 
 
 def test_each_import_in_tasks_py_names_its_manual_step():
@@ -27,14 +31,16 @@ def test_each_import_in_tasks_py_names_its_manual_step():
     commented = re.findall(
         r"(?m)^from etcdops\.cli\.tasks\.\w+ import \w+  # \w", source
     )
-    assert len(commented) == len(STEPS)
+    assert len(commented) == len(STEPS), "add a comment to the import in tasks.py"
 
 
 def test_table_links_to_existing_files_and_checks():
     for _, _, code, check in table_rows():
-        assert links(code)
+        assert links(code), "correct the link in the guide's table"
         for name, path in links(code):
-            assert (ROOT / path).is_file()
-            assert path.endswith(f"/{name}")
+            assert (ROOT / path).is_file(), "correct the link in the guide's table"
+            assert path.endswith(f"/{name}"), "correct the link in the guide's table"
         for name, path in links(check):
-            assert f"def {name}(" in (ROOT / path).read_text()
+            assert f"def {name}(" in (ROOT / path).read_text(), (
+                "correct the link in the guide's table"
+            )

@@ -13,8 +13,12 @@ from tests.unit.shell import ALL, SCRIPTS
 
 def test_every_script_file_is_used_by_a_host_script() -> None:
     used = {script for program in ALL.values() for script in program.scripts}
-    assert used == set(SCRIPTS)
-    assert used >= host_scripts.HELPERS
+    assert used == set(SCRIPTS), (
+        "make etcdops/host_scripts.py list exactly the scripts in files/"
+    )
+    assert used >= host_scripts.HELPERS, (
+        "make etcdops/host_scripts.py list exactly the scripts in files/"
+    )
 
 
 # The names must match those in the run records of earlier releases.
@@ -47,7 +51,9 @@ NAMES = {
 
 @pytest.mark.parametrize("name", NAMES)
 def test_name_in_run_records_is_stable(name: str) -> None:
-    assert NAMES[name].name == name
+    assert NAMES[name].name == name, (
+        "keep the name: add a supporting file to host_scripts.HELPERS"
+    )
 
 
 @pytest.mark.parametrize("text", ["", "a  b", "it's", "$(echo x) `echo y`", "a\nb"])

@@ -26,8 +26,10 @@ def named_in(file: str) -> set[str]:
 
 
 def test_every_scenario_has_tests() -> None:
-    assert list(MATRIX) == list(range(1, 26))
-    assert all(scenario.tests for scenario in MATRIX.values())
+    assert list(MATRIX) == list(range(1, 26)), "update tests/chaos/matrix.py"
+    assert all(scenario.tests for scenario in MATRIX.values()), (
+        "update tests/chaos/matrix.py"
+    )
 
 
 def test_they_are_there() -> None:
@@ -54,7 +56,7 @@ def test_every_ci_run_proves_every_scenario() -> None:
         number
         for number, scenario in MATRIX.items()
         if not collected & set(scenario.tests)
-    ] == []
+    ] == [], "name a test without a slow mark in tests/chaos/matrix.py"
 
 
 def test_those_of_chaos_stand_in_a_line() -> None:
@@ -63,8 +65,12 @@ def test_those_of_chaos_stand_in_a_line() -> None:
     for file in {
         test.partition("::")[0] for test in NAMED if test.startswith("chaos/")
     }:
-        assert {f"{file}::{name}" for name in named_in(file)} <= NAMED
+        assert {f"{file}::{name}" for name in named_in(file)} <= NAMED, (
+            "add the test to tests/chaos/matrix.py"
+        )
 
 
 def test_the_advice_of_status_is_followed_after_every_fault() -> None:
-    assert {fault for state in STATES.values() for fault in state.faults} == {*MATRIX}
+    assert {fault for state in STATES.values() for fault in state.faults} == {
+        *MATRIX
+    }, "add the fault to tests/chaos/after_faults.py"

@@ -74,7 +74,9 @@ def missing_text(page: str) -> list[str]:
 
 @pytest.mark.parametrize("page", sorted(PAGES), ids=lambda page: page.name)
 def test_quoted_messages_exist(page: Path) -> None:
-    assert missing_text(page.read_text()) == []
+    assert missing_text(page.read_text()) == [], (
+        "quote the current message on this page"
+    )
 
 
 def test_reworded_message_is_detected() -> None:

@@ -59,12 +59,18 @@ def test_kinds_in_the_code_match_the_pinned_list() -> None:
     Before renaming or removing a kind, search the tests on real hosts for it.
     """
     files = (ROOT / "etcdops").rglob("*.py")
-    assert {kind for path in files for kind in kinds_in(path)} == set(PINNED)
+    assert {kind for path in files for kind in kinds_in(path)} == set(PINNED), (
+        "add a new kind to tests/unit/refusal_kinds.txt; never rename one"
+    )
 
 
 def test_kinds_are_short_and_listed_once_in_order() -> None:
-    assert sorted(set(PINNED)) == PINNED
-    assert [kind for kind in PINNED if not re.fullmatch(r"[a-z0-9-]{3,28}", kind)] == []
+    assert sorted(set(PINNED)) == PINNED, (
+        "keep tests/unit/refusal_kinds.txt sorted, with short and unique names"
+    )
+    assert [
+        kind for kind in PINNED if not re.fullmatch(r"[a-z0-9-]{3,28}", kind)
+    ] == [], "keep tests/unit/refusal_kinds.txt sorted, with short and unique names"
 
 
 def test_a_summary_has_the_kinds_of_its_reasons() -> None:

@@ -70,7 +70,9 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> Pytest:
 def test_every_test_directory_is_a_tier() -> None:
     files = (ROOT / "tests").rglob("test_*.py")
     directories = {file.relative_to(ROOT).parts[1] for file in files}
-    assert directories == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}
+    assert directories == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}, (
+        "add the directory to a list of tiers in dev/testing.py"
+    )
 
 
 def test_default_run_reports_its_duration_and_the_other_tiers(
@@ -90,7 +92,11 @@ def test_default_run_reports_its_duration_and_the_other_tiers(
     ("tier", "words", "arguments"),
     [
         ("vagrant", [], ["tests/vagrant", "-m", NOT_SLOW]),
-        ("unit", ["-k", "a b"], ["tests/unit", "-m", NOT_SLOW, "-k", "a b"]),
+        (
+            "unit",
+            ["-k", "a b"],
+            ["tests/unit", "-m", NOT_SLOW, *PARALLEL_OPTIONS, "-k", "a b"],
+        ),
         (
             "chaos",
             [],

@@ -320,7 +320,7 @@ def test_every_duration_flag_is_recognized() -> None:
     numbers = {"election-timeout", "heartbeat-interval"}  # in milliseconds
     assert {name for name in names if name.endswith(ends)} - numbers == set(
         filter(DURATION_FLAGS.fullmatch, names)
-    )
+    ), "update DURATION_FLAGS"
 
 
 def test_invalid_value_is_reported_with_its_line() -> None:

@@ -90,10 +90,14 @@ def test_every_task_has_one_row() -> None:
         for tasks in runtime_support.TABLE.values()
         for runtime_support_key in tasks.split(", ")
     ]
-    assert len(rows) == len(set(rows))
+    assert len(rows) == len(set(rows)), (
+        "list each task once in etcdops/remote/hosts/runtime_support.py"
+    )
     # tasks.py adds the development tasks, which have no row and need no hosts.
     tasks = {ns[name].runtime_support_key for name in ns.task_names} - {""}
-    assert {runtime_support_key.split()[0] for runtime_support_key in rows} == tasks
+    assert {runtime_support_key.split()[0] for runtime_support_key in rows} == tasks, (
+        "list each task once in etcdops/remote/hosts/runtime_support.py"
+    )
 
 
 def test_task_without_a_row_supports_only_the_managed_unit() -> None:

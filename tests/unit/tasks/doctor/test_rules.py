@@ -1714,7 +1714,17 @@ def test_every_rule_has_a_case() -> None:
     tried = {
         rule.removeprefix("check ") for rule, _, expected in FOUND.values() if expected
     }
-    assert tried | {"config"} >= {*DOCTOR_RULES, *CHECK_RULES}
+    assert tried | {"config"} >= {*DOCTOR_RULES, *CHECK_RULES}, (
+        "add a case with a finding to FOUND"
+    )
+
+
+def test_every_doctor_rule_is_documented() -> None:
+    page = (paths.ROOT / "docs/status.md").read_text()
+    rows = page.partition("| Check | Looks for |")[2].partition("\n\n")[0]
+    first_cells = "".join(row.split("|")[1] for row in rows.splitlines() if row)
+    missing = [rule for rule in DOCTOR_RULES if f"`{rule}`" not in first_cells]
+    assert not missing, "add the rule to the table of checks in docs/status.md"
 
 
 def test_drift_from_config_yaml_is_reported() -> None:
