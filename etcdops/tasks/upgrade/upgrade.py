@@ -203,45 +203,76 @@ def _change_release(
     hops = plan_notes.documents(run.config, path)
     views = views_of(facts)
     conflicting = downgrade_state.conflicting_downgrade(views, target)
-    steps = [downgrade_state.cancel(run, views, conflicting)] if conflicting else []
     failed = failed_step(run.config, facts)
-    if not failed:
-        steps += version_pin.remove_leftover(run, facts)
-    elif not path:
-        steps += [RollingUpgrade(run, failed, run.config, facts).revert_failed_member()]
+    steps = [downgrade_state.cancel(run, views, conflicting)] if conflicting else []
+    steps += _repair_steps(run, facts, path, failed)
     if plan:
         lines = plan_lines(steps)
         document = {"hops": hops, "plan": lines} if lines else {"hops": hops}
         text = "\n".join([*lines, *plan_notes.lines(hops)])
         run.emit(document, text or "nothing to do")
         return
-    checks = []
     if path:
-        steps += _path_steps(run, facts, path)
-    elif not failed:
-        checks = _finish_interrupted(run, facts, target)
+        steps, outcome = _follow_path(run, facts, path, steps, is_retry=bool(failed))
+    elif failed:
+        outcome = f"etcd {failed.end} -> {failed.start}"
+    else:
+        steps, outcome = _stay_on(run, facts, target, steps, canceled=conflicting)
     if run.dry_run and not run.json:
         for line in plan_notes.lines(hops):
             run.ui.result(line)
-    if not failed:  # the canary needs a running member
-        steps = [*checks, within(running_canary(run), steps)]
     seconds = execute_plan(
         run, steps, effects=[ClientImpact.RESTARTS], document={"hops": hops}
     )
     if seconds is None:
         return
-    what = f"nothing to do: {target} runs"
-    if path:
-        releases = [path[0].start, *(step.end for step in path)]
-        what = f"etcd {' -> '.join(releases)}"
-    elif failed:
-        what = f"etcd {failed.end} -> {failed.start}"
-    elif conflicting:
-        what = f"the downgrade to {conflicting} is canceled: {target} runs"
     run.emit(
         {"hops": hops, "seconds": round(seconds, 1), "canary": run.canary_report},
-        f"{what} on {count(len(run.names), 'member')}, in {seconds:.1f} s",
+        f"{outcome} on {count(len(run.names), 'member')}, in {seconds:.1f} s",
     )
+
+
+def _repair_steps(
+    run: Run, facts: Facts, path: Sequence[VersionStep], failed: VersionStep | None
+) -> Sequence[Step]:
+    """Return the steps that clean up after an earlier run.
+
+    A member that ``failed`` to start with a new release is rolled back, unless ``path``
+    tries again.
+    """
+    if not failed:
+        return version_pin.remove_leftover(run, facts)
+    if path:
+        return []
+    return [RollingUpgrade(run, failed, run.config, facts).revert_failed_member()]
+
+
+def _follow_path(
+    run: Run,
+    facts: Facts,
+    path: Sequence[VersionStep],
+    repairs: Sequence[Step],
+    *,
+    is_retry: bool,
+) -> tuple[list[Step], str]:
+    """Return the steps of a release change, and a description of its outcome."""
+    steps = [*repairs, *_path_steps(run, facts, path)]
+    if not is_retry:  # the canary needs a running member
+        steps = [within(running_canary(run), steps)]
+    releases = [path[0].start, *(step.end for step in path)]
+    return steps, f"etcd {' -> '.join(releases)}"
+
+
+def _stay_on(
+    run: Run, facts: Facts, target: str, repairs: Sequence[Step], *, canceled: str
+) -> tuple[list[Step], str]:
+    """Return the steps and the outcome for a cluster that already runs ``target``.
+
+    ``canceled`` is the target of a downgrade that ``repairs`` cancel, or ''.
+    """
+    checks = _finish_interrupted(run, facts, target)
+    what = f"the downgrade to {canceled} is canceled" if canceled else "nothing to do"
+    return [*checks, within(running_canary(run), repairs)], f"{what}: {target} runs"
 
 
 def _path_steps(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
