@@ -12,7 +12,7 @@ does not stop. What each witness would have seen is reconstructed once it is app
   a recorded HashKV, which covers every revision in it.
 
 If any of this fails, the replay is repeated and stops at each witness after the last
-verified point, so the error is the same as without strides.
+verified point, which finds the last good revision.
 """
 
 from __future__ import annotations
@@ -72,12 +72,11 @@ def plan_stride(
 ) -> Stride | None:
     """Return the longest stride from ``revision`` that stays below revision ``limit``.
 
-    Return None if it would not pass any witness.
+    Return None if no witness vouches for one.
     """
-    first_stop = witnesses.next_entry
-    if first_stop is None:
+    hashed = witnesses.last_hash_below(limit)
+    if not hashed and witnesses.next_entry is None:
         return None
-    hashed = witnesses.last_hashed_entry(limit)
     last = 0
     writes = []
     with suppress(DamagedData):  # reported if the replay gets that far
@@ -88,13 +87,16 @@ def plan_stride(
                 break
             if kind in WRITE_KINDS:
                 writes.append(entry.index)
-            if entry.index <= hashed:
+            # Under load, the archiver cannot tell which entry a hash belongs to.
+            if hashed and (
+                entry.index <= hashed.entry or revision + len(writes) <= hashed.revision
+            ):
                 last = entry.index
             elif recorded := witnesses.revision_at(entry.index):
                 if recorded != revision + len(writes) or recorded >= limit:
                     break
                 last = entry.index
-    return Stride(revision, last, writes) if last > first_stop else None
+    return Stride(revision, last, writes) if last else None
 
 
 def check_stride(

@@ -153,6 +153,7 @@ class S3Store(Store):
         document = manifest.dump()
         files = self.files()
         self._require_new(manifest, files)
+        has_snapshot = False
         try:
             with file_errors(source, "read"), source.open("rb") as stream:
                 self._upload(
@@ -164,6 +165,7 @@ class S3Store(Store):
                         manifest.name, stream.tell(), manifest.stored_size
                     ),
                 )
+            has_snapshot = True
             self._upload(
                 manifest.document,
                 io.BytesIO(document),
@@ -172,6 +174,8 @@ class S3Store(Store):
             )
         except BaseException:  # leave no partial backup, even after Ctrl-C
             with suppress(OpsError):  # report the original error
+                if not has_snapshot:  # another run may have stored the same backup
+                    files |= self.files()
                 if manifest.document not in files:
                     self.remove(manifest)
             raise

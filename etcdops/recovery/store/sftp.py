@@ -105,8 +105,8 @@ class SftpStore(Store):
                 sftp.make_dir(self._section.path)
         self._require_new(manifest, {name: file.size for name, file in files.items()})
         own = [f"{manifest.file}.part", f"{manifest.document}.part"]
-        if manifest.document not in files:  # never delete a complete backup
-            own = [manifest.document, manifest.file, *own]
+        # Never delete the snapshot of a complete backup.
+        leftovers = own if manifest.document in files else [manifest.file, *own]
         unfinished = [
             name
             for name, file in files.items()
@@ -116,11 +116,14 @@ class SftpStore(Store):
         ]
         # A scheduled backup keeps its name when it is uploaded again, so remove any
         # files that a killed run left under that name.
-        self.delete(*unfinished, *(name for name in own if name in files))
+        self.delete(*unfinished, *(name for name in leftovers if name in files))
         document = manifest.dump()
         try:
             chunks = verified_chunks(read_chunks(source), manifest, progress)
             self._write(manifest.file, chunks, manifest.stored_sha256)
+            # Until the rename has succeeded, these names may belong to another run.
+            if manifest.document not in files:
+                own = [manifest.document, manifest.file, *own]
             self._write(manifest.document, [document], sha256([document]))
         except BaseException:  # leave no partial backup, even after Ctrl-C
             with suppress(OpsError):  # report the original error

@@ -119,12 +119,10 @@ class Witnesses:
             None,
         )
 
-    def last_hashed_entry(self, below: int) -> int:
-        """Return the entry of the last known hash below a revision, or 0."""
-        earlier = (
-            witness for witness in reversed(self._hashes) if witness.revision < below
-        )
-        return next((witness.entry for witness in earlier), 0)
+    def last_hash_below(self, limit: int) -> Witness | None:
+        """Return the last witness with a hash whose revision is below ``limit``."""
+        hashes = reversed(self._hashes)
+        return next((witness for witness in hashes if witness.revision < limit), None)
 
     def hashed_between(self, start: int, end: int, compacted: int) -> list[int]:
         """Return the revisions in an open interval whose hashes can be compared."""

@@ -116,7 +116,8 @@ def collect_situation(run: Run) -> Situation:
             )
         except OpsError as store_error:
             error = store_error
-            recovery_hint, project_dir_warning = "", None
+            recovery_hint = ""
+            project_dir_warning = None
         store = _store_health(repository, views, is_listed=not error)
         upkeep = UpkeepRecord.read(config)
         restored_at = datetime.now(UTC) if is_restoring else store.switched_at

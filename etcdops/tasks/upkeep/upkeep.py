@@ -138,24 +138,36 @@ def _run_store_jobs(
     Stop if another run starts a restore. It may need files that have expired, and the
     jobs would report its intermediate states as faults.
     """
+    if any(result.why for result in results):  # the listing is as old as those jobs
+        current = read_state(Repository(run))
+        if _is_restoring(run, state, current):
+            return state
+        state = current
     for job in STORE_JOBS:
         result = _run_if_due(run, job, state)
         if not result:
             continue
         current = read_state(Repository(run), backups_on_hosts=False)
-        is_replaced = state.cluster_id and current.cluster_id not in (
-            "",
-            state.cluster_id,
-        )
-        if is_replaced or running_restore(current.answers):
-            run.ui.line(
-                "a restore has started; the next upkeep runs the remaining jobs"
-            )
+        is_restoring = _is_restoring(run, state, current)
+        if result.why == ROUTINE:
+            is_reported = bool(result.exit_code)
+        else:  # the restore may be why it failed
+            is_reported = not (is_restoring and result.result == "failed")
+        if is_reported:
+            results.append(result)
+        if is_restoring:
             break
         state = current
-        if result.why != ROUTINE or result.exit_code:
-            results.append(result)
     return state
+
+
+def _is_restoring(run: Run, before: UpkeepState, now: UpkeepState) -> bool:
+    """Return whether a restore has started between two states, and report it if so."""
+    is_replaced = before.cluster_id and now.cluster_id not in ("", before.cluster_id)
+    if not (is_replaced or running_restore(now.answers)):
+        return False
+    run.ui.line("a restore has started; the next upkeep runs the remaining jobs")
+    return True
 
 
 def _plan(run: Run, state: UpkeepState) -> None:

@@ -135,6 +135,23 @@ def test_witnesses_do_not_end_batches(pattern, per_hash):
     assert outcome(requests, witnesses, strides=True) == (expected, 1)
 
 
+@pytest.mark.parametrize(
+    "pattern", [[PUT], [PUT] * 19 + [NO_OP]], ids=["puts", "no-ops"]
+)
+def test_busy_cluster_needs_few_batches(pattern):
+    """Under load, no witness has an exact entry, and hashes have none at all."""
+    requests = pattern * (DAY // len(pattern))
+    witnesses = [
+        replace(witness, entry=0)
+        for witness in observe(requests)[::2]
+        if witness.hash is not None
+    ]
+    expected, stops = outcome(requests, witnesses, strides=False)
+    result, batches = outcome(requests, witnesses, strides=True)
+    assert result == expected
+    assert batches < stops / 10
+
+
 @pytest.mark.parametrize("what", ["hash", "revision", "auth"])
 @pytest.mark.parametrize(
     "entry",
@@ -165,7 +182,7 @@ def test_stride_with_failed_writes_is_repeated_if_its_hash_is_unavailable():
     requests = [PUT, NO_OP] * 6
     witnesses = observe(requests)
     with patch.multiple(Etcd, hash=lambda _: None, past_hashes=lambda *_: {}):
-        result, _ = outcome([NO_OP, PUT] + requests[2:], witnesses, strides=True)
+        result, _ = outcome([NO_OP, PUT, *requests[2:]], witnesses, strides=True)
     assert "the replay reached revision 1 at entry 1" in result
 
 

@@ -228,3 +228,13 @@ def test_refused_deletion_does_not_orphan_the_other_snapshots(store, bucket) -> 
     with pytest.raises(DeletionRefused):
         removed += store.remove_each([others[0], BACKUP, others[1]])
     assert (removed, bucket.objects) == (others, STORED)
+
+
+def test_failed_add_keeps_the_backup_of_a_concurrent_run(store, bucket, source) -> None:
+    def fail(*_: object) -> None:
+        bucket.objects |= STORED
+        raise HostError("timed out")
+
+    with pytest.raises(HostError):
+        store.add(source, BACKUP, fail)
+    assert bucket.objects == STORED
