@@ -30,7 +30,7 @@ def aged(
 def test_deploy_and_restore_start_while_upkeep_verifies_the_store(
     aged: AgedCluster, hosts: Hosts
 ) -> None:
-    """Upkeep is suspended in its scrub, so that the others certainly overlap with it."""
+    """Upkeep is suspended in its scrub, so that the others overlap with it."""
     aged.age_store(USUAL)
     project = aged.project
     before = kept.keys(project)

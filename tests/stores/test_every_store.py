@@ -231,7 +231,7 @@ def test_network_share_failure_is_not_treated_as_damage(
 
 
 def test_upload_never_replaces_an_intact_backup(place: Place, tmp_path: Path) -> None:
-    """A repeated upload could fail halfway, and age produces different bytes each time."""
+    """A repeated upload could fail halfway, and age is not deterministic."""
     store = place.store
     manifest = make(tmp_path / "one", 100)
     added = store.add(tmp_path / "one", manifest, no_progress)

@@ -56,7 +56,7 @@ class Link:
 
 @pytest.fixture
 def link(ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Link]:
-    """A run whose SFTP store has ``FILES`` backups, segments and records of each kind."""
+    """A run whose SFTP store has ``FILES`` files of each kind."""
     directory = ground.directory / "store"
     archive = Archive(tmp_path, {"dir": str(directory)})
     archive.back_up(3)

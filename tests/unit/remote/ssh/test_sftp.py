@@ -17,6 +17,7 @@ from paramiko.sftp import (
     CMD_STATUS,
 )
 
+from etcdops.remote.ssh.background import Activity
 from etcdops.remote.ssh.sftp import READ_AHEAD, Sftp
 
 
@@ -69,4 +70,5 @@ def test_download_handles_reordered_responses_and_short_reads() -> None:
     content = random.Random(0).randbytes(READ_AHEAD // 16 + 5)
     sftp = object.__new__(Sftp)
     sftp._client = Server(content)
+    sftp._activity = Activity()
     assert b"".join(sftp.chunks("file")) == content

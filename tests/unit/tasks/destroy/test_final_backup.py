@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from datetime import timedelta
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -56,6 +57,7 @@ class StoppedCluster:
         self.run.config = config()
         self.run._fleet = FakeFleet()
         self._root = root
+        self._digits = count()  # each real snapshot has a name of its own
         monkeypatch.chdir(root)
         monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
         monkeypatch.setattr(recover, "_read_wal", self._read_wal)
@@ -91,6 +93,7 @@ class StoppedCluster:
             cluster_id=self.cluster_ids[host.name],
             member=host.name,
             revision=self.revisions[host.name],
+            digits=f"{next(self._digits):04}",
         )
         return manifest, False
 

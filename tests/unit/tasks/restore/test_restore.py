@@ -505,6 +505,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             damaged=[],
             denied={},
             archived={},
+            batch_size=32,
         )
         (tmp_path / "work").mkdir()
         chosen = Backups(Repository(run, "b", store), tmp_path / "work")

@@ -109,6 +109,7 @@ def run_of(answers: Mapping[str, Any]) -> Any:
         ui=ui,
         timeout=0.0,
         command="",
+        stores={},
         dry_run=False,
         announce_inspection=lambda: None,
     )
