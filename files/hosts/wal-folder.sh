@@ -15,7 +15,7 @@ put_log() { # DATA FOLDER: the WAL of this data directory moves to a new folder 
 }
 erase() { # PATH: deletes it durably, if it exists
     [ -e "$1" ] || [ -L "$1" ] || return 0
-    rm -rf -- "$1" && to_disk "$(dirname -- "$1")"
+    rm -rf -- "$1" && to_disk "${1%/?*}/"
 }
 delete_data() { # FOLDER ...: deletes them, with the WALs of the data directories in them
     for folder; do

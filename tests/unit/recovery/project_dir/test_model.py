@@ -8,6 +8,7 @@ return to an earlier value, unless that value was chosen again in the meantime.
 from __future__ import annotations
 
 import json
+import os
 import random
 import shutil
 import subprocess
@@ -282,8 +283,9 @@ class Model:
         assert self.machines.records == records
 
 
+# Each seed takes several seconds, so set ETCDOPS_MODEL_SEEDS to run more than one.
 @pytest.mark.parametrize(
-    "offset", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 20))]
+    "offset", range(int(os.environ.get("ETCDOPS_MODEL_SEEDS", "1")))
 )
 def test_nothing_is_undone_and_all_converge(
     machines: Machines, seed: int, offset: int

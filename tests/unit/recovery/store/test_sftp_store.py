@@ -201,7 +201,7 @@ def test_put_creates_a_directory_only_next_to_a_backup(store, server) -> None:
 
 
 def test_failed_add_keeps_the_backup_of_a_concurrent_run(store, server, source) -> None:
-    server.errors["rename", BACKUP.file] = HostError("it exists")
+    server.rename = Mock(side_effect=HostError("it exists"))
     with pytest.raises(HostError):
         store.add(source, BACKUP, lambda *_: server.files.update(STORED))
     assert server.files == STORED
