@@ -22,15 +22,15 @@ def arguments_in(suggestion: str) -> list[str]:
         ("notify.webhook", "https://h.example/a?b=1&c=2", "notify.url"),
     ],
 )
-def test_first_suggestion_sets_the_intended_key(
+def test_first_suggestion_shows_the_intended_key_without_setting_it(
     inv, config: Path, guess, value, meant
 ) -> None:
     before = config.read_text()
     done = inv("config", guess, value, config=config)
     assert (done.returncode, config.read_text()) == (2, before)
     words = arguments_in(done.stderr.splitlines()[1])
-    assert inv(*words, config=config).returncode == 0
-    assert inv("config", meant, config=config).stdout == f"{value}\n"
+    assert words == ["config", meant]
+    assert (inv(*words, config=config).returncode, config.read_text()) == (0, before)
 
 
 def test_unset_section_is_listed_with_its_defaults(inv, config: Path) -> None:
@@ -55,6 +55,8 @@ def test_every_suggestion_for_a_section_works(
 ) -> None:
     _, *lines = inv("config", *typed.split(), config=config).stderr.splitlines()
     assert lines
+    before = config.read_text()
     for line in lines:
+        config.write_text(before)  # replacing a store would need a confirmation
         filled = re.sub("HOST|PATH|VALUE", value, re.sub(r"\bN\b", "7", line))
         assert inv(*arguments_in(filled), config=config).returncode == 0

@@ -176,7 +176,8 @@ def test_each_hour_is_bundled_once_if_nothing_may_be_deleted(
     archive.write(2.9, 2.8, 2.7, 1.9, 1.8, 0)
     faulty.requests.clear()
     # Only the lock on the first segment has expired.
-    faulty.faults = [only("DELETE .*", Request.forward, 1), only("DELETE .*", DENIED)]
+    first = f"DELETE .*-{2:012}-{3:012}-.*"
+    faulty.faults = [only(first, Request.forward, 1), only("DELETE .*", DENIED)]
     for _ in range(2):
         with pytest.raises(DeletionRefused):
             archive.maintain_archive()
