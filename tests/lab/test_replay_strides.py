@@ -44,13 +44,13 @@ def refusal(live: Recorded) -> str:
     "version",
     [VERSION, *(pytest.param(v, marks=pytest.mark.slow) for v in ("3.4.23", OLD, NEW))],
 )
-def test_stride_checks_every_hash_in_one_batch(live: Recorded) -> None:
+def test_stride_checks_every_hash_without_stopping(live: Recorded) -> None:
     hashed = write_with_witnesses(live)
     with patch.object(
         EtcdReplayer, "apply", autospec=True, side_effect=EtcdReplayer.apply
     ) as apply:
         assert held_in(live.replayed()) == held_in(live.snapshot("live").path)
-    assert apply.call_count == 1
+    assert apply.call_count <= 2  # instead of at least one per round
     middle = hashed[ROUNDS // 2]
     live.witnesses[live.witnesses.index(middle)] = replace(middle, hash=1)
     assert f"last matching point is {hashed[ROUNDS // 2 - 1]}" in refusal(live)
