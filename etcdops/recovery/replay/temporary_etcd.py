@@ -61,6 +61,9 @@ CHUNK = 8 * MIB  # bytes of requests between flushes
 MIN_POST_SIZE = 32 << 10
 HASH_PATH = "/members/hashkv"
 PIPELINE_DEPTH = 512  # requests, all of which must fit in the socket's buffer
+# Once its 4 KiB buffer holds all remaining requests, etcd can stall for five seconds
+# after each response. Padding the last request's JSON keeps some input pending.
+LAST_BODY_SIZE = 8 << 10
 METRICS = {
     "applied": "server_proposals_applied_total",
     "revision": "debugging_mvcc_current_revision",
@@ -227,7 +230,9 @@ class _HttpsConnection(http.client.HTTPConnection):
             f"GET {path} HTTP/1.1\r\nHost: {self.host}\r\n"
             f"X-Etcd-Cluster-ID: {self.cluster_id}\r\nContent-Length: %d\r\n\r\n%b"
         ).encode()
-        self.sock.sendall(b"".join(head % (len(body), body) for body in bodies))
+        *earlier, last = bodies
+        padded = [*earlier, last.ljust(LAST_BODY_SIZE)]
+        self.sock.sendall(b"".join(head % (len(body), body) for body in padded))
         with self.sock.makefile("rb") as stream:
             for _ in bodies:
                 _, status, *_ = stream.readline().split()
