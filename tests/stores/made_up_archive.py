@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.scrub import scrub
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.archive.wal_archive import (
@@ -64,12 +64,10 @@ class Archive:
         )
 
     def scrub(self) -> None:
-        with open_repository(self.run) as repository:
-            scrub(repository)
+        scrub(Repository(self.run))
 
     def health(self) -> StoreHealth:
-        with open_repository(self.run) as repository:
-            return repository.health()
+        return Repository(self.run).health()
 
     def findings(self) -> str:
         """Return the problems that status would report, one per line."""

@@ -7,7 +7,7 @@ from contextlib import suppress
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.member_wal import WALS
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
@@ -18,13 +18,13 @@ def refuse_if_last_copy(run: Run, name: str) -> str:
     If the member's data predates a restore or recovery and has writes that are in no
     backup, print a warning instead and return its text. Otherwise, return ''.
     """
-    with open_repository(run) as repository:
-        _refuse(_after_rollback(repository, name))
-        views = query_members(run, queries="health status", also=[WALS])
-        _refuse(diverged_member.find(run, views, name))
-        if not diverged_member.is_from_older_cluster(views, name):
-            return ""
-        loss = _writes_without_backup(repository, name)
+    repository = Repository(run)
+    _refuse(_after_rollback(repository, name))
+    views = query_members(run, queries="health status", also=[WALS])
+    _refuse(diverged_member.find(run, views, name))
+    if not diverged_member.is_from_older_cluster(views, name):
+        return ""
+    loss = _writes_without_backup(repository, name)
     if loss:
         run.ui.warn(loss)
     return loss

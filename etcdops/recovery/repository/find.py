@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
@@ -176,8 +176,6 @@ def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
     An unavailable store is only a warning. A task that depends on the store must call
     ``Repository.require_store``.
     """
-    with (
-        closing(Repository(run, id_, is_optional=True)) as repository,
-        workspace_with_fallback(run.config) as work,
-    ):
+    repository = Repository(run, id_, is_optional=True)
+    with workspace_with_fallback(run.config) as work:
         yield Backups(repository, work)

@@ -7,7 +7,7 @@ The *source* is the cluster whose backups are restored, and this cluster becomes
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, UsageError
@@ -97,9 +97,9 @@ def open_source_backups(cluster: str, own: Backups) -> Iterator[Backups]:
         return
     run = own.run.with_config(source_config(own.run.config, cluster))
     run.ui = CopyReporter(own.run.ui, cluster)
-    with closing(SourceRepository(run, is_optional=True)) as repository:
-        try:
-            yield Backups(repository, own.work)
-        except OpsError as error:
-            error.hint = rewrite_hint_for_copy(error.hint, cluster)
-            raise
+    repository = SourceRepository(run, is_optional=True)
+    try:
+        yield Backups(repository, own.work)
+    except OpsError as error:
+        error.hint = rewrite_hint_for_copy(error.hint, cluster)
+        raise

@@ -21,7 +21,7 @@ from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository.expire import effective_retention, expire
 from etcdops.recovery.repository.freshness_metric import record_recovery_point
 from etcdops.recovery.repository.last_seen import MOUNT_HINT
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import unchosen_reason
 from etcdops.recovery.repository.timeline_switch import (
     choose_timeline,
@@ -68,39 +68,39 @@ def backup(
     require_one_cluster(views)
     id_ = quorum_and_leader.cluster_id_of(views)
     attempt = StoreAttempt(is_required=not (copy or for_repair))
-    with open_repository(run, id_) as repository:
-        # Check for lost writes first: the previous backup may be the only evidence of
-        # them, and the new one may replace it.
-        if missing := rollback.find(repository, views):
-            run.ui.warn(missing.reason.text)
-        with attempt.trying():
-            # List the store first, so that the snapshot is newer than the listing.
-            listing = repository.listing()
-            if listing.missing_backup_reason and not new_store:
-                if attempt.is_required:
-                    repository.refuse_other_store()
-                # Not a refusal, because the backup is still saved locally.
-                raise OpsError(listing.missing_backup_reason, hint=MOUNT_HINT)
-        if id_ and attempt.is_required and not new_timeline:
-            if not repository.catalog().history.accepts(id_):
-                refuse_during_restore(views)
-            require_chosen(repository.catalog(), id_)
-        manifest, local = save(repository, views, attempt, copy)
-        if attempt.error:
-            assert local
-            document = {"file": str(local), "store": "", "stored": False, "pruned": []}
-            _report(run, views, manifest, document, f"saved as {local}", started)
-            raise _not_stored_error(attempt.error, local)
-        try:
-            if new_timeline:
-                choose_timeline(repository, manifest.cluster_id)
-            if new_store:
-                repository.forget_window()
-            _finish(repository, views, manifest, copy, started)
-        except OpsError as error:
-            if not for_repair:
-                raise
-            run.ui.warn(f"{error}; the repair continues, because its backup is stored")
+    repository = Repository(run, id_)
+    # Check for lost writes first: the previous backup may be the only evidence of
+    # them, and the new one may replace it.
+    if missing := rollback.find(repository, views):
+        run.ui.warn(missing.reason.text)
+    with attempt.trying():
+        # List the store first, so that the snapshot is newer than the listing.
+        listing = repository.listing()
+        if listing.missing_backup_reason and not new_store:
+            if attempt.is_required:
+                repository.refuse_other_store()
+            # Not a refusal, because the backup is still saved locally.
+            raise OpsError(listing.missing_backup_reason, hint=MOUNT_HINT)
+    if id_ and attempt.is_required and not new_timeline:
+        if not repository.catalog().history.accepts(id_):
+            refuse_during_restore(views)
+        require_chosen(repository.catalog(), id_)
+    manifest, local = save(repository, views, attempt, copy)
+    if attempt.error:
+        assert local
+        document = {"file": str(local), "store": "", "stored": False, "pruned": []}
+        _report(run, views, manifest, document, f"saved as {local}", started)
+        raise _not_stored_error(attempt.error, local)
+    try:
+        if new_timeline:
+            choose_timeline(repository, manifest.cluster_id)
+        if new_store:
+            repository.forget_window()
+        _finish(repository, views, manifest, copy, started)
+    except OpsError as error:
+        if not for_repair:
+            raise
+        run.ui.warn(f"{error}; the repair continues, because its backup is stored")
 
 
 def _not_stored_error(error: OpsError, local: Path) -> NotStored:

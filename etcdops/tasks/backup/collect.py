@@ -9,7 +9,7 @@ from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.repository.last_seen import (
     LastBackup,
 )
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.read_trust import read_trust
@@ -28,7 +28,8 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     """
     failed: list[OpsError] = []
     collected: set[str] = set()
-    with open_repository(run) as repository, run.ui.transfer("store") as progress:
+    repository = Repository(run)
+    with run.ui.transfer("store") as progress:
         repository.refuse_other_store()
         for name, manifest in wanted:
             if manifest.name in collected:  # the hosts share their backup directory

@@ -9,7 +9,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository.expire import effective_retention, expire
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import Retention
 from etcdops.recovery.store.manifest import Manifest, describe_other_cluster
 from etcdops.remote.runs.run import Run
@@ -26,14 +26,14 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
     if keep < 0:
         raise UsageError("--keep must be a number of backups")
     rule = KeepSection(last=keep) if keep else run.config.backup.keep
-    with open_repository(run, id_) as repository:
-        health = repository.health()
-        catalog = health.catalog
-        retention = effective_retention(run.config, health, rule, bool(keep))
-        deleted = []
-        for name in expire(repository, retention):
-            deleted.append(name)
-            run.ui.result(f"{name}  {'would be deleted' if run.dry_run else 'deleted'}")
+    repository = Repository(run, id_)
+    health = repository.health()
+    catalog = health.catalog
+    retention = effective_retention(run.config, health, rule, bool(keep))
+    deleted = []
+    for name in expire(repository, retention):
+        deleted.append(name)
+        run.ui.result(f"{name}  {'would be deleted' if run.dry_run else 'deleted'}")
     for problem in repository.store.damaged:
         run.ui.warn(f"{problem}; not deleted")
     for backup in catalog.listing.backups:

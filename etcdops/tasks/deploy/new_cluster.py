@@ -6,7 +6,7 @@ import sys
 
 from etcdops.errors import OpsError
 from etcdops.recovery.plan.planner import MISSING_STORE_HINT
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.remote.runs.run import Run
 
@@ -19,8 +19,7 @@ def confirm_empty_cluster(run: Run) -> None:
     """
     creates = "deploy creates a new, empty cluster"
     try:
-        with open_repository(run) as repository:
-            catalog = repository.catalog()
+        catalog = Repository(run).catalog()
     except OpsError as error:
         run.ui.warn(
             f"{creates}, but could not check the store for backups: {error.message}"
@@ -48,5 +47,4 @@ def _confirm_at_terminal(run: Run) -> None:
 
 
 def record_timeline(run: Run) -> None:
-    with open_repository(run) as repository:
-        start_timeline(repository, "deploy")
+    start_timeline(Repository(run), "deploy")

@@ -35,7 +35,7 @@ from etcdops.pki.layout import MEMBERS
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.lost_writes.rollback import ClusterRollback
 from etcdops.recovery.project_dir.comparison import check_project_dir
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.manifest import Manifest, is_future_dated
 from etcdops.remote.cluster import certificates, host_changes
@@ -397,12 +397,12 @@ def with_newest_backup(run: Run, state: Inspection) -> Inspection:
     # The revisions of separate clusters cannot be compared.
     if preflight.split_brain.detect_split(state.hosts):
         return state
-    with open_repository(run) as repository:
-        state = with_store(repository, state)
-        missing = rollback.find(repository, state.answers, [*state.stored.values()])
-        if state.stored:
-            _, warning = check_project_dir(run.config, repository.store)
-            state = replace(state, project_dir_warning=warning)
+    repository = Repository(run)
+    state = with_store(repository, state)
+    missing = rollback.find(repository, state.answers, [*state.stored.values()])
+    if state.stored:
+        _, warning = check_project_dir(run.config, repository.store)
+        state = replace(state, project_dir_warning=warning)
     timelines = state.store_health.catalog.followed if state.store_health else []
     backups = [
         backup

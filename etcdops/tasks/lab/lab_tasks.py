@@ -13,7 +13,7 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.load import load_config
 from etcdops.errors import Refused
 from etcdops.program_name import remember_config
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
@@ -175,8 +175,7 @@ def demo(run: Run, engine: str = "") -> None:
     with cluster.locked_operation("lab.demo"):
         if deploy.deploy(cluster):
             # The store may have backups of an earlier lab, so start a new timeline.
-            with open_repository(cluster) as repository:
-                start_timeline(repository, "lab.demo")
+            start_timeline(Repository(cluster), "lab.demo")
         cluster.ui.step("Write a key and read it back")
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")

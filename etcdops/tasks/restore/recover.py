@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -387,9 +386,9 @@ def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None
         swap_data.record_joined(reachable_run, hosts.facts, views, token)
     swap_data.set_old_data_aside(reachable_run, id_, reachable_run.names)
     if hosts.with_quorum:
-        with closing(Repository(reachable_run, is_optional=True)) as repository:
-            start_timeline(repository, "recover")
-            post_restore.finish_interrupted(repository, hosts.facts)
+        repository = Repository(reachable_run, is_optional=True)
+        start_timeline(repository, "recover")
+        post_restore.finish_interrupted(repository, hosts.facts)
         run.ui.result(
             f"recovery {id_} was interrupted in its last step and is now complete"
         )

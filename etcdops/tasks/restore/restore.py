@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
@@ -46,7 +46,7 @@ from etcdops.recovery.plan.omitted_writes import undo_command
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.source_cluster import open_source_backups
 from etcdops.recovery.repository.take_over import check_take_over
 from etcdops.recovery.repository.timeline_switch import start_timeline
@@ -427,9 +427,9 @@ def undo(run: Run) -> None:
     if _is_sealed(old):
         _finish_interrupted(run, old)
         if not run.dry_run:
-            with closing(Repository(run, is_optional=True)) as repository:
-                start_timeline(repository, "restore")
-                post_restore.finish_interrupted(repository, old.facts)
+            repository = Repository(run, is_optional=True)
+            start_timeline(repository, "restore")
+            post_restore.finish_interrupted(repository, old.facts)
             hint = (
                 _undo_hint(run, old)
                 or "to list the -rescue backups: `inv snapshot.list`"
@@ -462,7 +462,8 @@ def undo(run: Run) -> None:
 def _undo_hint(run: Run, old: OldCluster) -> str:
     """Return a hint for undoing the restore that created this cluster, or ''."""
     # The hint is optional, so an unreadable store is not an error.
-    with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
+    with suppress(OpsError):
+        repository = Repository(run, old.recorded_id)
         here = repository.local_rescues()
         if command := undo_command(repository.catalog(), old.recorded_id, here):
             return (

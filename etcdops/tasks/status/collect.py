@@ -34,7 +34,7 @@ from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.project_dir.comparison import check_project_dir
 from etcdops.recovery.repository.last_seen import known_loss
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.factory import wait_for_store
 from etcdops.remote.cluster.query_members import query_members
@@ -98,51 +98,45 @@ class Situation:
 
 def collect_situation(run: Run) -> Situation:
     config = run.config
-    with open_repository(run) as repository:
-        listing = in_background(lambda: _read_store(repository))
-        views = query_members(run, also=PROBES)
-        facts = run.fleet.try_all(read_facts) if find_split_brain(views) else {}
-        views = _with_moved_hosts(run, _with_older_clusters(views, facts))
-        is_restoring = running_restore(views) is not None
-        split = [] if is_restoring else _split_reasons(run, facts)
-        if not split:
-            _mark_abandoned(views)
-        deployed = [name for name, view in views.items() if not view.is_new]
-        closed_ports = ports.find_closed(run, deployed)
-        error = None
-        try:
-            recovery_hint, project_dir_warning = wait_for_store(
-                run, listing, STORE_TIMEOUT
-            )
-        except OpsError as store_error:
-            error = store_error
-            recovery_hint = ""
-            project_dir_warning = None
-        store = _store_health(repository, views, is_listed=not error)
-        upkeep = UpkeepRecord.read(config)
-        restored_at = datetime.now(UTC) if is_restoring else store.switched_at
-        return Situation(
-            config=config,
-            now=run.now(),
-            views=views,
-            split=split,
-            closed_ports=closed_ports,
-            lost_writes=[]
-            if split or is_restoring
-            else _lost_writes(repository, views),
-            known_loss=known_loss(config),
-            store=store,
-            store_error=error,
-            expired_ca=_expired_ca(run),
-            ca_rotation=_ca_rotation(run),
-            upkeep=upkeep and upkeep.after_restore(restored_at),
-            recovery_hint=recovery_hint,
-            warnings=[
-                *filter(
-                    None, [project_dir_warning, LocalUnits.of(config).linger_warning()]
-                )
-            ],
-        )
+    repository = Repository(run)
+    listing = in_background(lambda: _read_store(repository))
+    views = query_members(run, also=PROBES)
+    facts = run.fleet.try_all(read_facts) if find_split_brain(views) else {}
+    views = _with_moved_hosts(run, _with_older_clusters(views, facts))
+    is_restoring = running_restore(views) is not None
+    split = [] if is_restoring else _split_reasons(run, facts)
+    if not split:
+        _mark_abandoned(views)
+    deployed = [name for name, view in views.items() if not view.is_new]
+    closed_ports = ports.find_closed(run, deployed)
+    error = None
+    try:
+        recovery_hint, project_dir_warning = wait_for_store(run, listing, STORE_TIMEOUT)
+    except OpsError as store_error:
+        error = store_error
+        recovery_hint = ""
+        project_dir_warning = None
+    store = _store_health(repository, views, is_listed=not error)
+    upkeep = UpkeepRecord.read(config)
+    restored_at = datetime.now(UTC) if is_restoring else store.switched_at
+    return Situation(
+        config=config,
+        now=run.now(),
+        views=views,
+        split=split,
+        closed_ports=closed_ports,
+        lost_writes=[] if split or is_restoring else _lost_writes(repository, views),
+        known_loss=known_loss(config),
+        store=store,
+        store_error=error,
+        expired_ca=_expired_ca(run),
+        ca_rotation=_ca_rotation(run),
+        upkeep=upkeep and upkeep.after_restore(restored_at),
+        recovery_hint=recovery_hint,
+        warnings=[
+            *filter(None, [project_dir_warning, LocalUnits.of(config).linger_warning()])
+        ],
+    )
 
 
 def _read_store(repository: Repository) -> tuple[str, Reason | None]:

@@ -24,7 +24,7 @@ from etcdops.formats.etcd.releases import (
 )
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.recovery.repository import new_backup
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.query_members import query_member, query_members
@@ -266,8 +266,7 @@ class RollingUpgrade:
     def _back_up(self) -> None:
         run = self.run
         views = health_gate.wait_healthy(run)
-        with open_repository(run) as repository:
-            backup = new_backup.backup_without_pruning(run, views, repository)
+        backup = new_backup.backup_without_pruning(run, views, Repository(run))
         run.ui.line(f"backup from before the change: {backup.file}")
 
     def _other_changes(self, facts: Facts) -> Iterator[Refused]:

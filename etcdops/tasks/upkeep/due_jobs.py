@@ -37,7 +37,7 @@ from etcdops.recovery.repository.expire import (
 )
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.listing import UnsentRecords
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.repository.scrub import scrub
 from etcdops.recovery.repository.store_health import FOLLOW_HINT, max_archive_lag
@@ -171,8 +171,7 @@ def _require_timeline_choice(state: UpkeepState) -> None:
 
 
 def _send_records(run: Run, state: UpkeepState) -> None:
-    with open_repository(run) as repository:
-        send_records(repository)
+    send_records(Repository(run))
     _require_timeline_choice(state)
 
 
@@ -414,13 +413,13 @@ def scrub_due(state: UpkeepState) -> str:
 def _scrub(run: Run, state: UpkeepState) -> None:
     """Check the stored files, and take a backup at once if damage requires one."""
     running = cluster_ids_of(state.answers)
-    with open_repository(run, state.cluster_id) as repository:
-        scrub(repository)
+    repository = Repository(run, state.cluster_id)
+    scrub(repository)
+    health = repository.health(running)
+    if health.backup_due_reason and health.timeline:
+        back_up(run)
+        repository.forget_listing()
         health = repository.health(running)
-        if health.backup_due_reason and health.timeline:
-            back_up(run)
-            repository.forget_listing()
-            health = repository.health(running)
     if reasons := list(health.damage_reasons()):
         raise Unhealthy(join_reasons(reasons))
 

@@ -12,7 +12,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.repository.expire import effective_retention, expire
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.retention import backup_due_reason
 from etcdops.recovery.store.archive.bundles import bundle_segments
 from etcdops.recovery.store.archive.file_names import ARCHIVE_DIR, unfinished_paths
@@ -32,19 +32,19 @@ def maintain_archive(run: Run, sample: MemberSample) -> None:
     raised.
     """
     id_ = sample.cluster_id
-    with open_repository(run, id_) as repository:
-        catalog = repository.catalog()
-        damage = repository.damage(catalog)
-        if reason := backup_due_reason(catalog, damage, id_, sample.status.version):
-            run.ui.line(f"a backup is due: {reason}")
-            back_up(repository, sample)
-        try:
-            with repository.writing() as store:
-                _bundle(store, catalog, damage, sample)
-        except DeletionRefused:
-            _expire(repository)  # older files may no longer be locked
-            raise
-        _expire(repository)
+    repository = Repository(run, id_)
+    catalog = repository.catalog()
+    damage = repository.damage(catalog)
+    if reason := backup_due_reason(catalog, damage, id_, sample.status.version):
+        run.ui.line(f"a backup is due: {reason}")
+        back_up(repository, sample)
+    try:
+        with repository.writing() as store:
+            _bundle(store, catalog, damage, sample)
+    except DeletionRefused:
+        _expire(repository)  # older files may no longer be locked
+        raise
+    _expire(repository)
 
 
 def _bundle(

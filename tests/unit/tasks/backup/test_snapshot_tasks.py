@@ -671,7 +671,7 @@ def test_deploy_asks_at_a_terminal_if_the_store_has_data(
 
 def test_deploy_asks_at_a_terminal_if_the_store_is_unreadable(run, monkeypatch, capsys):
     down = Mock(side_effect=OpsError("connection refused"))
-    monkeypatch.setattr("etcdops.tasks.deploy.new_cluster.open_repository", down)
+    monkeypatch.setattr("etcdops.tasks.deploy.new_cluster.Repository", down)
     monkeypatch.setattr("sys.stdin", Mock(isatty=lambda: True))
     monkeypatch.setattr(run.ui, "ask", lambda _: "no")
     with pytest.raises(Refused, match="not confirmed"):

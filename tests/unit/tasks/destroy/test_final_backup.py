@@ -17,7 +17,7 @@ from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository import new_backup
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.hosts.facts import HostFacts, views_of
 from etcdops.remote.runs.run import Run
@@ -72,8 +72,8 @@ class StoppedCluster:
 
     @contextmanager
     def _open_backups(self, run: Run):
-        with open_repository(run) as repository:
-            yield SimpleNamespace(work=self._root, repository=repository)
+        repository = Repository(run)
+        yield SimpleNamespace(work=self._root, repository=repository)
 
     def _read_trust(self, run, hosts) -> None:
         assert hosts
@@ -117,8 +117,9 @@ class StoppedCluster:
 
     @property
     def manifests(self):
-        with open_repository(self.run) as repository:
-            return sorted(repository.manifests(), key=lambda backup: backup.revision)
+        return sorted(
+            Repository(self.run).manifests(), key=lambda backup: backup.revision
+        )
 
     @property
     def stored(self) -> list[tuple[str, int]]:

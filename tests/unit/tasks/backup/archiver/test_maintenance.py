@@ -50,8 +50,8 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> Mock:
     steps = Mock()
     repository = steps.repository
     repository.writing = lambda: nullcontext(steps.store)
-    opened = {(steps.run, steps.sample.cluster_id): nullcontext(repository)}
-    monkeypatch.setattr(maintenance, "open_repository", lambda *args: opened[args])
+    opened = {(steps.run, steps.sample.cluster_id): repository}
+    monkeypatch.setattr(maintenance, "Repository", lambda *args: opened[args])
     for name in ("backup_due_reason", "back_up", "_bundle", "_expire"):
         monkeypatch.setattr(maintenance, name, getattr(steps, name.lstrip("_")))
     return steps
