@@ -333,15 +333,23 @@ class Sftp:
         """Flush the directory that contains ``path`` to disk, if the server can.
 
         Otherwise, a power cut undoes the changes of the last few seconds. Only OpenSSH
-        is known to open a directory as a file and to sync it.
+        is known to open a directory as a file and to sync it, so a refusal is not an
+        error. A failed sync is, because older backups are deleted next.
         """
         directory = str(PurePosixPath(path).parent)
         request = sftp.CMD_OPEN, directory, sftp.SFTP_FLAG_READ, SFTPAttributes()
         [(kind, opened)] = self._request_all([request])
         if kind == sftp.CMD_HANDLE:
             handle = opened.get_binary()
-            self._request_all([(sftp.CMD_EXTENDED, "fsync@openssh.com", handle)])
+            fsync = sftp.CMD_EXTENDED, "fsync@openssh.com", handle
+            [(_, status)] = self._request_all([fsync])
             self._close_handle(handle)
+            # OpenSSH reports an I/O error as SFTP_FAILURE, and a file system that
+            # cannot sync directories as SFTP_BAD_MESSAGE. Other servers may use
+            # SFTP_FAILURE for an unsupported extension.
+            code, text = status.get_int(), status.get_text()
+            if code == sftp.SFTP_FAILURE and "support" not in text.lower():
+                raise OSError(text)
 
     def _read(self, file: SFTPFile, start: int, end: int) -> Iterator[bytes]:
         """Yield the bytes from ``start`` to ``end``, using pipelined requests.
