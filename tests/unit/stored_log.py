@@ -71,8 +71,12 @@ def record(id_: str, cause: str, time: datetime, **other: Any) -> TimelineRecord
 def catalog(
     files=(), backups=(), records=(), *, address=HERE, ids=(), unreadable=()
 ) -> Catalog:
-    """Return a store's catalog, as seen by a project with a member at ``address``."""
-    listing = Listing("store", list(backups), list(files), list(records), unreadable)
+    """Return a store's catalog, as seen by a project with a member at ``address``.
+
+    Each item of ``unreadable`` has the form "FILE: PROBLEM".
+    """
+    problems = {text.partition(":")[0]: text for text in unreadable}
+    listing = Listing("store", list(backups), list(files), list(records), problems)
     return catalog_of(listing, config_at(address), NOW, ids)
 
 

@@ -38,8 +38,8 @@ class Listing:
     Attributes:
         where: The location of the store, for messages.
         records: The timeline records of clusters with this cluster's name.
-        unreadable: A message for each unreadable file of such clusters, for example
-            'NAME.json: is not a manifest'.
+        unreadable: A message for each unreadable file of such clusters, by its path in
+            the store.
         missing_backup_reason: Set if the control machine's last backup is missing from
             the store.
         is_missing: Whether the store's directory does not exist, perhaps because its
@@ -52,7 +52,7 @@ class Listing:
     backups: Sequence[Manifest] = ()
     archive: Sequence[ArchiveFile] = ()
     records: Sequence[TimelineRecord] = ()
-    unreadable: Sequence[str] = ()
+    unreadable: Mapping[str, str] = field(default_factory=dict)
     archived: Mapping[str, str] = field(default_factory=dict)  # see ``Store.archived``
     keys: KeyCheck = field(default_factory=KeyCheck)
     missing_backup_reason: str = ""
@@ -70,7 +70,7 @@ class Listing:
     def unreadable_backups(self) -> list[RevisionTime]:
         """The times and revisions in the file names of the ``unreadable`` backups."""
         known = []
-        for name in filter(None, map(FILE_NAME.search, self.unreadable)):
+        for name in filter(None, map(FILE_NAME.fullmatch, self.unreadable)):
             with suppress(ValueError):  # an unrelated file with an invalid date
                 taken = datetime.fromisoformat(name["taken"])
                 known.append(RevisionTime(taken, int(name["revision"])))

@@ -417,7 +417,7 @@ def _at_revision(catalog: Catalog, timeline: Timeline, revision: int) -> AtRevis
 def _incomplete_refusal(
     catalog: Catalog, coverage: Coverage, end: WalPosition | None, stored: int
 ) -> PlanRefused:
-    reasons = [*coverage.damage.reasons, *catalog.listing.unreadable]
+    reasons = [*coverage.damage.reasons, *catalog.listing.unreadable.values()]
     reason = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
     hint = "while the cluster runs, protect it with a new backup: `inv backup`"
     if not end:
@@ -476,7 +476,7 @@ def _no_backup_refusal(catalog: Catalog, timeline: Timeline) -> PlanRefused:
     others = _other_timelines_hint(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})
     if unreadable := catalog.listing.unreadable:
-        message += f" that can be used: {unreadable[0]}"
+        message += f" that can be used: {min(unreadable.values())}"
         hint = f"replace that file with an intact copy; {others}"
     elif catalog.cluster in names:
         message += f" on timeline {timeline.id}"

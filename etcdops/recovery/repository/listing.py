@@ -24,7 +24,7 @@ from etcdops.recovery.repository.last_seen import (
 from etcdops.recovery.store.archive.wal_archive import archive_files
 from etcdops.recovery.store.key_check import check_age_keys
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
-from etcdops.recovery.store.store import NO_MANIFEST, ReadAhead, Store
+from etcdops.recovery.store.store import ReadAhead, Store
 from etcdops.remote.runs.local_state import LocalRecord
 
 MAX_SIZE = 65536  # of a timeline record, in bytes
@@ -45,14 +45,16 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
     """List the store, given the result of the most recent ``store.manifests()``."""
     cluster = config.cluster.name
     stored = list(_read_records(store, cluster))
-    unreadable = [error for error in store.damaged if _is_backup_of(cluster, error)]
-    unreadable += [
-        f"{TIMELINES_DIR}/{record.name}: not a valid timeline record"
-        for record in stored
-        if record.cause == UNREADABLE
-    ]
+    # A snapshot without a manifest does not count, since a run may still be storing it.
+    unreadable = {
+        name: why for name, why in store.skipped.items() if _is_manifest(cluster, name)
+    }
+    for record in stored:
+        if record.cause == UNREADABLE:
+            path = f"{TIMELINES_DIR}/{record.name}"
+            unreadable[path] = f"{path}: not a valid timeline record"
     denials = [
-        error for name, error in store.denied.items() if _is_backup_of(cluster, name)
+        error for name, error in store.denied.items() if _is_manifest(cluster, name)
     ]
     archive = archive_files(store)
     return Listing(
@@ -94,13 +96,10 @@ def _missing_backup_reason(
     return last.missing_backup_reason(store.files())
 
 
-def _is_backup_of(cluster: str, error: str) -> bool:
-    """Return whether an error from the store may concern a backup of ``cluster``.
-
-    A snapshot without a manifest does not count, since a run may still be storing it.
-    """
-    name = FILE_NAME.search(error)
-    return NO_MANIFEST not in error and (not name or name["cluster"] == cluster)
+def _is_manifest(cluster: str, name: str) -> bool:
+    """Return whether ``name`` is the manifest of a backup of ``cluster``."""
+    parts = FILE_NAME.fullmatch(name)
+    return bool(parts and parts["kind"] == "json" and parts["cluster"] == cluster)
 
 
 def _read_records(store: Store, cluster: str) -> Iterator[TimelineRecord]:

@@ -71,7 +71,7 @@ def plan_retention(
     """
     if not catalog.history.is_ours:
         return Retention()
-    if unreadable := [*catalog.listing.unreadable, *damage.reasons]:
+    if unreadable := [*catalog.listing.unreadable.values(), *damage.reasons]:
         return Retention(blocker=unreadable[0])
     try:
         latest = plan(catalog, Latest())

@@ -299,7 +299,7 @@ class StoreHealth:
         yield from unreadable_reasons(self.catalog)
         unreadable = undecryptable_backups(self.catalog) | in_cold_storage(self.catalog)
         damage = self.damage.without(unreadable)
-        if damaged := [*damage.reasons, *self.catalog.listing.unreadable]:
+        if damaged := [*damage.reasons, *self.catalog.listing.unreadable.values()]:
             more = f" (and {len(damaged) - 1} more)" if damaged[1:] else ""
             denial = self.catalog.listing.denial
             hint = (

@@ -27,7 +27,6 @@ from etcdops.remote.ssh.background import Activity
 T = TypeVar("T")
 
 MAX_LISTING_ATTEMPTS = 3  # for a store that changes while it is being listed
-NO_MANIFEST = "has no manifest, so it is not a complete backup"
 BATCH_BYTES = 16 * MIB  # the most that is read ahead
 
 
@@ -61,8 +60,9 @@ class Store(ABC):
     Attributes:
         where: The location for display: a directory, s3://bucket/prefix or
             sftp://host/path.
-        damaged: A message for each damaged, incomplete or unreadable backup that the
-            last ``manifests`` call skipped.
+        skipped: A message for each damaged, incomplete or unreadable backup that the
+            last ``manifests`` call skipped. The key is the file name of its manifest,
+            or of its snapshot if it has no manifest.
         denied: The errors for the manifests among those that could not be read because
             access was denied, by file name.
         archived: For each path that ``files`` found in cold storage, the command that
@@ -77,11 +77,16 @@ class Store(ABC):
 
     def __init__(self, where: str) -> None:
         self.where = where
-        self.damaged: list[str] = []
+        self.skipped: dict[str, str] = {}
         self.denied: dict[str, AccessDenied] = {}
         self.archived: dict[str, str] = {}
         self.cache: dict[str, bytes] = {}
         self.activity = Activity()
+
+    @property
+    def damaged(self) -> list[str]:
+        """The messages in ``skipped``, for display."""
+        return sorted(self.skipped.values())
 
     @abstractmethod
     def files(self, directory: str = "") -> dict[str, int]:
@@ -194,13 +199,13 @@ class Store(ABC):
         for _ in range(MAX_LISTING_ATTEMPTS):
             files = self.files()
             manifests = self._read_manifests(files)
-            if not self.damaged or self.files().keys() == files.keys():
+            if not self.skipped or self.files().keys() == files.keys():
                 break
         return manifests
 
     def _read_manifests(self, files: Mapping[str, int]) -> list[Manifest]:
         manifests: list[Manifest] = []
-        self.damaged = []
+        self.skipped = {}
         self.denied = {}
         manifest_names = []
         for name in sorted(files):
@@ -208,11 +213,11 @@ class Store(ABC):
             if parts and parts["kind"] == "json":
                 manifest_names.append(name)
             elif parts and f"{parts['name']}.json" not in files:
-                problem = (
-                    f"{NO_MANIFEST}: the backup is in progress or was interrupted, or"
-                    " its manifest was lost"
+                self.skipped[name] = (
+                    f"{name}: has no manifest, so it is not a complete backup: the"
+                    " backup is in progress or was interrupted, or its manifest was"
+                    " lost"
                 )
-                self.damaged.append(f"{name}: {problem}")
         sizes = {
             name: files[name] for name in manifest_names if files[name] <= MAX_SIZE
         }
@@ -224,10 +229,9 @@ class Store(ABC):
                 raise  # a server failure does not mean that the file is damaged
             except AccessDenied as error:
                 self.denied[name] = error
-                self.damaged.append(error.message)
+                self.skipped[name] = error.message
             except OpsError as error:
-                self.damaged.append(error.message)
-        self.damaged.sort()
+                self.skipped[name] = error.message
         return sorted(manifests, key=by_age, reverse=True)
 
     def _read_manifest(

@@ -85,6 +85,7 @@ def test_future_dates_are_judged_by_the_host_clocks(
     store = SimpleNamespace(
         where="backups",
         damaged=[],
+        skipped={},
         denied={},
         archived={},
         batch_size=32,

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from datetime import timedelta
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import HostError
+from etcdops.errors import HostError, OpsError
 from etcdops.recovery.repository import repository, timeline_switch
 from etcdops.recovery.repository.listing import MAX_SIZE, UnsentRecords
 from etcdops.recovery.repository.repository import Repository
@@ -18,6 +19,7 @@ from etcdops.recovery.repository.timeline_switch import (
     send_records,
 )
 from etcdops.recovery.store.local import LocalStore
+from etcdops.recovery.store.store import Store
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from tests.unit.recovery.plan.situations import NEW, ago
 from tests.unit.snapshots import NOW, config
@@ -160,7 +162,7 @@ def test_unreadable_record_makes_the_timeline_ambiguous(desk, content):
     desk.store.put(f"timelines/{RESTORE.name}", content)
     catalog = desk.catalog
     assert catalog.history.chosen == [ID, "c2"]
-    assert catalog.listing.unreadable == [
+    assert list(catalog.listing.unreadable.values()) == [
         f"timelines/{RESTORE.name}: not a valid timeline record"
     ]
 
@@ -177,8 +179,21 @@ def test_only_our_own_manifests_count_as_unreadable(desk):
     ):
         (desk.directory / name).write_text("?")
     listing = desk.catalog.listing
-    assert [why.partition(":")[0] for why in listing.unreadable] == [ours]
+    assert list(listing.unreadable) == [ours]
     assert listing.records == []
+
+
+def test_unreadable_backup_is_identified_by_its_file_not_by_the_error(
+    desk, monkeypatch
+):
+    ours, theirs = base(40, 1), base(5, 1, cluster="pre-prod")
+    for backup in (ours, theirs):
+        (desk.directory / backup.document).write_text("?")
+    monkeypatch.setattr(Store, "_read_manifest", Mock(side_effect=OpsError("failed")))
+    listing = desk.catalog.listing
+    assert listing.unreadable[ours.document] == "failed"
+    assert theirs.document not in listing.unreadable
+    assert ours.revision in {backup.revision for backup in listing.unreadable_backups}
 
 
 def test_the_second_run_of_a_restore_records_nothing_twice(desk):

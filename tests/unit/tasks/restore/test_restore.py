@@ -503,6 +503,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             where="store",
             files=lambda directory: {},
             damaged=[],
+            skipped={},
             denied={},
             archived={},
             batch_size=32,
