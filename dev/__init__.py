@@ -26,8 +26,9 @@ def test(run: Run, tier: str = "", part: str = "") -> None:
 
         inv test --tier=unit -- -x -k backup
 
-    Without flags, runs the quick tests. It installs their prerequisites and reports
-    any tests that cannot run on this machine. Arguments after -- go to pytest.
+    Without flags, runs the quick tests. It installs their prerequisites and
+    reports any tests that cannot run on this machine. Arguments after -- go to
+    pytest.
     """
     from .testing import test
 
@@ -40,8 +41,9 @@ def lock(run: Run, upgrade: bool = False) -> None:
 
         inv dev.lock --upgrade
 
-    Without --upgrade, locked versions are kept if pyproject.toml allows them. With
-    it, the Python in dev.bundle is upgraded too. If a step fails, no file changes.
+    Without --upgrade, locked versions are kept if pyproject.toml allows them.
+    With it, the Python in dev.bundle is upgraded too. If a step fails, no file
+    changes.
     """
     from .tools import lock
 
@@ -54,8 +56,8 @@ def bundle_(run: Run, arch: str = "") -> None:
 
         inv dev.bundle
 
-    Writes dist/etcdops-linux-ARCH and its SHA-256. The file contains Python and all
-    extras at their locked versions, the manual and the licenses.
+    Writes dist/etcdops-linux-ARCH and its SHA-256. The file contains Python and
+    all extras at their locked versions, the manual and the licenses.
     """
     from .bundle.build import build
 
@@ -75,8 +77,8 @@ def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> Non
         inv dev.bench --what=backup
 
     deploy compares deploy and health with parallel ssh scripts, on 3 and 9 hosts.
-    backup compares the time and traffic of backup and restore with etcdctl, scp and
-    etcdutl, including on a slow link.
+    backup compares the time and traffic of backup and restore with etcdctl, scp
+    and etcdutl, including on a slow link.
     """
     from .tools import bench
 
@@ -95,8 +97,8 @@ def mutants(run: Run, only: str = "", again: bool = False, area: str = "") -> No
 
         inv dev.mutants --again
 
-    mutmut mutates the code that decides to delete, overwrite, revoke or trust. Each
-    surviving mutant needs a test, or a reason in tests/mutants/areas.
+    mutmut mutates the code that decides to delete, overwrite, revoke or trust.
+    Each surviving mutant needs a test, or a reason in tests/mutants/areas.
     """
     from .tools import mutants
 

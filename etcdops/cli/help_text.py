@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from invoke.parser import Argument
 
@@ -56,6 +57,13 @@ METAVARS = {
     "with": "NAME",
     "without": "MEMBER",
 }
+# A paragraph, list item or table row of Markdown. Code blocks are matched too, so that
+# their lines are not taken for paragraphs.
+CODE_OR_PROSE = r"""(?mx)
+    ^[ ]*``` (?s:.*?) ^[ ]*```
+    | ^(?P<marker> [ ]*(?:-|\d+\.|\|)[ ] | [ ]{0,3}) [^\s\#].*
+      (?:\n (?![ ]*(?:-[ ]|\d+\.[ ]|\||```|$)) .*)*  # its remaining lines
+"""
 
 
 def usage(context: TaskContext) -> str:
@@ -161,6 +169,24 @@ def format_task_help(synopsis: str, description: str, width: int) -> str:
         has_example = text.startswith(" ") or "\n " in text
         paragraphs.append(text if has_example else _wrap(text, width))
     return "\n\n".join(paragraphs)
+
+
+def format_columns(rows: Sequence[tuple[str, str | None]], width: int) -> str:
+    """Return names and their descriptions in two columns."""
+    indent = max(len(name) for name, _ in rows) + 5
+    lines = [f"  {name}".ljust(indent) + (text or "") for name, text in rows]
+    return "\n".join(_wrap(line.rstrip(), width, indent) for line in lines)
+
+
+def format_page(markdown: str, width: int) -> str:
+    """Rewrap the prose in a page of the manual, whose lines exceed most terminals."""
+
+    def rewrap(block: re.Match[str]) -> str:
+        if block["marker"] is None:
+            return block[0]
+        return _wrap(re.sub(r"\n *", " ", block[0]), width, len(block["marker"]))
+
+    return re.sub(CODE_OR_PROSE, rewrap, markdown) if width else markdown
 
 
 def _wrap(text: str, width: int, indent: int = 0) -> str:

@@ -1,7 +1,7 @@
 """Make any Invoke program parse our tasks correctly, including the standard ``inv``.
 
 Invoke does not let a task control how its arguments are parsed, and its defaults are
-unsafe for our tasks (see parser.py). ``install()`` therefore patches three methods of
+unsafe for our tasks (see parser.py). ``install()`` therefore patches four methods of
 ``Program`` and one method of the parser. Other tasks keep Invoke's behavior.
 
 Further rules apply when our tasks are at the top level of the collection, as in this
@@ -17,15 +17,17 @@ import functools
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from typing import NoReturn
 
 from invoke.exceptions import Exit
 from invoke.parser import Parser, ParserContext
 from invoke.parser.parser import ParseMachine
 from invoke.program import Program
+from invoke.terminals import pty_size
 
 from etcdops import program_name
-from etcdops.cli import help_text, manual, parser, preprocess_argv, usage
+from etcdops.cli import help_text, manual, pager, parser, preprocess_argv, usage
 from etcdops.cli.task import OpsTask, arguments_after_dashes, followed_tasks
 from etcdops.errors import UsageError
 from etcdops.output import Reporter, discard
@@ -34,6 +36,7 @@ from etcdops.output.terminal import TerminalInfo
 THREAD_GRACE = 0.25  # seconds
 _invoke_parse_tasks = Program.parse_tasks
 _invoke_update_config = Program.update_config
+_invoke_print_columns = Program.print_columns
 
 
 @functools.cache
@@ -43,12 +46,15 @@ def install() -> None:
     Program._make_parser = _make_parser  # type: ignore
     Program.parse_tasks = _parse_tasks  # type: ignore
     Program.update_config = _update_config  # type: ignore
+    Program.print_columns = _print_columns  # type: ignore
     atexit.register(_wait_for_threads)
 
 
 def _has_top_level_tasks(program: Program) -> bool:
     """Return whether our tasks are at the top level of the program's collection."""
-    return any(isinstance(task, OpsTask) for task in program.collection.tasks.values())
+    # Invoke prints its own --help before it has loaded a collection.
+    tasks = program.collection.tasks if hasattr(program, "collection") else {}
+    return any(isinstance(task, OpsTask) for task in tasks.values())
 
 
 def _make_parser(program: Program) -> Parser:
@@ -82,6 +88,10 @@ def _parse_tasks(program: Program) -> None:
         if any(isinstance(task, parser.TaskContext) for task in program.tasks):
             _refuse_unsupported_flags(program)
         _prepare_chain(program)
+    if program.tasks:
+        last = program.collection[program.tasks[-1].name]
+        if isinstance(last, OpsTask):
+            last.ends_chain = True
 
 
 def _handle_help_command(program: Program) -> None:
@@ -94,14 +104,17 @@ def _handle_help_command(program: Program) -> None:
     command, *topic = program.core.unparsed or [""]
     if command != "help" or "help" in program.collection:
         return
+    width = TerminalInfo.of(sys.stdout).width
     if not topic:
-        width = TerminalInfo.of(sys.stdout).width
         pages = help_text.format_page_list(manual.titles(), program_name.NAME, width)
         _print_and_exit(pages)
     if topic[0] not in program.collection and f"{topic[0]}.md" in manual.titles():
         topic[0] += ".md"
     if manual.is_link(topic[0]):
-        _print_and_exit(manual.read(topic[0]))
+        page = help_text.format_page(manual.read(topic[0]), width)
+        if pager.show(page):
+            raise Exit
+        _print_and_exit(page)
     # Set directly: the task parser rejects a task name after --help as ambiguous.
     has_task = not topic[0].startswith("-")
     program.args.help.set_value(topic[0] if has_task else True, cast=False)
@@ -114,6 +127,15 @@ def _print_and_exit(text: str) -> NoReturn:
     except BrokenPipeError:  # the reader has exited, as in `inv help PAGE | head`
         discard(sys.stdout)
     raise Exit
+
+
+def _print_columns(program: Program, tuples: Sequence[tuple[str, str | None]]) -> None:
+    """Print tasks or flags as Invoke does, but never break a word like --dry-run."""
+    if _has_top_level_tasks(program):
+        columns, _ = pty_size()
+        print(f"{help_text.format_columns(tuples, columns - 1)}\n")  # noqa: T201
+    else:
+        _invoke_print_columns(program, tuples)
 
 
 def _remember_config(program: Program) -> None:

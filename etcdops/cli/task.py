@@ -87,6 +87,7 @@ class OpsTask(Task[Any]):
         positionals_optional: Whether the positional arguments may all be omitted.
         variadic: Whether ``optional_positional`` accepts multiple words.
         takes_words: Whether the task accepts arguments after ``--``.
+        ends_chain: Whether the task is the last one on the command line.
     """
 
     full_name = ""
@@ -95,6 +96,7 @@ class OpsTask(Task[Any]):
     positionals_optional = False
     variadic = False
     takes_words = False
+    ends_chain = False
 
     @property
     def runtime_support_key(self) -> str:
@@ -122,11 +124,11 @@ def task(
     unless: Collection[str] = (),
     sync: Sync | None = None,
     help: Mapping[str, str] = {},
-) -> Callable[[Callable[..., None]], Task[Any]]:
+) -> Callable[[Callable[..., str | None]], Task[Any]]:
     """Return a decorator that turns a function of a ``Run`` into a task.
 
     A task with a flag from ``MUTATING_FLAGS`` holds the cluster lock while it works on
-    the hosts.
+    the hosts. A step of the guide returns the name of the task to run next, if any.
 
     Parameters without a default become required positional arguments. The first
     parameter with a default can also be passed positionally if that default is a string
@@ -160,7 +162,7 @@ def task(
     if canary is not None:
         defaults |= {"canary": canary, "max_gap": MAX_GAP}
 
-    def decorate(function: Callable[..., None]) -> Task[Any]:
+    def decorate(function: Callable[..., str | None]) -> Task[Any]:
         # Developer tasks hand the terminal to pytest and other tools, so they get
         # neither the spinner nor our signal handlers.
         is_product = function.__module__ != DEVELOPER_PACKAGE
@@ -219,11 +221,13 @@ def task(
                     run.set_canary(arguments.pop("canary") or is_implied, max_gap)
                 try:
                     with synced(run, sync, is_dry=changes and not locked_operation):
-                        function(run, **arguments)
+                        next_task = function(run, **arguments)
                         if applications.watch:
                             applications.watch.report(run)
                 finally:
                     run.show_left_to_do()
+                if next_task and task_.ends_chain and not (run.dry_run or run.json):
+                    run.ui.line(f"next: `inv {next_task}`")
 
         signature = inspect.signature(function)
         _, *own_parameters = signature.parameters.values()

@@ -44,6 +44,7 @@ class Reporter:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
+        self._position = ""  # see ``position``
         self.details = False  # list every change, even above MANY_CHANGES
         # Called with each printed line, except for tables, JSON, prompts and --echo.
         self.on_line: Callable[[str], None] = lambda text: None
@@ -53,17 +54,33 @@ class Reporter:
 
     def step(self, title: str) -> None:
         """Print a heading for the current step, and show it in the spinner."""
+        title = self._position + title
         self.heading(title)
         spinner.activity = one_line(for_display(title))
+
+    @contextmanager
+    def position(self, number: int, total: int) -> Iterator[None]:
+        """Start the block's step headings with "(2 of 3)", for a rolling change."""
+        self._position = f"({number} of {total}) " if total > 1 else ""
+        try:
+            yield
+        finally:
+            self._position = ""
 
     def line(self, text: str) -> None:
         self._print_message(f"    {text}")
 
-    def changes(self, title: str, by_host: Mapping[str, Sequence[object]]) -> None:
+    def changes(
+        self,
+        title: str,
+        by_host: Mapping[str, Sequence[object]],
+        summary: Sequence[str] = (),
+    ) -> None:
         """Print ``title``, the affected hosts, and the changes on each host.
 
         A change that several hosts share is printed once. If there are too many changes
-        to read, only their number is printed, unless ``details`` is set.
+        to read, only their number and the ``summary`` are printed, unless ``details``
+        is set.
         """
         hosts = [host for host in by_host if by_host[host]]
         if hosts:
@@ -71,7 +88,8 @@ class Reporter:
         lines = group_by_line(by_host)
         if len(lines) > MANY_CHANGES and not self.details:
             counts = {host: [count(len(by_host[host]), "change")] for host in hosts}
-            lines = [*group_by_line(counts), "to list them: `inv history latest`"]
+            lines = group_by_line(counts)
+            lines += summary or ["to list them: `inv history latest`"]
         for line in lines:
             self.line(line)
 

@@ -152,7 +152,9 @@ def test_guide_cluster_is_taken_over_without_lost_writes(
     } in document["left"]
     assert document["ca_keys"] == {"ca": f"etcd01:/{guide.CERT}/ca-key.pem"}
     assert any(TAKE_OVER in line for line in document["deploy"]["etcd03"])
-    turns = re.findall(rf"(?m)^==> {phrase('Restart ')}(\w+)", deployed.stderr)
+    turns = re.findall(
+        rf"(?m)^==> \(\d of 3\) {phrase('Restart ')}(\w+)", deployed.stderr
+    )
     assert turns == [*(name for name in NAMES if name != led), led]
     now = who(hosts, command)
     assert now[:2] == (cluster, ids)

@@ -13,9 +13,9 @@ def auth_enable(run: Run) -> None:
         inv auth-enable
 
     Creates the root user, and the user in auth.user if that is set. Then enables
-    authentication and checks on every member that etcdops still has access. If the
-    check fails, authentication is disabled again. Once it is enabled, etcd rejects
-    clients that have no user.
+    authentication and checks on every member that etcdops still has access. If
+    the check fails, authentication is disabled again. Once it is enabled, etcd
+    rejects clients that have no user.
     """
     from etcdops.tasks.clients.auth import auth_enable
 

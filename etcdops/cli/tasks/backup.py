@@ -35,11 +35,11 @@ def backup(
 
         inv backup
 
-    Takes a snapshot from a healthy member, verifies it, and saves it in backup.dir
-    or in the store configured in config.yaml. Then deletes the old backups that
-    backup.keep does not retain. Never asks for confirmation, so it can run from
-    cron. If you pass a file, the backup is also written there, even if the store is
-    down.
+    Takes a snapshot from a healthy member, verifies it, and saves it in
+    backup.dir or in the store configured in config.yaml. Then deletes the old
+    backups that backup.keep does not retain. Never asks for confirmation, so it
+    can run from cron. If you pass a file, the backup is also written there, even
+    if the store is down.
 
     To fetch a stored backup as a plain file, decrypted and decompressed:
 

@@ -7,19 +7,20 @@ from etcdops.recovery.project_dir.policy import Sync
 
 
 @task("dry_run")
-def gen_ca(run: Run) -> None:
-    """Create the certificate authorities (CAs).
+def gen_ca(run: Run) -> str:
+    """Step 1 of 7: Create the certificate authorities (CAs).
 
         inv gen-ca
 
     Creates two CAs in pki.dir: ca.pem signs server and client certificates, and
-    peer-ca.pem signs the certificates that members present to each other. Existing
-    CAs are kept. To use your own CA, put its ca.pem and ca-key.pem there first.
-    Does not touch any host.
+    peer-ca.pem signs the certificates that members present to each other.
+    Existing CAs are kept. To use your own CA, put its ca.pem and ca-key.pem there
+    first. Does not touch any host.
     """
     from etcdops.tasks.certificates.generate import gen_ca
 
     gen_ca(run)
+    return "gen-server-cert"
 
 
 @task(
@@ -31,18 +32,18 @@ def gen_ca(run: Run) -> None:
         )
     },
 )
-def gen_server_cert(run: Run, requests: bool = False) -> None:
-    """Create the members' certificates.
+def gen_server_cert(run: Run, requests: bool = False) -> str:
+    """Step 2 of 7: Create the members' certificates.
 
         inv gen-server-cert
 
     Writes certificates for each member, and a client certificate for you, to
-    pki.dir. Valid certificates are kept unless they expire soon. Does not touch any
-    host.
+    pki.dir. Valid certificates are kept unless they expire soon. Does not touch
+    any host.
     """
     from etcdops.tasks.certificates.generate import gen_server_cert
 
-    gen_server_cert(run, only_requests=requests)
+    return gen_server_cert(run, only_requests=requests)
 
 
 @task("dry_run", "without", "yes", sync=Sync.NEVER_BLOCKED)
@@ -51,10 +52,10 @@ def rotate_certs(run: Run) -> None:
 
         inv rotate-certs
 
-    Issues new certificates for every member and for you, even if the old ones have
-    expired. Then checks that both ports of every member serve the new certificates.
-    If the run is interrupted, run the same command again. For the certificates of
-    applications, use inv client.renew.
+    Issues new certificates for every member and for you, even if the old ones
+    have expired. Then checks that both ports of every member serve the new
+    certificates. If the run is interrupted, run the same command again. For the
+    certificates of applications, use inv client.renew.
     """
     from etcdops.tasks.certificates.rotate_certs import rotate_certs
 
@@ -84,9 +85,10 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     2. Every member gets certificates signed by the new CAs.
     3. Every member trusts only the new CAs.
 
-    Members restart one at a time. You are asked to confirm any step that locks out
-    clients that do not have the new CA or a new certificate yet. If the run is
-    interrupted, run the same command again; inv status shows the current stage.
+    Members restart one at a time. You are asked to confirm any step that locks
+    out clients that do not have the new CA or a new certificate yet. If the run
+    is interrupted, run the same command again; inv status shows the current
+    stage.
     """
     from etcdops.tasks.certificates.rotate_ca import rotate_ca
 
@@ -103,10 +105,10 @@ def trust_ca(run: Run, source: str) -> None:
         inv trust-ca company-ca.pem
         inv trust-ca etcd01
 
-    Copies the CA certificate to pki.dir/trusted. The next inv deploy distributes it
-    and restarts the members, one at a time. Given a member name, imports the CAs
-    that were added by hand on that host. Anyone with a certificate from the CA can
-    then connect.
+    Copies the CA certificate to pki.dir/trusted. The next inv deploy distributes
+    it and restarts the members, one at a time. Given a member name, imports the
+    CAs that were added by hand on that host. Anyone with a certificate from the
+    CA can then connect.
     """
     from etcdops.tasks.certificates.trust_ca import trust_ca
 
@@ -126,9 +128,9 @@ def certs(run: Run, days: int = 0) -> None:
         inv certs
         inv certs --days=30
 
-    Lists the certificates in pki.dir (CAs, members, applications and your own), and
-    the client certificates of Kubernetes API servers on the members' hosts. To
-    check the other certificates on the hosts, run inv doctor.
+    Lists the certificates in pki.dir (CAs, members, applications and your own),
+    and the client certificates of Kubernetes API servers on the members' hosts.
+    To check the other certificates on the hosts, run inv doctor.
     """
     from etcdops.tasks.certificates.certs import certs
 

@@ -42,10 +42,10 @@ def add(
         inv client.add shop /shop/
         inv client.add patroni
 
-    Creates a certificate, and an etcd user and role that are limited to the prefix.
-    Everything that the application needs is written to pki/clients/NAME; copy that
-    directory to the application's host. Run the task again to change the settings; it
-    asks before the application loses a permission.
+    Creates a certificate, and an etcd user and role that are limited to the
+    prefix. Everything that the application needs is written to pki/clients/NAME;
+    copy that directory to the application's host. Run the task again to change
+    the settings; it asks before the application loses a permission.
     """
     from etcdops.tasks.clients.add import add
 
@@ -83,8 +83,9 @@ def renew(run: Run, name: str = "", password: bool = False) -> None:
         inv client.renew patroni
 
     Without a name, renews the certificates that expire soon or were signed by an
-    old CA. Afterward, copy the files to the application's host. The old certificate
-    works until it expires, but an old password stops working immediately.
+    old CA. Afterward, copy the files to the application's host. The old
+    certificate works until it expires, but an old password stops working
+    immediately.
     """
     from etcdops.tasks.clients.certificate import renew
     from etcdops.tasks.clients.password import renew_password
@@ -100,7 +101,8 @@ def revoke(run: Run, name: str) -> None:
 
     Deletes the application's user and role, and adds its certificates to the
     revocation list on every member. Members that have no revocation list yet are
-    restarted, one at a time. Then checks that every member rejects the certificate.
+    restarted, one at a time. Then checks that every member rejects the
+    certificate.
     """
     from etcdops.tasks.clients.revoke import revoke
 

@@ -52,18 +52,18 @@ def init(
         inv init 10.0.0.11 10.0.0.12 10.0.0.13
         inv init --from=s3://backups/prod --identity=age.txt
 
-    Comments in the file explain what to fill in. A small script named 'inv', which
-    runs the tasks for this cluster, is written next to it. Existing files and the
-    hosts are left unchanged. If the hosts are reachable and run firewalld or ufw,
-    the new config.yaml allows deploy to open etcd's ports.
+    Comments in the file explain what to fill in. A small script named 'inv',
+    which runs the tasks for this cluster, is written next to it. Existing files
+    and the hosts are left unchanged. If the hosts are reachable and run firewalld
+    or ufw, the new config.yaml allows deploy to open etcd's ports.
 
-    With --from, restores config.yaml and pki/ from the store, or merges the store's
-    changes with yours. Any addresses that you pass replace the members' addresses.
-    Replaced files are set aside. See docs/team.md.
+    With --from, restores config.yaml and pki/ from the store, or merges the
+    store's changes with yours. Any addresses that you pass replace the members'
+    addresses. Replaced files are set aside. See docs/team.md.
 
-    With --of-cluster and a different --name, creates a project directory for a copy
-    of the cluster on other hosts. The copy only reads from the original's store.
-    See docs/rehearse.md.
+    With --of-cluster and a different --name, creates a project directory for a
+    copy of the cluster on other hosts. The copy only reads from the original's
+    store. See docs/rehearse.md.
     """
     from etcdops.tasks.init.detect_firewall import add_firewall
     from etcdops.tasks.init.new_config import write_new
@@ -126,15 +126,16 @@ def config(
         inv config backup.s3 '{bucket: backups, prefix: prod}'
         inv config --unset backup.s3
 
-    Without arguments, lists every setting with its effective value, hiding secrets.
-    Given a setting, shows its value. Any other word searches the settings:
+    Without arguments, lists every setting with its effective value, hiding
+    secrets. Given a setting, shows its value. Any other word searches the
+    settings:
 
         inv config retention
 
     A change preserves the rest of config.yaml, including comments, and works even
     if the file has other errors. It does not touch any host. Configuring a new
-    store replaces the old one after a confirmation, but does not move the existing
-    backups. All settings are described in docs/config.md.
+    store replaces the old one after a confirmation, but does not move the
+    existing backups. All settings are described in docs/config.md.
     """
     from etcdops.tasks.config import get_set
     from etcdops.tasks.config.suggestions import InvalidSetting
@@ -164,25 +165,25 @@ def config(
 
 
 @task("dry_run", "without")
-def install(run: Run) -> None:
-    """Install the etcd release on every host.
+def install(run: Run) -> str:
+    """Step 3 of 7: Install the etcd release on every host.
 
         inv install
 
     Downloads the release archive for cluster.version (or uses release.archive),
-    checks its SHA-256, unpacks it to /opt/etcd/VERSION, and links the binaries into
-    /usr/local/bin. Does not start or restart anything: a running member keeps its
-    current release until it is restarted.
+    checks its SHA-256, unpacks it to /opt/etcd/VERSION, and links the binaries
+    into /usr/local/bin. Does not start or restart anything: a running member
+    keeps its current release until it is restarted.
     """
     from etcdops.remote.hosts import desired
     from etcdops.tasks.deploy import deploy
 
-    deploy.change_files(run, desired.install)
+    return deploy.change_files(run, desired.install)
 
 
 @task("dry_run", "without", "yes")
-def distribute(run: Run) -> None:
-    """Copy the certificates to every host.
+def distribute(run: Run) -> str:
+    """Step 4 of 7: Copy the certificates to every host.
 
         inv distribute
 
@@ -193,21 +194,22 @@ def distribute(run: Run) -> None:
     from etcdops.remote.hosts import desired
     from etcdops.tasks.deploy import deploy
 
-    deploy.change_files(run, desired.distribute)
+    return deploy.change_files(run, desired.distribute)
 
 
 @task("dry_run", "without", "yes")
-def configure(run: Run) -> None:
-    """Write etcd.conf and etcd.service on every host.
+def configure(run: Run) -> str:
+    """Step 5 of 7: Write etcd.conf and etcd.service.
 
         inv configure
 
-    A running member keeps its old configuration until it is restarted.
+    Writes the files on every host. A running member keeps its old configuration
+    until it is restarted.
     """
     from etcdops.remote.hosts import desired
     from etcdops.tasks.deploy import deploy
 
-    deploy.change_files(run, desired.configure)
+    return deploy.change_files(run, desired.configure)
 
 
 @task(
@@ -216,8 +218,8 @@ def configure(run: Run) -> None:
     sync=Sync.NEVER_BLOCKED,
     help={"member": "Only these members (default: all)."},
 )
-def start(run: Run, member: str = "") -> None:
-    """Start etcd on every host, now and at every boot.
+def start(run: Run, member: str = "") -> str:
+    """Step 6 of 7: Start etcd on every host, now and at boot.
 
         inv start
         inv start etcd02
@@ -227,7 +229,8 @@ def start(run: Run, member: str = "") -> None:
     """
     from etcdops.tasks.deploy.start_stop_restart import start
 
-    start(run, run.config.selected_names(member))
+    has_new_members = start(run, run.config.selected_names(member))
+    return "health" if has_new_members else ""
 
 
 @task(
@@ -295,8 +298,8 @@ def reboot(
         inv reboot --if-needed --before='apt-get update && apt-get -y upgrade'
 
     Waits for the whole cluster to be healthy before moving to the next host, so
-    clients can keep writing. If the run is interrupted, run the same command again
-    to resume.
+    clients can keep writing. If the run is interrupted, run the same command
+    again to resume.
     """
     from etcdops.tasks.deploy.reboot import reboot
 
@@ -322,9 +325,9 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
         inv deploy
 
     Combines gen-ca, gen-server-cert, install, distribute, configure and start.
-    Checks every host first, and changes nothing if anything is unsafe. Changes only
-    what differs from config.yaml, so you can repeat it at any time. Members that
-    need a restart are restarted one at a time, the leader last.
+    Checks every host first, and changes nothing if anything is unsafe. Changes
+    only what differs from config.yaml, so you can repeat it at any time. Members
+    that need a restart are restarted one at a time, the leader last.
     """
     from etcdops.tasks.deploy.deploy import deploy
 
@@ -380,10 +383,10 @@ def adopt(run: Run, hosts: str = "", name: str = "") -> None:
 
         inv adopt 10.0.0.11
 
-    Inspects the running cluster, writes config.yaml, copies the CAs and their keys
-    to pki.dir if it can find them, and leaves a small record on each host. Does not
-    restart anything or change any settings. The first deploy does that, one member
-    at a time, and adopt reports what it will change.
+    Inspects the running cluster, writes config.yaml, copies the CAs and their
+    keys to pki.dir if it can find them, and leaves a small record on each host.
+    Does not restart anything or change any settings. The first deploy does that,
+    one member at a time, and adopt reports what it will change.
     """
     from etcdops.tasks.adopt.adopt import adopt
 

@@ -7,7 +7,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
 
 @task("json", read_only=True)
 def health(run: Run) -> None:
-    """Check that every member is healthy.
+    """Step 7 of 7: Check that every member is healthy.
 
         inv health
 
@@ -25,8 +25,8 @@ def status(run: Run) -> None:
         inv status
 
     Shows each member's role, health, version, database size, lag in raft entries,
-    alarms, and days until its certificate expires. Changes nothing, and works even
-    if hosts are down.
+    alarms, and days until its certificate expires. Changes nothing, and works
+    even if hosts are down.
     """
     from etcdops.tasks.status.status import status
 
@@ -52,9 +52,9 @@ def doctor(run: Run, all_: bool = False) -> None:
 
         inv doctor
 
-    Checks members, settings, versions, alarms, free space, disks, network, clocks,
-    certificates and backups. Changes nothing, and works even if hosts are down. The
-    exit code is 5 if something needs attention.
+    Checks members, settings, versions, alarms, free space, disks, network,
+    clocks, certificates and backups. Changes nothing, and works even if hosts are
+    down. The exit code is 5 if something needs attention.
     """
     from etcdops.tasks.doctor.doctor import doctor
 
@@ -125,9 +125,9 @@ def who(run: Run, prefix: str = "", since: str = "1h", hex: bool = False) -> Non
         inv who
         inv who /school/ --since=10m
 
-    Use this when the cluster is unexpectedly busy. Clients are identified by their
-    certificate or user name. For slow requests (over 300 ms), only the client's
-    address is known. Changes nothing.
+    Use this when the cluster is unexpectedly busy. Clients are identified by
+    their certificate or user name. For slow requests (over 300 ms), only the
+    client's address is known. Changes nothing.
     """
     from etcdops.tasks.status.who import who
 
@@ -140,10 +140,10 @@ def check(run: Run) -> None:
 
         inv check
 
-    Looks for host problems that would make deploy refuse, measures disk speed, and
-    tests whether the hosts can reach each other. The disk test writes a temporary
-    file of half a megabyte on each host. The exit code is 5 if something needs
-    attention.
+    Looks for host problems that would make deploy refuse, measures disk speed,
+    and tests whether the hosts can reach each other. The disk test writes a
+    temporary file of half a megabyte on each host. The exit code is 5 if
+    something needs attention.
     """
     from etcdops.tasks.doctor.check_hosts import check
 
@@ -156,8 +156,8 @@ def alarms(run: Run) -> None:
 
         inv alarms
 
-    To clear NOSPACE, run inv space. For advice on CORRUPT, run inv check-data. The
-    exit code is 5 if there is an alarm.
+    To clear NOSPACE, run inv space. For advice on CORRUPT, run inv check-data.
+    The exit code is 5 if there is an alarm.
     """
     from etcdops.tasks.space.alarms import alarms
 
@@ -183,10 +183,10 @@ def verify(run: Run) -> None:
 
         inv verify
 
-    Checks files, modes, owners, the systemd unit and the certificates on each host,
-    and that clients without a certificate are rejected. Changes nothing. Uses
-    pytest-testinfra, and passes it any arguments after --. Requires passwordless
-    sudo unless the SSH user is root.
+    Checks files, modes, owners, the systemd unit and the certificates on each
+    host, and that clients without a certificate are rejected. Changes nothing.
+    Uses pytest-testinfra, and passes it any arguments after --. Requires
+    passwordless sudo unless the SSH user is root.
     """
     from etcdops.tasks.doctor.start_verify import verify
 

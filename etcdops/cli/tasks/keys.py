@@ -243,8 +243,8 @@ def watch(run: Run, prefix: str = "") -> None:
 
         inv watch /school/
 
-    Runs until Ctrl-C. The output is the same as etcdctl's: PUT or DELETE, the key,
-    and the value.
+    Runs until Ctrl-C. The output is the same as etcdctl's: PUT or DELETE, the
+    key, and the value.
     """
     from etcdops.tasks.keys.etcdctl_task import watch
 
@@ -260,11 +260,12 @@ def etcdctl(run: Run) -> None:
     Runs etcdctl on the first host that responds, with the certificates and the
     endpoints of all members. Its output and exit code are passed through.
 
-    To use your own etcdctl, give it the certificates from the project directory and
-    an address from inv members:
+    To use your own etcdctl, give it the certificates from the project directory
+    and an address from inv members:
 
-        etcdctl --cacert=pki/ca.pem --cert=pki/client.pem --key=pki/client-key.pem \
-            --endpoints=https://10.0.0.11:2379 member list
+        etcdctl --cacert=pki/ca.pem --cert=pki/client.pem \
+            --key=pki/client-key.pem --endpoints=https://10.0.0.11:2379 \
+            member list
 
     For another machine, create a separate certificate. This also writes etcdctl's
     environment variables to pki/clients/laptop/etcd.env:

@@ -33,10 +33,10 @@ def up(
         inv lab.up
         inv lab.up --hosts=5
 
-    The hosts are Debian containers with systemd and sshd, named etcd01, etcd02 and
-    so on. They run under Podman or Docker. For root on Debian or Ubuntu, they run
-    under systemd-nspawn, which is installed with apt. Writes lab/config.yaml, so
-    that you can then run:
+    The hosts are Debian containers with systemd and sshd, named etcd01, etcd02
+    and so on. They run under Podman or Docker. For root on Debian or Ubuntu, they
+    run under systemd-nspawn, which is installed with apt. Writes lab/config.yaml,
+    so that you can then run:
 
         inv -f lab/config.yaml deploy
     """
@@ -142,9 +142,9 @@ def box(run: Run) -> None:
 
         inv lab.box
 
-    Writes a Debian 12 box to etcd-lab.box next to the Vagrantfile, which then uses
-    it. The build requires Debian or Ubuntu on x86_64, and installs its tools with
-    apt.
+    Writes a Debian 12 box to etcd-lab.box next to the Vagrantfile, which then
+    uses it. The build requires Debian or Ubuntu on x86_64, and installs its tools
+    with apt.
     """
     from etcdops.tasks.lab.box import box
 

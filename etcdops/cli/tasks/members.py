@@ -49,8 +49,8 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
         inv add-member 10.0.0.14
         inv add-member etcd04 10.0.0.14
 
-    Checks and prepares the host, adds the member as a learner, and promotes it to a
-    voting member once it has caught up. Then adds the member to config.yaml. If
+    Checks and prepares the host, adds the member as a learner, and promotes it to
+    a voting member once it has caught up. Then adds the member to config.yaml. If
     anything fails or you press Ctrl-C before the promotion, the new member is
     removed. If the run stops later, or is killed, run the same command again.
     """
@@ -87,10 +87,10 @@ def remove_member(run: Run, name: str) -> None:
 
         inv remove-member etcd03
 
-    Removes the member from the cluster, stops etcd on its host, and removes it from
-    config.yaml. Its data is set aside on the host, not deleted. Refuses if the
-    remaining members would have no quorum. Works even if the host is dead. If the
-    run is interrupted, run the same command again.
+    Removes the member from the cluster, stops etcd on its host, and removes it
+    from config.yaml. Its data is set aside on the host, not deleted. Refuses if
+    the remaining members would have no quorum. Works even if the host is dead. If
+    the run is interrupted, run the same command again.
     """
     from etcdops.tasks.members.remove import remove_member
 
@@ -118,10 +118,10 @@ def replace_member(
         inv replace-member etcd02 10.0.0.14
         inv replace-member etcd02 etcd04 10.0.0.14
 
-    Use this for a dead host, a failed disk or lost data, or to move to a different
-    machine. Checks the new host first. Then removes the old member, adds the new
-    one as a learner, and promotes it once it has caught up. If the run is
-    interrupted, run the same command again.
+    Use this for a dead host, a failed disk or lost data, or to move to a
+    different machine. Checks the new host first. Then removes the old member,
+    adds the new one as a learner, and promotes it once it has caught up. If the
+    run is interrupted, run the same command again.
     """
     from etcdops.tasks.members.replace import replace_member
 
@@ -155,9 +155,9 @@ def move_member(run: Run, name: str, address: str = "") -> None:
 
         inv move-member etcd02 10.0.0.22
 
-    Use this for a host that has a new IP address but still has its data. For a new
-    machine, use inv replace-member. Updates the member list, the certificates,
-    etcd.conf and config.yaml, and restarts the member.
+    Use this for a host that has a new IP address but still has its data. For a
+    new machine, use inv replace-member. Updates the member list, the
+    certificates, etcd.conf and config.yaml, and restarts the member.
     """
     from etcdops.tasks.members.move import move_member
 
@@ -182,8 +182,8 @@ def destroy(run: Run, delete_data: bool = False) -> None:
 
     Shows the plan and the connected clients, and asks you to type the cluster's
     name. Then removes etcd, its timers and its firewall rules. Unless you pass
-    --delete-data, the data is set aside on the hosts. The project directory and the
-    store are kept, so inv restore latest recovers every write. If the run is
+    --delete-data, the data is set aside on the hosts. The project directory and
+    the store are kept, so inv restore latest recovers every write. If the run is
     interrupted, run the same command again.
     """
     from etcdops.tasks.destroy.destroy import destroy

@@ -31,10 +31,10 @@ def export_metrics(run: Run, remove: bool = False) -> None:
 
         inv export-metrics
 
-    Installs a timer on each host that writes a file for node-exporter every minute.
-    It covers certificate expiry, backups, alarms, and whether etcd can start. The
-    alerts from inv monitoring use these metrics. Requires node-exporter on the
-    hosts.
+    Installs a timer on each host that writes a file for node-exporter every
+    minute. It covers certificate expiry, backups, alarms, and whether etcd can
+    start. The alerts from inv monitoring use these metrics. Requires
+    node-exporter on the hosts.
     """
     from etcdops.tasks.monitoring import export_metrics
 

@@ -62,10 +62,10 @@ def restore(
         inv restore latest
         inv restore --at=14:31
 
-    All writes after the backup or point in time are lost. Verifies the backup, asks
-    for confirmation, and saves the current data before stopping the cluster. If
-    anything fails, the old cluster is restarted with its old data. Also works on
-    new hosts. If the run is killed, run the same command again, or run
+    All writes after the backup or point in time are lost. Verifies the backup,
+    asks for confirmation, and saves the current data before stopping the cluster.
+    If anything fails, the old cluster is restarted with its old data. Also works
+    on new hosts. If the run is killed, run the same command again, or run
     inv restore-undo.
     """
     if {snapshot, at, revision} == {None}:
@@ -146,9 +146,9 @@ def restore_keys(
     Reads the keys with this prefix from the latest backup, and writes those that
     are missing from the cluster. Without --snapshot, --at, --revision or --to, it
     prefers the state just before the deletion if the cluster's history still has
-    it. Other keys are left unchanged unless you pass --overwrite. Shows the number
-    of keys and asks for confirmation first. With --namespace or --object, the point
-    just before the deletion is found automatically.
+    it. Other keys are left unchanged unless you pass --overwrite. Shows the
+    number of keys and asks for confirmation first. With --namespace or --object,
+    the point just before the deletion is found automatically.
     """
     if {namespace, object} != {None}:
         if prefix or to is not None or exact or hex:
@@ -208,10 +208,10 @@ def recover(run: Run, trust_wal: bool = False) -> None:
         inv recover --dry-run
         inv recover
 
-    Use this only if the lost hosts will never come back with their data. No backup
-    is needed: the task saves the data of the surviving members, and creates a new
-    cluster from the most recent copy. Refuses if the cluster has a quorum, or if
-    starting etcd would be enough.
+    Use this only if the lost hosts will never come back with their data. No
+    backup is needed: the task saves the data of the surviving members, and
+    creates a new cluster from the most recent copy. Refuses if the cluster has a
+    quorum, or if starting etcd would be enough.
     """
     from etcdops.tasks.restore.recover import recover
 

@@ -135,9 +135,9 @@ def verify(
         inv snapshot.verify latest
         inv snapshot.verify latest --to=snapshot.db
 
-    Checks the SHA-256, every page of the database, and that the backup matches its
-    manifest. Changes nothing in the cluster or the store. Use --to to fetch or
-    download a backup as a plain file that etcdutl can restore.
+    Checks the SHA-256, every page of the database, and that the backup matches
+    its manifest. Changes nothing in the cluster or the store. Use --to to fetch
+    or download a backup as a plain file that etcdutl can restore.
     """
     from etcdops.tasks.backup.verify_backup import verify
 
@@ -167,8 +167,8 @@ def sizes(
 
         inv snapshot.sizes latest
 
-    Use this when the database is too large. To break down one of the listed groups,
-    pass it as --prefix.
+    Use this when the database is too large. To break down one of the listed
+    groups, pass it as --prefix.
     """
     from etcdops.tasks.backup.sizes import sizes
 
@@ -225,8 +225,8 @@ def prune(run: Run, keep: int = 0) -> None:
         inv snapshot.prune --dry-run
         inv snapshot.prune --keep=7
 
-    Never deletes the newest backup, backups of other clusters, incomplete backups,
-    or files that are not backups.
+    Never deletes the newest backup, backups of other clusters, incomplete
+    backups, or files that are not backups.
     """
     from etcdops.tasks.backup.prune import prune
 

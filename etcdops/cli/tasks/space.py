@@ -23,8 +23,8 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
         inv defrag etcd02
 
     A member cannot respond while it is being defragmented. It is therefore
-    defragmented only if less than half of its file is in use and more than 100 MiB
-    can be freed, or if the quota is nearly full. The leader goes last, after
+    defragmented only if less than half of its file is in use and more than 100
+    MiB can be freed, or if the quota is nearly full. The leader goes last, after
     leadership has moved to another member.
     """
     from etcdops.tasks.space.defrag import defrag

@@ -22,8 +22,8 @@ def upgrade(run: Run, to: str = "", plan: bool = False) -> None:
         inv upgrade 3.7.4
 
     Without a version, upgrades to the version in config.yaml if a member has an
-    older one, and otherwise to the newest patch release. To see the other possible
-    releases, run inv upgrade --plan.
+    older one, and otherwise to the newest patch release. To see the other
+    possible releases, run inv upgrade --plan.
 
     Takes a backup first. Steps through each intermediate minor version, and
     migrates the settings in config.yaml. If a member does not start with the new
@@ -41,9 +41,9 @@ def downgrade(run: Run, to: str = "", plan: bool = False) -> None:
         inv downgrade 3.6.16 --plan
         inv downgrade 3.6.16
 
-    Works like upgrade. You can downgrade to an older patch release, or to an older
-    minor release down to 3.5. To go from 3.5 to 3.4, restore a backup from before the
-    upgrade instead.
+    Works like upgrade. You can downgrade to an older patch release, or to an
+    older minor release down to 3.5. To go from 3.5 to 3.4, restore a backup from
+    before the upgrade instead.
     """
     from etcdops.tasks.upgrade.upgrade import downgrade
 

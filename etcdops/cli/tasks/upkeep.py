@@ -26,8 +26,8 @@ def upkeep(run: Run, test_notification: bool = False) -> None:
 
     Renews the members' certificates and reminds you about the others, takes or
     collects backups and periodically tests one, archives the WAL for continuous
-    backups, deletes old backups and old data as configured in config.yaml, compacts
-    a full database, and defragments. Never restarts a member or asks for
+    backups, deletes old backups and old data as configured in config.yaml,
+    compacts a full database, and defragments. Never restarts a member or asks for
     confirmation, and is safe to run at any time.
 
     To run it automatically, use inv upkeep.schedule, whose --help also explains
@@ -53,9 +53,9 @@ def schedule(run: Run) -> None:
     also installs the WAL archiver as a service. On a machine without systemd,
     prints a crontab line instead.
 
-    To post failures to a chat service such as Slack or Mattermost, run the command
-    below with URL replaced by your webhook. It requires jq and curl on this
-    machine, and also on the hosts if you use inv snapshot.schedule.
+    To post failures to a chat service such as Slack or Mattermost, run the
+    command below with URL replaced by your webhook. It requires jq and curl on
+    this machine, and also on the hosts if you use inv snapshot.schedule.
 
         inv config notify.command "jq -Rs '{text: .}' | \
             curl -fsS -H 'Content-Type: application/json' -d @- URL"

@@ -66,7 +66,8 @@ def one_by_one(
     run.announce(ClientImpact.RESTARTS)
     order = quorum_and_leader.leader_last(names, views)
     for index, name in enumerate(run.interrupts.one_by_one(order, outcome)):
-        yield name, order[index + 1 :]
+        with run.ui.position(index + 1, len(order)):
+            yield name, order[index + 1 :]
 
 
 def rolling_step(

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from etcdops.errors import UsageError
 from etcdops.pki import signing_requests
-from etcdops.pki.keystore import FileAction
+from etcdops.pki.keystore import MISSING, FileAction
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.cluster.certificates import require_tls
 from etcdops.remote.runs.run import Run
@@ -26,10 +26,11 @@ def _generate_cas(run: Run) -> list[FileAction]:
     return run.keystore.update(run.now(), cas=cas, dry_run=run.dry_run)
 
 
-def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
+def gen_server_cert(run: Run, *, only_requests: bool = False) -> str:
     """Generate each member's certificates and the operator's client certificate.
 
-    With ``only_requests``, write signing requests for an external CA instead.
+    With ``only_requests``, write signing requests for an external CA instead. Return
+    the task to run next, or '' if the requests have to be signed first.
     """
     keystore = run.keystore
     require_tls(run)
@@ -41,9 +42,12 @@ def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
         _show_results(run, created)
     if only_requests:
         _write_requests(run, signs_for_members=bool(created))
-        return
+        return ""
     leaves = keystore.requests(run.config.members)
-    _show_results(run, keystore.update(run.now(), leaves, dry_run=run.dry_run))
+    items = keystore.update(run.now(), leaves, dry_run=run.dry_run)
+    _show_results(run, items)
+    is_renewal = any(item.action == "renew" for item in items)
+    return "distribute" if is_renewal else "install"
 
 
 def _require_external_ca(run: Run) -> None:
@@ -86,6 +90,5 @@ def _write_requests(run: Run, *, signs_for_members: bool) -> None:
 
 def _show_results(run: Run, items: Sequence[FileAction]) -> None:
     for item in items:
-        run.ui.result(
-            f"{item.action:<6} {run.config.pki.dir}/{item.path}  ({item.why})"
-        )
+        why = "" if item.why == MISSING else f"  ({item.why})"
+        run.ui.result(f"{item.action:<6} {run.config.pki.dir}/{item.path}{why}")

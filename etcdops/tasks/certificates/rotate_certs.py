@@ -97,10 +97,11 @@ def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
     views = views_of(facts).map(View.without_nospace)
     if not check_health(run.config.names, views):
         groups = [list(changes)]
-    for names in groups:
+    for number, names in enumerate(groups, 1):
         run.check_canary()
         due = {name: changes[name] for name in names}
-        run.ui.changes("Change", due)
+        with run.ui.position(number, len(groups)):
+            run.ui.changes("Change", due)
         host_changes.push(run, due)
         stopped = [name for name in names if not facts[name].is_running]
         if stopped:

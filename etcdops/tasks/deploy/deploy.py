@@ -53,6 +53,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines, plan_lines, run_steps
 from etcdops.tasks.deploy import (
     client_access,
+    guide_steps,
     settings_rollback,
     trust_changes,
     unused_settings,
@@ -534,17 +535,18 @@ def etcd_binary_path(facts: HostFacts, version: str) -> str:
     return facts.executable if facts.executable.endswith("/etcd") else ""
 
 
-def change_hosts(run: Run, plan: DeployPlan) -> None:
+def change_hosts(run: Run, plan: DeployPlan, summary: Sequence[str] = ()) -> None:
     """Apply all changes except those deferred until a member's restart.
 
     etcd validates the running members' new configuration before any host is changed. On
     a host that does not have the release yet, this has to wait until it is installed.
+    ``summary`` is printed in place of the changes if they are too many to list.
     """
     tested = _test_config(run, plan)
     if plan.lines():
         run.sync.checkpoint()  # the firewall's rules come from config.yaml too
     plan.firewall.add.do()
-    run.ui.changes("Change", plan.host_lines())
+    run.ui.changes("Change", plan.host_lines(), summary)
     deferred_changes = plan.deferred_changes
     early = {
         name: [
@@ -681,11 +683,11 @@ def warn_of_config(run: Run, facts: Facts) -> None:
 
 def change_files(
     run: Run, group: desired.ResourceGroup, *, unattended: bool = False
-) -> None:
+) -> str:
     """Run install, distribute or configure: change files without restarting members.
 
     With ``unattended``, skip unreachable hosts, files that were edited by hand, and
-    trust changes that need the operator's decision.
+    trust changes that need the operator's decision. Return the task to run next, or ''.
     """
     if unattended:
         run.sync.require_current()
@@ -705,8 +707,8 @@ def change_files(
             )
     record_plan(run, plan)
     if run.dry_run:
-        return
-    change_hosts(run, plan)
+        return ""
+    change_hosts(run, plan, guide_steps.files_by_directory(plan.changes))
     if withheld:
         raise Unhealthy(
             f"{run.config.pki.dir} has different CAs or revocations than"
@@ -715,11 +717,15 @@ def change_files(
             hint="if this directory is current: `inv deploy`",
         )
     report(run, plan, started, is_checked=False)
-    if group is not desired.configure:
-        return
+    if group is desired.configure:
+        _warn_of_old_configuration(run, plan)
+    return guide_steps.next_step(run.config, facts, group)
+
+
+def _warn_of_old_configuration(run: Run, plan: DeployPlan) -> None:
     for name, why in plan.restart_reasons.items():
         if why:
-            is_installed = run.config.cluster.version in facts[name].releases
+            is_installed = run.config.cluster.version in plan.facts[name].releases
             hint = (
                 "`inv restart`" if is_installed else "`inv install`; then `inv restart`"
             )

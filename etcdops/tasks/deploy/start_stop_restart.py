@@ -45,15 +45,16 @@ from etcdops.tasks.deploy.deploy import (
 RESTART = "systemctl restart etcd"
 
 
-def start(run: Run, members: Collection[str] = ()) -> None:
+def start(run: Run, members: Collection[str] = ()) -> bool:
     """Start the members that are down, and wait until the cluster is healthy.
 
     If ``members`` is given, start only those, without waiting for the whole cluster.
+    Return whether a member was started for the first time.
     """
     if members:
         if not start_existing_members(run, (), members) and not run.dry_run:
             run.ui.result(f"nothing to do: etcd is running on {', '.join(members)}")
-        return
+        return False
     started = time.monotonic()
     run.announce_inspection()
     try:
@@ -71,7 +72,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
                 f"{count(len(run.names), 'member')} healthy, with their original"
                 " setup; to replace it: `inv deploy`"
             )
-        return
+        return False
     if _is_down_between_releases(run.config, facts):
         start_existing_members(run, ())
         if not run.dry_run:
@@ -80,7 +81,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
             "some members do not have the release in config.yaml; to finish an"
             " interrupted change: `inv upgrade`; or `inv downgrade`"
         )
-        return
+        return False
     preflight.refuse(preflight.for_deploy(run.config, facts))
     plan = plan_deploy(run, facts, desired.start)
     preflight.refuse_hosts(
@@ -98,12 +99,13 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         run.announce(ClientImpact.START)
     record_plan(run, plan)
     if run.dry_run:
-        return
+        return False
     change_hosts(run, plan)
     start_stopped_members(run, plan)
     plan.firewall.remove.do()
     check_cluster(run, plan, keep_settings=True)
     report(run, plan, started, is_checked=True)
+    return bool(plan.joining)
 
 
 def _is_down_between_releases(config: Config, facts: Facts) -> bool:

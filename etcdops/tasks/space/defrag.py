@@ -146,9 +146,10 @@ def _defragment_in_turn(run: Run, names: Sequence[str]) -> None:
             "clients cannot write while a member is being defragmented: there is no"
             " quorum without it"
         )
-    views = _wait_healthy(run)
-    for name in run.interrupts.one_by_one(leader_last(names, views), "defragmented"):
-        run.ui.step(f"Defragment {name}")
+    order = leader_last(names, _wait_healthy(run))
+    for number, name in enumerate(run.interrupts.one_by_one(order, "defragmented"), 1):
+        with run.ui.position(number, len(order)):
+            run.ui.step(f"Defragment {name}")
         run.ui.result(f"{name}: {_defragment_member(run, name)}")
 
 

@@ -17,6 +17,7 @@ from etcdops import host_scripts, paths
 from etcdops.errors import HostError, HostsFailed
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
+from etcdops.output import Reporter
 from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
 from etcdops.remote.hosts import apply
 from etcdops.tasks.upgrade import raft_log
@@ -145,7 +146,9 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             restarted=set(),
             interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
             announce=lambda *effects: None,
-            ui=SimpleNamespace(step=lambda text: None, warn=said.append),
+            ui=SimpleNamespace(
+                step=lambda text: None, position=Reporter().position, warn=said.append
+            ),
         )
 
     return make
