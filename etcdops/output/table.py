@@ -1,8 +1,9 @@
-"""Lay out tables without ever truncating a cell.
+"""Lay out tables with one line per row.
 
-A pipe gets one line per row. On a terminal, rows with problems come first, and as many
-columns as fit are shown side by side. The remaining cells overflow below their row,
-labeled with their column names.
+A pipe gets every column. On a terminal, rows with problems come first, and secondary
+columns are omitted if they do not fit. No word is ever truncated, because it may be a
+name that the user needs to copy. If even the essential columns are too wide, the
+terminal wraps the row.
 
 Columns get special treatment based on their names. An advice column contains messages
 with command markup. A verdict column contains a status word such as "ok" or "failed",
@@ -22,8 +23,21 @@ from etcdops.output.text import one_line
 
 Row = Sequence[str]
 GAP = "  "
-OVERFLOW_INDENT = 3  # indent of the cells that overflow below a row
-MIN_ADVICE_WIDTH = 32  # sentences are hard to read in a narrower column
+ELLIPSIS = "..."
+OVERFLOW_INDENT = 3  # indent of the text that moves below a row
+MIN_TEXT_WIDTH = 32  # sentences are hard to read in a narrower column
+# The names of the columns that a terminal may omit, most useful first. A table's first
+# column is never omitted.
+SECONDARY = (
+    *("age", "keys", "size", "revision", "revisions", "hash"),
+    *("version", "lag", "cert", "term", "endpoint", "client URLs", "peer URLs"),
+    *("who", "took", "started (UTC)", "slow", "via"),
+    *("timeline", "history", "etcd", "member", "encrypted"),
+    *("in use", "quota", "free on disk", "valid until", "days left", "release", "kind"),
+)
+# The names of the columns whose last words a terminal may omit. Each must be last in
+# its table.
+SUMMARIES = {"command", "top prefixes"}
 # The names of the advice columns, each of which must be last in its table. Markup is
 # not interpreted in other columns.
 ADVICE = {
@@ -121,35 +135,32 @@ def _terminal_lines(
     widths: Sequence[int],
     terminal: TerminalInfo,
 ) -> Iterator[str]:
-    widths = _fitting_widths(widths, terminal.width, is_advice=columns[-1] in ADVICE)
-    header = _join_cells(columns, widths)
+    shown = _fitting_columns(columns, widths, terminal.width)
+    widths = [widths[index] for index in shown]
+    header = _join_cells([columns[index] for index in shown], widths)
     yield terminal.paint(header.rstrip(), Style.HEADING)
-    yield terminal.paint(_rule(min(len(header), terminal.width), terminal), Style.MINOR)
+    yield terminal.paint(
+        _rule(min(width_of(header), terminal.width), terminal), Style.MINOR
+    )
     for row in sorted(rows, key=_rank):
-        inline = row[: len(widths)]
-        overflow = row[len(widths) :]
-        yield from _row_lines(inline, widths, terminal)
-        yield from _overflow_lines([cell for cell in overflow if cell.text], terminal)
+        yield from _row_lines([row[index] for index in shown], widths, terminal)
 
 
-def _fitting_widths(
-    widths: Sequence[int], available: int, *, is_advice: bool
-) -> list[int]:
-    """Return the widths of the leading columns that fit side by side (at least one).
-
-    If ``is_advice`` is set, the last column can wrap, so it may shrink to the remaining
-    space.
-    """
-    fitting: list[int] = []
-    available -= len(" ")
-    for number, width in enumerate(widths, 1):
-        if is_advice and number == len(widths) and available >= MIN_ADVICE_WIDTH:
-            width = min(width, available)
-        if fitting and width > available:
-            break
-        fitting.append(width)
-        available -= width + len(GAP)
-    return fitting
+def _fitting_columns(columns: Row, widths: Sequence[int], available: int) -> list[int]:
+    """Return the indexes of the essential columns and the secondary ones that fit."""
+    needed = [width + len(GAP) for width in widths]
+    if columns[-1] in SUMMARIES:
+        needed[-1] = min(needed[-1], MIN_TEXT_WIDTH)
+    secondary = [columns.index(name) for name in SECONDARY if name in columns[1:]]
+    shown = [index for index in range(len(columns)) if index not in secondary]
+    # A row has a margin of one space instead of a gap before its first column.
+    available += len(GAP) - len(" ")
+    available -= sum(needed[index] for index in shown)
+    for index in secondary:
+        if needed[index] <= available:
+            shown.append(index)
+            available -= needed[index]
+    return sorted(shown)
 
 
 def _rank(row: Sequence[Cell]) -> int:
@@ -162,39 +173,31 @@ def _rank(row: Sequence[Cell]) -> int:
 def _row_lines(
     row: Sequence[Cell], widths: Sequence[int], terminal: TerminalInfo
 ) -> list[str]:
-    texts = [terminal.paint(cell.text, cell.style) for cell in row]
-    if not row[-1].is_advice:
-        return [_join_cells(texts, widths).rstrip()]
-    start = _join_cells(texts[:-1], widths) + GAP
-    return message.lay_out(row[-1].text, terminal, start, width_of(start))
+    """Return one line, or several if the row ends with advice that does not fit."""
+    *texts, text = (terminal.paint(cell.text, cell.style) for cell in row)
+    start = _join_cells([*texts, ""], [*widths[:-1], 0])
+    room = terminal.width - width_of(start)
+    if row[-1].column in SUMMARIES:
+        text = _shortened(text, room)
+    if not (row[-1].is_advice and text):
+        return [(start + text).rstrip()]
+    if room >= min(widths[-1], MIN_TEXT_WIDTH):
+        return message.lay_out(text, terminal, start, width_of(start))
+    indent = " " * OVERFLOW_INDENT
+    return [start.rstrip(), *message.lay_out(text, terminal, indent, OVERFLOW_INDENT)]
 
 
-def _overflow_lines(cells: Sequence[Cell], terminal: TerminalInfo) -> Iterator[str]:
-    """Yield the lines for the cells that did not fit in their row.
-
-    Ordinary cells share lines, as in 'size: 20 KiB   etcd: 3.6.17'. Advice gets lines
-    of its own.
-    """
-    start = " " * OVERFLOW_INDENT
-    words: list[str] = []
-    for cell in cells:
-        if cell.is_advice:
-            continue
-        label = terminal.paint(f"{cell.column}:", Style.MINOR)
-        first, *rest = re.split("(?<=,)(?= )", terminal.paint(cell.text, cell.style))
-        gap = "   " if words else ""
-        if width_of(f"{start}{label} {first}") <= terminal.width:
-            words += [f"{gap}{label} {first}", *rest]
-        else:
-            words += [f"{gap}{label}", f" {first}", *rest]
-    if words:
-        yield from message.fill(words, terminal.width, start, OVERFLOW_INDENT)
-    if cells and cells[-1].is_advice:
-        yield from message.lay_out(cells[-1].text, terminal, start, OVERFLOW_INDENT)
+def _shortened(text: str, width: int) -> str:
+    """Replace the words that do not fit in ``width`` with an ellipsis."""
+    if width_of(text) <= width:
+        return text
+    words = text.split(" ")
+    while words and width_of(" ".join([*words, ELLIPSIS])) > width:
+        words.pop()
+    return " ".join([*words, ELLIPSIS])
 
 
 def _join_cells(texts: Row, widths: Sequence[int]) -> str:
-    """Pad and join ``texts``, ignoring any beyond the last of ``widths``."""
     return " " + GAP.join(map(_padded, texts, widths))
 
 

@@ -1,9 +1,10 @@
-"""Every table in the program shows its cells in full, at any terminal width."""
+"""Every table in the program has one line per row, and never truncates a word."""
 
 from __future__ import annotations
 
 import ast
 import importlib
+import re
 from pathlib import Path
 
 import pytest
@@ -64,53 +65,96 @@ def shown(columns: list[str], rows: list[list[str]], width: int) -> list[str]:
     return visible_lines("\n".join(table.lay_out(columns, rows, screen)))
 
 
-@pytest.mark.parametrize("width", [60, 80, 120])
+def columns_of(module: str) -> list[str]:
+    return TABLES[f"etcdops.tasks.{module}:0"]
+
+
+def header_of(lines: list[str]) -> list[str]:
+    return re.split("  +", lines[1].strip())
+
+
+MEMBER = "etcd-production-frankfurt-01"
+IPV6 = "2001:db8:1234:5678:9abc:def0:1234:5678"
+# A long but realistic cell for each column name. Other columns have short cells.
+LONG_CELLS = {
+    **dict.fromkeys(("member", "name", "host", "client", "raised by"), MEMBER),
+    **dict.fromkeys(("client URLs", "peer URLs"), f"https://[{IPV6}]:2379"),
+    **dict.fromkeys(("endpoint", "via"), IPV6),
+    **dict.fromkeys(("id", "revision", "timeline"), "1798261075501609"),
+    **dict.fromkeys(("prefix", "begins with", "who"), "/商店/订单/"),
+    **dict.fromkeys(table.SUMMARIES, f"inv restore {NAME} --yes"),
+    **dict.fromkeys(table.ADVICE, "stopped"),
+}
+
+
 @pytest.mark.parametrize("columns", TABLES.values(), ids=TABLES.keys())
-def test_no_cell_is_truncated(columns: list[str], width: int) -> None:
-    """Give long cells to each column in turn, and then to all columns."""
-    for long in [*({column} for column in columns), set(columns)]:
-        rows = [
-            [
-                ADVICE
-                if column in table.ADVICE
-                else f"{NAME[-36:] if column in long else 'x'}{row}{number}."
-                for number, column in enumerate(columns)
-            ]
-            for row in ("a", "字")
-        ]
-        lines = shown(columns, rows, width)
-        assert max(map(width_of, lines)) <= width, lines
-        words = " ".join(lines).split()
-        for cell in (cell for row in rows for cell in row):
-            assert set(plain(cell).replace(";", "").split()) <= set(words), lines
-        if columns[-1] in table.ADVICE:
-            assert [line.strip() for line in lines].count(COMMAND) == len(rows)
-        for column in set(columns) - table.ADVICE:
-            assert column in "\n".join(lines)
+def test_every_table_fits_80_columns_with_one_line_per_row(columns: list[str]) -> None:
+    row = [LONG_CELLS.get(column, "12.3 MiB") for column in columns]
+    lines = shown(columns, [row], 80)
+    assert max(map(width_of, lines)) <= 80, lines
+    (line,) = lines[3:-1]
+    assert set(line.split()) <= {*" ".join(row).split(), table.ELLIPSIS}
+    assert set(header_of(lines)) >= {columns[0], *set(columns) - set(table.SECONDARY)}
+
+
+@pytest.mark.parametrize("width", [0, 400])
+@pytest.mark.parametrize("columns", TABLES.values(), ids=TABLES.keys())
+def test_a_pipe_and_a_wide_terminal_get_every_cell(
+    columns: list[str], width: int
+) -> None:
+    row = [LONG_CELLS.get(column, "x") for column in columns]
+    lines = shown(columns, [row], width)
+    assert header_of(lines) == columns
+    assert lines[3].split() == " ".join(row).split()
+
+
+@pytest.mark.parametrize("width", [40, 60, 80])
+def test_long_advice_wraps_but_its_command_does_not(width: int) -> None:
+    lines = shown(
+        columns_of("status.health"), [[MEMBER, IPV6, "no", "", ADVICE]], width
+    )
+    assert header_of(lines) == ["member", "healthy", "reason"]
+    assert COMMAND in map(str.strip, lines)
+    assert set(plain(ADVICE).replace(";", "").split()) <= set(" ".join(lines).split())
 
 
 def test_special_column_names_match_the_real_tables() -> None:
     columns = {column for names in TABLES.values() for column in names}
     assert columns >= table.VERDICT_COLUMNS | table.COUNT_COLUMNS
-    assert {names[-1] for names in TABLES.values()} >= table.ADVICE
+    assert columns | {"timeline"} >= set(table.SECONDARY)  # added after a restore
+    assert {names[-1] for names in TABLES.values()} >= table.ADVICE | table.SUMMARIES
     assert not table.ADVICE & {name for names in TABLES.values() for name in names[:-1]}
 
 
-def test_overflowing_cells_move_below_their_row() -> None:
-    columns = ["name", "age", "history", "revision", "keys"]
-    assert shown(columns, [[NAME, "2 h", "", "1798261075501609", "10412"]], 60) == [
-        "",
-        f" {'name':52}  age",
-        f" {57 * '─'}",
-        f" {NAME}  2 h",
-        "   revision: 1798261075501609   keys: 10,412",
-        "",
+@pytest.mark.parametrize(
+    ("width", "header"),
+    [
+        (20, ["name"]),
+        (73, ["name", "age", "keys"]),
+        (75, ["name", "age", "history", "keys"]),
+        (76, ["name", "age", "keys", "size"]),
+        (80, ["name", "age", "keys", "size"]),
+    ],
+)
+def test_secondary_columns_are_shown_in_order_of_usefulness(
+    width: int, header: list[str]
+) -> None:
+    columns = columns_of("backup.list_backups")
+    row = [NAME, "2 h", "5 min", "1798261075501609", "10412", "12.3 MiB", "3.6.18"]
+    lines = shown(columns, [[*row, MEMBER, "no"]], width)
+    assert header_of(lines) == header
+    assert [line.split()[0] for line in lines[3:-1]] == [NAME]
+
+
+def test_history_omits_the_start_time_and_the_end_of_a_long_command() -> None:
+    run = ["20261226T045831Z-1a2b", "2026-12-26 04:58:31", "anna@laptop", "9.1 s", "0"]
+    rows = [[*run, f"inv restore {NAME} --yes"], [*run, "inv backup"]]
+    assert shown(columns_of("status.history"), rows, 80)[1:-1] == [
+        " run                    who          took   exit  command",
+        f" {79 * '─'}",
+        " 20261226T045831Z-1a2b  anna@laptop  9.1 s  0     inv restore ...",
+        " 20261226T045831Z-1a2b  anna@laptop  9.1 s  0     inv backup",
     ]
-
-
-def test_a_cell_that_is_wider_than_the_terminal_stays_on_one_line() -> None:
-    lines = shown(["client", "command"], [[2 * NAME, 2 * COMMAND]], 60)
-    assert lines[3:6] == [f" {2 * NAME}", "   command:", 2 * COMMAND]
 
 
 @pytest.mark.parametrize("width", [60, 80, 120])
