@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from dataclasses import dataclass
 from enum import Enum
 from typing import TextIO
@@ -37,7 +38,7 @@ class TerminalInfo:
     @classmethod
     def of(cls, stream: TextIO | None) -> TerminalInfo:
         encoding = getattr(stream, "encoding", None) or "utf-8"
-        has_unicode = encoding.lower().startswith("utf")
+        has_unicode = encoding.lower().startswith("utf") and not _is_c_locale()
         if not (stream and stream.isatty()):
             return cls(has_unicode=has_unicode)
         term = os.environ.get("TERM", "")
@@ -51,6 +52,13 @@ class TerminalInfo:
         if self.has_colors and style.value and text:
             return f"\x1b[{style.value}m{text}\x1b[0m"
         return text
+
+
+def _is_c_locale() -> bool:
+    """Return whether the user chose the C locale, in which Python writes UTF-8."""
+    # Python may have overwritten LC_CTYPE, but its UTF-8 mode shows whether it did.
+    name = os.environ.get("LC_ALL") or os.environ.get("LANG")
+    return bool(sys.flags.utf8_mode) and name in ("C", "POSIX")
 
 
 def _columns(terminal: TextIO) -> int:

@@ -128,7 +128,7 @@ def test_wrong_clock_loses_no_writes_and_printed_commands_work(
 
     said = cluster.inv("restore", f"--revision={early}", "--yes").ok().stderr
     too_early = everything(cluster)
-    assert phrase(f"{old} (stored up to") in cluster.inv("snapshot.list").ok().stdout
+    assert old in cluster.inv("snapshot.list").ok().stdout
     cluster.inv(*hinted(said, "restore"), "--yes").ok()
     assert everything(cluster) == last
 

@@ -12,6 +12,7 @@ from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.recovery.plan.member_wal import FOREVER, MemberWal
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.revision_times import EARLIEST
 from etcdops.remote.hosts.revision_times import PERIOD
 from etcdops.remote.runs.time_args import show
 
@@ -21,25 +22,36 @@ MAX_GAPS_SHOWN = 3
 
 def stored_window(catalog: Catalog, damage: Damage = NO_DAMAGE) -> list[Span]:
     """Return the time spans for which the store alone has every write, oldest first."""
-    spans = []
-    for timeline, start, end in catalog.periods:
-        for wal in Coverage(timeline, damage).ranges:
-            first = wal.start.time if wal.start else FOREVER
-            times = [first, *(file.end.time for file in wal.files)]
-            if times := [time for time in times if max(first, start) <= time < end]:
-                spans.append((min(times), max(times)))
-    return spans
+    return [
+        span
+        for timeline, start, end in catalog.periods
+        for span in stored_spans(timeline, damage, start, end)
+    ]
+
+
+def stored_spans(
+    timeline: Timeline,
+    damage: Damage,
+    start: datetime = EARLIEST.time,
+    end: datetime = FOREVER,
+) -> Iterator[Span]:
+    """Yield the spans of one timeline that lie between ``start`` and ``end``."""
+    for wal in Coverage(timeline, damage).ranges:
+        first = wal.start.time if wal.start else FOREVER
+        times = [first, *(file.end.time for file in wal.files)]
+        if times := [time for time in times if max(first, start) <= time < end]:
+            yield min(times), max(times)
+
+
+def gaps_in(spans: Sequence[Span]) -> list[Span]:
+    return [(end, start) for (_, end), (start, _) in pairwise(spans) if end < start]
 
 
 def describe_window(spans: Sequence[Span]) -> str:
     if not spans:
         return "the store has no WAL archive; only the hosts have the WAL"
     text = f"recovery window of the store: {show(spans[0][0])} to {show(spans[-1][1])}"
-    gaps = [
-        f"from {show(end)} to {show(start)}"
-        for (_, end), (start, _) in pairwise(spans)
-        if end < start
-    ]
+    gaps = [f"from {show(start)} to {show(end)}" for start, end in gaps_in(spans)]
     if len(gaps) > MAX_GAPS_SHOWN:
         gaps[:-MAX_GAPS_SHOWN] = ["at earlier times"]
     return f"{text}, except {', '.join(gaps)}" if gaps else text

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+import sys
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
 from etcdops.output import format_duration, format_size
 from etcdops.output.markup import plain_document
+from etcdops.output.terminal import TerminalInfo
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
-from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.plan.member_wal import WALS
-from etcdops.recovery.plan.planner import MISSING_STORE_HINT, describe_timeline
+from etcdops.recovery.plan.planner import MISSING_STORE_HINT
 from etcdops.recovery.plan.recovery_window import (
+    Span,
     describe_earliest_time,
     describe_window,
     earliest_restore_time,
+    gaps_in,
+    stored_spans,
     stored_window,
     window_document,
 )
@@ -34,7 +39,7 @@ from etcdops.recovery.store.manifest import describe_age, is_future_dated
 from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.time_args import show
+from etcdops.tasks.backup.window_chart import Bar, draw
 
 
 def list_(run: Run) -> None:
@@ -67,10 +72,7 @@ def list_(run: Run) -> None:
         if total_size:
             wal = f", including {format_size(wal_size)} of WAL" if wal_size else ""
             run.ui.result(f"store size: {format_size(total_size)}{wal}")
-        for line in describe_timelines(catalog):
-            run.ui.result(line)
-        if window or run.config.backup.continuous:
-            run.ui.result(describe_window(window))
+        _show_window(run, catalog, damage, window)
     back_to = _earliest_restore_time(run, catalog, damage)
     document = {
         "store": store.where,
@@ -143,6 +145,7 @@ def _show(
         "encrypted",
     ]
     rows = []
+    has_namesakes = False
     for manifest in manifests:
         member = manifest.member
         is_own = manifest.name in own_names
@@ -151,6 +154,7 @@ def _show(
             is_here = manifest.addresses & run.config.peer_hosts
             other = "on another timeline" if is_here else "of another cluster"
             member += f" {other}, {manifest.cluster_id}"
+            has_namesakes = True
         age = now - manifest.taken
         is_ahead = is_future_dated(manifest, now)
         history = manifest.since and format_duration(manifest.taken - manifest.since)
@@ -171,20 +175,52 @@ def _show(
         columns.append("timeline")
         for row, manifest in zip(rows, manifests, strict=True):
             row.append(manifest.cluster_id)
+    if has_namesakes:  # a narrow terminal omits the member column, which explains this
+        columns.append("own")
+        for row, manifest in zip(rows, manifests, strict=True):
+            row.append("yes" if manifest.name in own_names else "no")
     run.ui.table(columns, rows)
 
 
-def describe_timelines(catalog: Catalog) -> Iterator[str]:
-    """Yield a line for each timeline of this cluster, newest first."""
+def _show_window(
+    run: Run, catalog: Catalog, damage: Damage, window: Sequence[Span]
+) -> None:
+    bars = list(timeline_bars(catalog, damage))
+    if any(bar.times for bar in bars):
+        title = "recovery window of the store" if window else "backups"
+        run.ui.result(f"{title}, by timeline:")
+        for line in ("", *draw(bars, window, TerminalInfo.of(sys.stdout)), ""):
+            run.ui.data(line)
+    if len(bars) > 1:
+        run.ui.result("to restore another timeline: `inv restore latest --timeline=ID`")
+    if run.config.backup.continuous and not window:
+        run.ui.result(describe_window(window))
+
+
+def timeline_bars(catalog: Catalog, damage: Damage) -> Iterator[Bar]:
+    """Yield a bar for each timeline of this cluster, newest first."""
     history = catalog.history
+    gaps = gaps_in(stored_window(catalog, damage))
+    id_by_span_end = {
+        last: timeline.id
+        for timeline, start, end in catalog.periods
+        for _, last in stored_spans(timeline, damage, start, end)
+    }
     followed = [timeline.id for timeline in catalog.followed]
     for id_ in filter(None, dict.fromkeys([*followed, *catalog.timelines])):
         state = "replaced" if id_ in followed else "never chosen"
         if id_ in history.chosen:
             state = "in doubt" if history.chosen[1:] else "chosen"
-        if fork := history.fork_of(id_):
-            state += (
-                f"; started by a {fork.cause} at {show(fork.began)}, from revision"
-                f" {fork.fork_revision} of {fork.parent}"
-            )
-        yield f"timeline {describe_timeline(catalog.timeline(id_))}: {state}"
+        timeline = catalog.timeline(id_)
+        yield Bar(
+            id_,
+            state,
+            spans=list(stored_spans(timeline, damage)),
+            gaps=[(start, end) for start, end in gaps if id_by_span_end[start] == id_],
+            backups=[
+                backup.taken
+                for backup in Coverage(timeline, damage).backups
+                if backup.name not in catalog.from_future
+            ],
+            fork=history.fork_of(id_),
+        )
