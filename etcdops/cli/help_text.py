@@ -184,7 +184,10 @@ def format_page(markdown: str, width: int) -> str:
     def rewrap(block: re.Match[str]) -> str:
         if block["marker"] is None:
             return block[0]
-        return _wrap(re.sub(r"\n *", " ", block[0]), width, len(block["marker"]))
+        text = re.sub(r"\n *", " ", block[0])
+        # Keep each command on one line, so that it can be copied.
+        text = re.sub("`[^`]*`", lambda code: code[0].replace(" ", "\0"), text)
+        return _wrap(text, width, len(block["marker"])).replace("\0", " ")
 
     return re.sub(CODE_OR_PROSE, rewrap, markdown) if width else markdown
 

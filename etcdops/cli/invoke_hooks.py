@@ -28,7 +28,7 @@ from invoke.terminals import pty_size
 
 from etcdops import program_name
 from etcdops.cli import help_text, manual, pager, parser, preprocess_argv, usage
-from etcdops.cli.task import OpsTask, arguments_after_dashes, followed_tasks
+from etcdops.cli.task import OpsTask, arguments_after_dashes, followed_tasks, last_task
 from etcdops.errors import UsageError
 from etcdops.output import Reporter, discard
 from etcdops.output.terminal import TerminalInfo
@@ -88,10 +88,7 @@ def _parse_tasks(program: Program) -> None:
         if any(isinstance(task, parser.TaskContext) for task in program.tasks):
             _refuse_unsupported_flags(program)
         _prepare_chain(program)
-    if program.tasks:
-        last = program.collection[program.tasks[-1].name]
-        if isinstance(last, OpsTask):
-            last.ends_chain = True
+    last_task[:] = [context.name for context in program.tasks[-1:] if context.name]
 
 
 def _handle_help_command(program: Program) -> None:

@@ -69,6 +69,8 @@ MUTATING_FLAGS = {"dry_run", "yes"}
 DEVELOPER_PACKAGE = "etcdops_dev"  # the name under which dev/ is imported
 # The tasks that another task follows on the command line, by ``Run.task``.
 followed_tasks: list[str] = []
+# The last task on the command line, which alone names the step that comes next.
+last_task: list[str] = []
 
 
 # Marks an omitted argument. Real arguments cannot contain NUL, whereas an empty string
@@ -87,7 +89,6 @@ class OpsTask(Task[Any]):
         positionals_optional: Whether the positional arguments may all be omitted.
         variadic: Whether ``optional_positional`` accepts multiple words.
         takes_words: Whether the task accepts arguments after ``--``.
-        ends_chain: Whether the task is the last one on the command line.
     """
 
     full_name = ""
@@ -96,7 +97,6 @@ class OpsTask(Task[Any]):
     positionals_optional = False
     variadic = False
     takes_words = False
-    ends_chain = False
 
     @property
     def runtime_support_key(self) -> str:
@@ -226,7 +226,7 @@ def task(
                             applications.watch.report(run)
                 finally:
                     run.show_left_to_do()
-                if next_task and task_.ends_chain and not (run.dry_run or run.json):
+                if next_task and name in last_task and not (run.dry_run or run.json):
                     run.ui.line(f"next: `inv {next_task}`")
 
         signature = inspect.signature(function)

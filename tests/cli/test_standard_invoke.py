@@ -95,6 +95,35 @@ def test_chain_runs_each_task_in_order(standard, config):
     assert (config.parent / "pki/members/m1/server.pem").exists()
 
 
+def test_only_the_last_step_of_a_chain_names_the_next(standard):
+    assert standard("gen-ca").ok().stderr.endswith("next: inv gen-server-cert\n")
+    done = standard("gen-ca", "gen-server-cert").ok()
+    assert done.stderr.count("next:") == 1
+    assert done.stderr.endswith("next: inv install\n")
+
+
+def test_dry_run_names_no_next_step(standard):
+    assert "next:" not in standard("gen-ca", "--dry-run").ok().stderr
+
+
+def test_nested_step_does_not_name_a_task_without_its_prefix(nested):
+    assert "next:" not in nested("etcd.gen-ca").ok().stderr
+
+
+def test_new_certificates_are_listed_without_a_reason(standard):
+    lines = standard("gen-ca", "gen-server-cert").ok().lines
+    assert "make   pki/members/m1/server.pem" in lines
+    assert {len(line.split()) for line in lines} == {2}
+
+
+def test_renewed_certificates_are_distributed_next(standard, config):
+    standard("gen-ca", "gen-server-cert").ok()
+    config.write_text(config.read_text().replace("192.0.2.1,", "192.0.2.9,"))
+    done = standard("gen-server-cert").ok()
+    assert "renew  pki/members/m1/server.pem  (" in done.stdout
+    assert done.stderr.endswith("next: inv distribute\n")
+
+
 def test_chain_runs_a_repeated_task(standard):
     first, second = (["config", "backup.keep.last", value] for value in ("7", "8"))
     standard(*first, *second, *first).ok()

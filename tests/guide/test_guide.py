@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from itertools import pairwise
 
 from tests.guide_table import links, table_rows
 from tests.hosts import NAMES, Hosts, Project
@@ -27,7 +28,14 @@ def test_steps_build_a_cluster_whose_members_can_change(
     ready_made: Project, hosts: Hosts
 ) -> None:
     inv = partial(invoke, env=ready_made.environment)
-    assert_ran_the_scripts_in_the_readme(SET_UP, inv("--echo", *SET_UP.split()).ok())
+    steps = {name: inv("--echo", name).ok() for name in SET_UP.split()}
+    assert_ran_the_scripts_in_the_readme(SET_UP, *steps.values())
+    for name, following in pairwise(steps):
+        assert steps[name].stderr.endswith(f"next: inv {following}\n")
+    assert "in /etc/etcd/ssl: ca.pem, " in steps["distribute"].stderr
+    assert re.search(r"in /etc/etcd: .*etcd\.conf", steps["configure"].stderr)
+    for name in ("distribute", "start"):  # the cluster is now set up
+        assert "next:" not in inv(name).ok().stderr
     ready_made.healthy()
     assert ready_made.inv("deploy", "--dry-run", "--json").ok().json()["plan"] == []
     members = inv("members", "--json").ok().json()
@@ -54,7 +62,10 @@ def test_restore_brings_back_the_keys_of_a_backup(
     assert inv("--dry", "deploy").ok().lines
     assert (hosts.listing(), ready_made.files()) == before
 
-    inv("deploy").ok()
+    assert "next:" not in inv("deploy").ok().stderr
+    for task in ("defrag --force", "rotate-certs --yes"):
+        headings = inv(*task.split()).ok().stderr
+        assert re.findall(r"==> \((\d) of 3\) ", headings) == ["1", "2", "3"]
     put = inv("--echo", "put", "/school/class/name", "helios").ok()
     assert "[etcd0" in put.stderr
     assert "helios" not in put.stderr

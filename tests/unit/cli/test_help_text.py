@@ -10,6 +10,7 @@ import pytest
 
 import tasks
 from etcdops import program_name
+from etcdops.cli import help_text
 from etcdops.cli.program import Inv
 from tests.examples import examples
 from tests.unit.only_parses import OnlyParses
@@ -78,6 +79,20 @@ def test_every_task_has_examples_that_parse(
     assert ours[0][:2] == ["inv", task], "the first example is not of this task"
     for words in ours:
         assert tasks_in(words) == [words[3] if words[1] == "-f" else words[1]]
+
+
+def test_page_is_rewrapped_except_for_code() -> None:
+    code = "```\na line of output that is long\n```\n\n    inv a command that is long\n"
+    page = (
+        "# Title\n\nOne two three four five\nsix.\n\n"
+        "- Then run `inv start now`\n  again.\n- Done.\n\n"
+        "| a cell | another wide cell |\n| b | c |\n\n"
+    )
+    assert help_text.format_page(page + code, 20) == (
+        "# Title\n\nOne two three four\nfive six.\n\n"
+        "- Then run\n  `inv start now`\n  again.\n- Done.\n\n"
+        "| a cell | another\n  wide cell |\n| b | c |\n\n" + code
+    )
 
 
 def test_the_version_has_the_name_of_the_product(

@@ -34,6 +34,33 @@ def test_the_leader_restarts_last(run: Run) -> None:
     ]
 
 
+def test_headings_count_the_members(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for names in (NAMES, ["etcd03"]):
+        for name, _ in rolling_restart.one_by_one(run, names):
+            run.ui.step(f"Restart {name}")
+        run.ui.step("Check")
+    assert capsys.readouterr().err.splitlines() == [
+        "==> (1 of 3) Restart etcd01",
+        "==> (2 of 3) Restart etcd03",
+        "==> (3 of 3) Restart etcd02",
+        "==> Check",
+        "==> Restart etcd03",
+        "==> Check",
+    ]
+
+
+def test_headings_after_a_failure_have_no_count(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(Unhealthy):
+        for _ in rolling_restart.one_by_one(run, NAMES):
+            raise Unhealthy("it did not come back")
+    run.ui.step("Left to do")
+    assert capsys.readouterr().err == "==> Left to do\n"
+
+
 def test_health_is_not_checked_if_no_member_restarts(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
