@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import signal
 import stat
 from datetime import timedelta
@@ -242,3 +243,20 @@ def test_upload_never_replaces_an_intact_backup(place: Place, tmp_path: Path) ->
         name: (place.directory / name).read_bytes() for name in names(place)
     } == before
     assert store.manifests() == [added]
+
+
+@pytest.mark.parametrize("part", ["file", "document"])
+def test_upload_replaces_a_damaged_backup_of_the_same_name(
+    place: Place, tmp_path: Path, part: str
+) -> None:
+    store = place.store
+    source = tmp_path / "one"
+    manifest = make(source, 100)
+    added = store.add(source, manifest, no_progress)
+    os.truncate(place.directory / getattr(added, part), 9)
+    assert store.manifests() == []
+    store.add(source, manifest, no_progress)
+    (listed,) = store.manifests()
+    store.fetch(listed, tmp_path / "target", no_progress)
+    assert (tmp_path / "target").read_bytes() == source.read_bytes()
+    assert names(place) == {listed.file, listed.document}

@@ -32,8 +32,8 @@ ABANDONED_AFTER = 24 * 3600.0
 class SftpStore(Store):
     """A store on an SFTP server, in a directory created readable only by its owner.
 
-    Each file of a backup is written as NAME.part, verified, and then renamed. The
-    manifest is written last.
+    Both files of a backup are written as NAME.part and verified before either is
+    renamed. The manifest is renamed last.
     """
 
     def __init__(
@@ -105,8 +105,9 @@ class SftpStore(Store):
                 sftp.make_dir(self._section.path)
         self._require_new(manifest, {name: file.size for name, file in files.items()})
         own = [f"{manifest.file}.part", f"{manifest.document}.part"]
-        # Never delete the snapshot of a complete backup.
-        leftovers = own if manifest.document in files else [manifest.file, *own]
+        # A damaged backup of this name stays until its replacement is complete.
+        is_repair = manifest.document in files
+        leftovers = own if is_repair else [manifest.file, *own]
         unfinished = [
             name
             for name, file in files.items()
@@ -120,11 +121,13 @@ class SftpStore(Store):
         document = manifest.dump()
         try:
             chunks = verified_chunks(read_chunks(source), manifest, progress)
-            self._write(manifest.file, chunks, manifest.stored_sha256)
+            self._write_part(manifest.file, chunks, manifest.stored_sha256)
+            self._write_part(manifest.document, [document], sha256([document]))
+            self._rename_part(manifest.file, replaces=is_repair)
             # Until the rename has succeeded, these names may belong to another run.
-            if manifest.document not in files:
+            if not is_repair:
                 own = [manifest.document, manifest.file, *own]
-            self._write(manifest.document, [document], sha256([document]))
+            self._rename_part(manifest.document, replaces=is_repair)
         except BaseException:  # leave no partial backup, even after Ctrl-C
             with suppress(OpsError):  # report the original error
                 self.delete(*own)
@@ -164,8 +167,8 @@ class SftpStore(Store):
                 hint = f"{error.hint}; {hint}"
             raise type(error)(error.message, hint=hint, host=section.host) from None
 
-    def _write(self, name: str, chunks: Iterable[bytes], expected: str) -> None:
-        """Write NAME.part, and rename it if its SHA-256 is ``expected``."""
+    def _write_part(self, name: str, chunks: Iterable[bytes], expected: str) -> None:
+        """Write NAME.part, and check that its SHA-256 is ``expected``."""
         path = self._path(name)
         with self._open() as sftp:
             sftp.write(f"{path}.part", chunks)
@@ -174,7 +177,12 @@ class SftpStore(Store):
                     f"{path}: the data read back differs from what was written",
                     hint="check that host's disk",
                 )
-            sftp.rename(f"{path}.part", path)
+
+    def _rename_part(self, name: str, *, replaces: bool) -> None:
+        path = self._path(name)
+        with self._open() as sftp:
+            rename = sftp.replace if replaces else sftp.rename
+            rename(f"{path}.part", path)
 
     def _path(self, name: str) -> str:
         return str(PurePosixPath(self._section.path) / name)

@@ -162,9 +162,19 @@ def test_interrupted_add_keeps_a_backup_of_the_same_name(store, server, source) 
     assert server.files == damaged
 
 
+@pytest.mark.parametrize("name", STORED)
+def test_failed_repair_changes_neither_file(store, server, source, name) -> None:
+    damaged = {BACKUP.file: DATA[:3], BACKUP.document: BACKUP.dump()}
+    server.files |= damaged
+    server.corrupts = f"{name}.part"
+    with pytest.raises(HostError):
+        store.add(source, BACKUP, no_progress)
+    assert server.files == damaged
+
+
 def test_failed_cleanup_does_not_hide_the_original_error(store, server, source) -> None:
     def interrupt(*_: object) -> None:
-        server.errors["remove", BACKUP.document] = HostError("connection lost")
+        server.errors["remove", f"{BACKUP.file}.part"] = HostError("connection lost")
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
