@@ -9,6 +9,7 @@ import pytest
 from etcdops.cli.task import _ApplicationListener
 from etcdops.errors import Refused
 from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.remote.hosts import connected_clients
 from etcdops.remote.runs.client_impact import ClientImpact, Revoked
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.kubernetes import Kubernetes
@@ -99,6 +100,14 @@ def test_a_person_is_asked_before_anything_is_written(run, calls, monkeypatch):
     with pytest.raises(Refused, match="not confirmed"):
         key_tasks.put(run, "/service/demo/leader", "b", "30s")
     assert calls == ["look"]
+
+
+def test_script_must_confirm_a_closed_port_but_not_a_restart(run, monkeypatch):
+    monkeypatch.setattr(connected_clients, "describe", lambda fleet: "")
+    run.announce(ClientImpact.RESTARTS)
+    with pytest.raises(Refused) as refusal:
+        run.announce(ClientImpact.CLOSED_PORT)
+    assert refusal.value.kind == "no-terminal"
 
 
 def test_no_application_is_awaited_after_compaction_or_stop(run, monkeypatch, capsys):
