@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
@@ -51,7 +51,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.certificates import external_ca
 from etcdops.tasks.certificates.rotate_certs import inspect_cluster, send_certificates
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy import client_access, deploy
 
 RENEW_HINT = "for applications added with client.add: `inv client.renew`"
 INTERACTIVE_HINT = (
@@ -126,6 +126,16 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     )
 
 
+def _rejected_after_reissue(run: Run, facts: Facts) -> Iterator[Refused]:
+    """Refuse settings that accept the current certificates, but not new ones."""
+    wanted = host_changes.desired_states(run, facts)
+    for name, want in wanted.items():
+        if want.pki:
+            unissued = replace(want.pki, server=None, peer=None, client=None)
+            wanted[name] = replace(want, pki=unissued)
+    return client_access.unworkable_settings(wanted)
+
+
 def _warn_of_external_ca(run: Run) -> None:
     ca = run.keystore.cas()[0].ca
     if ca and not is_generated_ca(ca.issuers[0]):
@@ -172,6 +182,8 @@ class Rotation:
             facts, lambda fact: preflight.host.read_only_dirs(fact, written)
         )
         preflight.refuse(preflight.restart_safety.unsafe_restart(facts, run.names))
+        if self.files.stage != "retire":
+            preflight.refuse(_rejected_after_reissue(run, facts))
         self.expired = self._is_expired(facts)
         if self.expired:
             return

@@ -4,6 +4,9 @@ A healthy cluster does not show that applications still have access, because the
 check uses only etcdctl with our own certificate. A value that cannot work with the
 members' certificates is refused. Any other new restriction needs confirmation, because
 etcdops cannot know what the clients support.
+
+These checks apply to every task that writes etcd.conf, not only to deploy: config.yaml
+may have changes that have not been deployed yet.
 """
 
 from __future__ import annotations
@@ -73,7 +76,8 @@ def _old_and_new(target: DesiredHost) -> tuple[EffectiveSettings, EffectiveSetti
 def unworkable_settings(wanted: Mapping[str, DesiredHost]) -> Iterator[Refused]:
     """Refuse settings that reject the certificates that the members will have.
 
-    An existing conflict is tolerated, so that it does not block a renewal.
+    A conflict that some member already has is tolerated, so that it does not block a
+    renewal or a repair.
     """
     targets = [target for target in wanted.values() if target.pki]
     planned = [identity for target in targets for identity in _planned(target)]
@@ -82,9 +86,9 @@ def unworkable_settings(wanted: Mapping[str, DesiredHost]) -> Iterator[Refused]:
         for target in targets:
             for path, pem in target.facts.certificates.items():
                 installed.append(_identity(path, pem.encode()))
-    for target in targets:
-        old, new = _old_and_new(target)
-        existing = dict(conflicts(old, installed))
+    settings = [_old_and_new(target) for target in targets]
+    existing = {flag for old, _ in settings for flag, _ in conflicts(old, installed)}
+    for target, (_, new) in zip(targets, settings, strict=True):
         for flag, hint in dict(conflicts(new, planned)).items():
             if flag not in existing:
                 yield target.facts.refused(
@@ -168,8 +172,8 @@ def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
     return old.is_true("enable-v2") and not is_kept
 
 
-def confirm_restrictions(run: Run, wanted: Mapping[str, DesiredHost]) -> None:
-    """Warn about each new setting that may lock out clients, and ask to continue."""
+def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[Reason]:
+    """Return the new settings that may lock out clients of the ``wanted`` members."""
     reasons: list[Reason] = []
     losing_v2 = []
     for name, target in wanted.items():
@@ -191,11 +195,24 @@ def confirm_restrictions(run: Run, wanted: Mapping[str, DesiredHost]) -> None:
     # Since 3.6, etcd ignores enable-v2.
     if losing_v2 and "enable-v2" in flags_of_minor(run.config.cluster.minor):
         reasons += _v2_keys(run, losing_v2)
-    for line in reason_lines(dict.fromkeys(reasons)):
+    return [*dict.fromkeys(reasons)]
+
+
+def warn_of_lockouts(run: Run, lockouts: Collection[Reason]) -> None:
+    """Show the ``lockouts``, for a task that asks for confirmation in any case."""
+    for line in reason_lines(lockouts):
         run.ui.warn(line)
-    if reasons:
+
+
+def confirm_restrictions(run: Run, wanted: Mapping[str, DesiredHost]) -> None:
+    confirm_lockouts(run, find_lockouts(run, wanted))
+
+
+def confirm_lockouts(run: Run, lockouts: Collection[Reason]) -> None:
+    warn_of_lockouts(run, lockouts)
+    if lockouts:
         run.confirm(
-            "The new settings may lock out clients",
+            f"The new settings in {run.path.name} may lock out clients",
             hint="once the clients are prepared, add --yes",
         )
 

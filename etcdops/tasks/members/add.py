@@ -27,6 +27,7 @@ from etcdops.remote.firewall import ports
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.members import member_list
 from etcdops.tasks.members.join import Join
 from etcdops.tasks.members.member_list import ClusterSurvey
@@ -102,6 +103,7 @@ def _add(join: Join) -> None:
     if even_warning := even_size_warning(voters):
         run.ui.warn(f"{even_warning}: an odd number is better")
     loss = join.check_old_data()
+    client_access.confirm_lockouts(run, join.lockouts())
     effects = [ClientImpact.INTERRUPTION]
     if (
         execute_plan(run, _steps(join), lambda: _confirm(join, loss), effects=effects)

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from etcdops import paths
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
-from etcdops.errors import HostError, HostsFailed, OpsError, cause
+from etcdops.errors import HostError, HostsFailed, OpsError, Reason, cause
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.formats.etcd.known_bugs import known_bugs
@@ -37,6 +37,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 from etcdops.remote.ssh import Host, timeout_for_size
 from etcdops.tasks.backup.schedule import schedule
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.members import clean_host, member_list
 from etcdops.tasks.members.join_state import JoinState, find_join_state, runs_as
 from etcdops.tasks.members.member_list import TRANSIENT_ERRORS, ClusterSurvey, Members
@@ -83,6 +84,8 @@ class Join:
         preflight.refuse(
             [*reasons, *member_list.pki_mismatches(run, member, survey.facts)]
         )
+        wanted = host_changes.desired_states(run, survey.facts, token)
+        preflight.refuse(client_access.unworkable_settings(wanted))
         entry = find_join_state(run.config, members, member, survey.facts[name])
         return cls(run, member, survey, entry, token, edit)
 
@@ -131,6 +134,15 @@ class Join:
             and revoke_member.has_keys(self.run, self.name)
             and revoke_member.can_issue(self.run)
         )
+
+    def lockouts(self) -> list[Reason]:
+        """Return the new member's restrictions that the other members do not have."""
+        if self.entry.is_voter:  # it keeps its settings
+            return []
+        others = host_changes.desired_states(self.run, self.other_hosts, self.token)
+        lockouts = client_access.find_lockouts(self.run, others)
+        # The other hosts keep listening on their addresses.
+        return [reason for reason in lockouts if not reason.host]
 
     def check_old_data(self) -> str:
         """Refuse if the join would set aside the only copy of some writes.

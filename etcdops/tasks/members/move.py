@@ -32,6 +32,7 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.members import member_list
 
 UNUSED_PORT = 1  # no etcd listens there
@@ -74,10 +75,13 @@ class Move:
             return [*running, self.name]
         return [name for name, fact in others.items() if fact.view.has_quorum]
 
+    @property
+    def wanted(self) -> desired.DesiredHost:
+        return host_changes.desired_states(self.run, self.facts)[self.name]
+
     def changes(self) -> Sequence[Change]:
-        wanted = host_changes.desired_states(self.run, self.facts)
         steps = (desired.distribute, desired.configure)
-        return diff(desired.resources(wanted[self.name], *steps), self.fact)
+        return diff(desired.resources(self.wanted, *steps), self.fact)
 
     @property
     def systemctl_verb(self) -> str:
@@ -198,6 +202,7 @@ def _move(move: Move) -> None:
         run.ui.result(f"nothing to do: {where}, and all members have that address")
         return
     member_list.warn_unreachable_hosts(run, move.facts)
+    client_access.confirm_restrictions(run, {move.name: move.wanted})
     restarts = move.systemctl_verb == "restart"
     effect = ClientImpact.RESTARTS if restarts else ClientImpact.INTERRUPTION
     if execute_plan(run, steps, lambda: _confirm(move), effects=[effect]) is not None:
@@ -229,6 +234,7 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
     reasons = [
         *preflight.for_moved_member(run.config, old, member, facts),
         *member_list.pki_mismatches(run, member, facts),
+        *client_access.unworkable_settings(host_changes.desired_states(run, facts)),
     ]
     if run.config.cluster.tls:
         reasons += _rejected_connections(run, old, member, facts)

@@ -29,6 +29,7 @@ from etcdops.remote.hosts.facts import HostFacts, read_facts
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.members import add, clean_host, member_list
 from etcdops.tasks.members.join import Join
 from etcdops.tasks.members.join_state import runs_with_quorum
@@ -340,6 +341,7 @@ def _replace(plan: Replacement) -> None:
     for reason in why_unhealthy.unhealthy_members(others):
         run.ui.warn(f"another member is not healthy: {reason}")
     member_list.warn_unreachable_hosts(run, join.survey.facts)
+    client_access.warn_of_lockouts(run, join.lockouts())
     if not plan.keeps_keys:
         revoke_member.warn_of_other_copy(
             run, old.name, plan.old_host_facts, join.other_hosts

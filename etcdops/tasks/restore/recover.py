@@ -48,7 +48,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster import certificates, host_changes
+from etcdops.remote.cluster import certificates
 from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
@@ -70,6 +70,7 @@ from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
 from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
     running_members_not_in_config,
+    warn_of_new_settings,
 )
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.swap_data import DataSwap
@@ -94,7 +95,7 @@ def recover(run: Run) -> None:
     preflight.refuse(_refusals(run, reachable_run, hosts, not_lost))
     firewall = ports.for_restore(run, hosts.facts)
     _show_survivors(run, hosts)
-    host_changes.warn_of_drift(reachable_run, hosts.facts)
+    warn_of_new_settings(reachable_run, hosts)
     with open_backups(reachable_run, hosts.recorded_id) as backups:
         executor = Executor.of_store(backups)
         recover_from_wal.show_stored(executor, hosts)

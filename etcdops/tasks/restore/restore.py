@@ -671,7 +671,7 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
         )
     run.ui.line(summary_line)
     create.warn_about_v2_keys(run)
-    host_changes.warn_of_drift(run, old.facts)
+    restore_preflight.warn_of_new_settings(run, old)
     if info.auth_enabled:
         users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(

@@ -17,10 +17,12 @@ from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.preflight.settings import exceeds_quota
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.restore.old_cluster import OldCluster
 
 
@@ -125,17 +127,34 @@ def incompatible_snapshot(
         )
 
 
+def warn_of_new_settings(run: Run, old: OldCluster) -> None:
+    """Warn about what the new cluster's settings overwrite, and whom they lock out."""
+    host_changes.warn_of_drift(run, old.facts)
+    lockouts = client_access.find_lockouts(run, _reconfigured(run, old))
+    client_access.warn_of_lockouts(run, lockouts)
+
+
+def _reconfigured(run: Run, old: OldCluster) -> dict[str, DesiredHost]:
+    """Return the desired state of the hosts that get the settings in config.yaml."""
+    return {
+        name: want
+        for name, want in host_changes.desired_states(run, old.facts, "").items()
+        if not want.facts.runtime.in_container
+    }
+
+
 def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
     """Return the refusals that apply regardless of the snapshot.
 
-    They cover unsuitable hosts, a pki.dir that does not match them, and data
-    directories that cannot be renamed.
+    They cover unsuitable hosts, a pki.dir that does not match them, settings that
+    reject the certificates, and data directories that cannot be renamed.
     """
     reasons = [*preflight.for_restore(run.config, old.facts)]
     for want in host_changes.desired_states(run, old.facts, "").values():
         reasons += (
             preflight.trusted_cas.pki_mismatch(want.facts, want.pki) if want.pki else ()
         )
+    reasons += client_access.unworkable_settings(_reconfigured(run, old))
     for fact in old.facts.values():
         if fact.mounted:
             message = f"{paths.DATA_DIR} is a mount point and cannot be renamed"

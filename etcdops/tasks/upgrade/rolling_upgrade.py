@@ -39,6 +39,7 @@ from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, raft_log, version_pin
 from etcdops.tasks.upgrade.target_release import (
@@ -276,7 +277,19 @@ class RollingUpgrade:
         """
         if any(fact.running_version == self.step.end for fact in facts.values()):
             # The step is being resumed, and the operator may have corrected a setting
-            # so that it can continue.
+            # so that it can continue. That is no reason to lock out clients.
+            wanted = host_changes.desired_states(self.new, facts)
+            yield from client_access.unworkable_settings(wanted)
+            for lockout in client_access.find_lockouts(self.new, wanted):
+                yield Refused(
+                    lockout.message,
+                    host=lockout.host,
+                    hint=(
+                        f"revert that in {self.run.path.name} until all members run"
+                        f" {self.step.end}"
+                    ),
+                    kind="other-changes",
+                )
             return
         for name, want in host_changes.desired_states(self.old, facts).items():
             why = desired.restart_reason(want) if facts[name].is_running else ""

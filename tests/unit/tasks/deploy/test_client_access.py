@@ -19,7 +19,7 @@ from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import client_access
-from tests.unit.build import NAMES, TOKEN, config, serving
+from tests.unit.build import NAMES, TOKEN, config, fresh, serving
 from tests.unit.fleet import Answering
 from tests.unit.keystore import NOW
 
@@ -102,6 +102,18 @@ def test_renewal_is_refused_only_if_it_creates_the_conflict(
     certificates = {paths.SERVER: pair.certificate_pem.decode()}
     host = replace(host, facts=replace(host.facts, certificates=certificates))
     assert bool(hints({"etcd01": host})) == is_refused
+
+
+def test_conflict_that_the_cluster_has_does_not_block_a_new_member() -> None:
+    ca = CA.create("company", "ecdsa-p256", timedelta(days=9), NOW)
+    pair = ca.issue(LeafRequest("server", "a"), "ecdsa-p256", timedelta(days=1), NOW)
+    settings = {"cipher-suites": RSA_128}
+    old, new, _ = change(settings, settings).values()
+    certificates = {paths.SERVER: pair.certificate_pem.decode()}
+    old = replace(old, facts=replace(old.facts, certificates=certificates))
+    new = replace(new, facts=fresh("etcd02"))
+    assert hints({"etcd02": new})
+    assert not hints({"etcd01": old, "etcd02": new})
 
 
 def asks(wanted: dict[str, DesiredHost], v2_keys: Any = "") -> bool:

@@ -219,6 +219,8 @@ def test_other_pending_changes_are_refused(
         "desired_states",
         lambda run, facts: dict.fromkeys(facts),
     )
+    for check in ("unworkable_settings", "find_lockouts"):
+        monkeypatch.setattr(rolling_upgrade.client_access, check, lambda *_: [])
     whose = iter(facts)
     monkeypatch.setattr(
         rolling_upgrade.desired, "restart_reason", lambda want: due.get(next(whose), "")
