@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 from etcdops import atomic_file
@@ -50,5 +51,8 @@ def verify_and_move(path: Path, target: Path, *, raw: bool = False) -> None:
     Pass ``raw`` for a database file that has no trailing SHA-256.
     """
     verify_snapshot(path, raw=raw)
-    atomic_file.make_private(path)
+    with atomic_file.file_errors(target), path.open("rb") as file:
+        with suppress(OSError):  # a share may reject this, and has its own permissions
+            path.chmod(0o600)
+        atomic_file.sync_file(file)
     atomic_file.move(path, target)
