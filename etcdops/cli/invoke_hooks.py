@@ -79,6 +79,8 @@ def _parse_tasks(program: Program) -> None:
         with usage.reporting_errors(program):
             _prepare_chain(program)
         return
+    if program.binary == "inv[oke]":
+        program._binary = "inv"  # so that every task's usage line fits in 80 columns
     program.core.unparsed = preprocess_argv.prepare(program.core.unparsed, sys.argv)
     _remember_config(program)  # needed by the hints of usage errors
     with usage.reporting_errors(program):

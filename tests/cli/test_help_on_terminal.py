@@ -19,7 +19,9 @@ from tests.terminal import Terminal, visible_lines
 WIDTH = 80
 NAMES = sorted(tasks.ns.task_names)
 PROGRAMS = {
-    "standard": "from invoke import Program; new = lambda: Program(binary='inv')",
+    "standard": (
+        "import copy; from invoke.main import program; new = lambda: copy.copy(program)"
+    ),
     "etcdops": (
         "from etcdops import program_name; program_name.NAME = 'etcdops';"
         " from etcdops.cli.program import Inv; new = lambda: Inv(name='etcdops')"
