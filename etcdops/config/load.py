@@ -349,6 +349,9 @@ def _describe_error(item: Any) -> str:
         return f"must be {wanted}"
     shown = str(value).lower() if isinstance(value, bool) else repr(value)
     advice = "; put it in quotes" if kind == "string_type" else ""
+    is_number = kind in ("int_type", "float_type") and str(value).isdecimal()
+    if is_number or (kind == "bool_type" and value in ("true", "false")):
+        advice = "; remove the quotes"
     return f"must be {wanted}, not {shown}{advice}"
 
 

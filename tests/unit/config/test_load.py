@@ -205,11 +205,11 @@ MISTAKES = {
     ),
     "true in quotes": (
         cluster('tls: "true"'),
-        ["4: cluster.tls: must be true or false, not 'true'"],
+        ["4: cluster.tls: must be true or false, not 'true'; remove the quotes"],
     ),
     "number in quotes": (
         section("ssh: {port: '22'}"),
-        ["3: ssh.port: must be a whole number, not '22'"],
+        ["3: ssh.port: must be a whole number, not '22'; remove the quotes"],
     ),
     "fraction for a number": (
         section("ssh: {port: 22.0}"),
