@@ -53,6 +53,7 @@ class Operation:
         self._ui = ui
         self._interrupts = interrupts
         self._needs_lock = True
+        self.has_named_cluster = False  # in a heading
         self.stop_if_interrupted = interrupts.stop_if_interrupted
 
         def describe() -> dict[str, Any]:

@@ -153,10 +153,8 @@ class Run:
             # A run that reconnects after Ctrl-C already holds the lock, and may have
             # edited config.yaml itself.
             is_reconnecting = operation.lock.taken
-            if not is_reconnecting and self.is_cluster_named:
-                # Name the cluster, since config.yaml may be in a different directory.
-                file = config.display_path(self.path.name)
-                self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
+            if cluster := self._introduce_cluster():
+                self.ui.heading(f"Lock {cluster}")
             operation.take_lock(fleet, self.names)
             local_state.delete_unfinished(config)
             self.sync.on_lock()
@@ -362,7 +360,23 @@ class Run:
 
     def announce_inspection(self) -> None:
         """Report that the hosts are being inspected, which takes a moment."""
-        self.ui.step(f"Inspect {', '.join(self.names)}")
+        title = f"Inspect {', '.join(self.names)}"
+        cluster = self._introduce_cluster()
+        self.ui.step(f"{title} of {cluster}" if cluster else title)
+
+    def _introduce_cluster(self) -> str:
+        """Return the cluster's description for the first heading, and afterward ''.
+
+        A run that changes something names its cluster, because the operator may have
+        several, and config.yaml may be in a different directory.
+        """
+        operation = self.operation
+        if not operation or operation.has_named_cluster or not self.is_cluster_named:
+            return ""
+        operation.has_named_cluster = True
+        cluster = f"cluster {self.config.cluster.name}"
+        file = self.config.display_path(self.path.name)
+        return cluster if file == "config.yaml" else f"{cluster} ({file})"
 
     def announce(self, *effects: Effect) -> None:
         """Warn the operator, once per effect, about the impact on clients.

@@ -204,12 +204,35 @@ def test_reconnect_does_not_reread_an_edited_configuration(tmp_path: Path) -> No
     lock = SimpleNamespace(taken=False)
     run.operation = cast(
         Any,
-        SimpleNamespace(lock=lock, take_lock=lambda *_: setattr(lock, "taken", True)),
+        SimpleNamespace(
+            lock=lock,
+            has_named_cluster=True,
+            take_lock=lambda *_: setattr(lock, "taken", True),
+        ),
     )
     run.fleet.close()
     path.write_text("cluster: {name")
     run.reconnect()
     assert not run.fleet.closed
+
+
+@pytest.mark.parametrize("is_elsewhere", [False, True])
+def test_only_the_first_heading_names_the_cluster(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    is_elsewhere: bool,
+) -> None:
+    path = tmp_path / "config.yaml"
+    path.write_text(CONFIG)
+    monkeypatch.chdir("/" if is_elsewhere else tmp_path)
+    run = Run(path)
+    with run.locked_operation("deploy"):
+        run.announce_inspection()
+        run.only(run.names).announce_inspection()
+    first, second = capsys.readouterr().err.splitlines()
+    where = f" ({path})" if is_elsewhere else ""
+    assert first == f"{second} of cluster {run.cluster_name}{where}"
 
 
 def test_ctrl_d_at_the_password_prompt_gives_an_empty_password(
@@ -236,7 +259,10 @@ def test_run_stops_if_config_changed_while_waiting_for_the_lock(
             path.write_text(path.read_text().replace("3.6.14", "3.6.16"))
 
     run.operation = cast(
-        Any, SimpleNamespace(lock=SimpleNamespace(taken=False), take_lock=take)
+        Any,
+        SimpleNamespace(
+            lock=SimpleNamespace(taken=False), has_named_cluster=True, take_lock=take
+        ),
     )
     if changed:
         with pytest.raises(
