@@ -102,12 +102,20 @@ class DestroyPlan:
     def ask(self, steps: list[Step]) -> None:
         run = self.run
         name = run.config.cluster.name
+        # The files to uninstall are many and replaceable, so they are not listed.
         changes = defaultdict(list)
         for line in plan_lines(steps):
             host, _, change = line.partition("  ")
-            changes[host].append(change)
+            if host not in run.names:
+                changes[host].append(change)
+        for host, remains in self.remains.items():
+            changes[host].append("stop etcd, and remove its files, keys and timers")
+            if self.deletes_data:
+                changes[host] += _deletions(self.old.facts[host], remains)
         for line in group_by_line(changes):
             run.ui.line(line)
+        flag = " --delete-data" if self.deletes_data else ""
+        run.ui.line(f"to list every change: `inv destroy{flag} --dry-run`")
         data = "delete its data there" if self.deletes_data else "set its data aside"
         run.confirm(
             f"Remove cluster {name} from {', '.join(run.names)}, and {data}",

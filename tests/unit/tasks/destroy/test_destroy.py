@@ -214,7 +214,7 @@ def test_only_what_etcdops_put_on_a_host_is_removed(
     assert cluster.effects == []
 
 
-def test_confirmation_lists_everything_that_is_deleted(
+def test_confirmation_lists_the_deleted_data_but_not_the_uninstalled_files(
     cluster: Cluster, capsys
 ) -> None:
     remains = Leftovers((RELEASE,), (ASIDE,), "/srv/backups", account="etcd")
@@ -223,7 +223,11 @@ def test_confirmation_lists_everything_that_is_deleted(
     plan.ask(plan.steps())
     shown = capsys.readouterr().err
     lines = [line.split("  ") for line in plan_lines(plan.steps())]
-    assert all(change in shown for _, change in lines)
+    deletions = [change for _, change in lines if change.startswith("delete ")]
+    assert len(deletions) == 3
+    assert all(change in shown for change in [*deletions, "store a final backup"])
+    assert RELEASE not in shown
+    assert "inv destroy --delete-data --dry-run" in shown
     assert {host for host, _ in lines} == {"here", "etcd01", "etcd02"}
     assert [change.split()[-1] for host, change in lines if host == "etcd02"] == [
         RELEASE,
