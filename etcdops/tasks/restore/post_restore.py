@@ -66,11 +66,12 @@ def steps(
     ]
     had_schedule = len(without_timer) < len(facts)
     had_metrics = False
-    if may_be_new or not any(fact.identity for fact in facts.values()):
+    were_empty = may_be_new or not any(fact.identity for fact in facts.values())
+    if were_empty:
         had_schedule |= "snapshot.schedule" in timers
         had_schedule |= was_scheduled(stored.own_backups)
         had_metrics = "export-metrics" in timers
-    follow_ups = list(_follow_ups(run, had_schedule))
+    follow_ups = list(_follow_ups(run, were_empty=were_empty))
     with_data = [timeline for timeline in stored.followed if timeline.bases]
     was_archived = any(timeline.archive for timeline in with_data[:1])
     if was_archived and not run.config.backup.continuous:
@@ -138,16 +139,16 @@ def was_scheduled(backups: Sequence[Manifest]) -> bool:
     return newest.scheduled or legacy_manifests.is_scheduled_backup(newest)
 
 
-def _follow_ups(run: Run, had_schedule: bool) -> Iterator[Reason]:
+def _follow_ups(run: Run, *, were_empty: bool) -> Iterator[Reason]:
     if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
         yield Reason(
             "the CAs are new, so clients cannot connect with their old certificates",
             "for each application: `inv client.add NAME`",
         )
-    if not had_schedule:
-        yield Reason("no backups are scheduled on the hosts", "`inv snapshot.schedule`")
+    # A restore in place does not affect upkeep. With empty hosts, the machine that ran
+    # it may have been lost as well, and the store does not record whether one did.
     upkeep = UpkeepRecord.read(run.config)
-    if not upkeep or not upkeep.next_by:
+    if were_empty and not (upkeep and upkeep.next_by):
         yield Reason(
             "upkeep has not run on a schedule on this machine", "`inv upkeep.schedule`"
         )

@@ -72,9 +72,16 @@ def test_failed_backup_is_listed_as_left_to_do(run, monkeypatch, capsys):
     assert [line.rpartition("inv ")[2].split()[0] for line in left] == [
         "backup",
         "client.add",
-        "snapshot.schedule",
-        "upkeep.schedule",
     ]
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_upkeep_is_recommended_only_on_empty_hosts(run, is_new):
+    facts = {"etcd01": host(is_new=is_new)}
+    post_restore.steps(Repository(run), facts, catalog(), list)[-1].do()
+    hints = [reason.hint for reason in run.left_to_do]
+    assert ("`inv upkeep.schedule`" in hints) is is_new
+    assert "`inv snapshot.schedule`" not in hints
 
 
 def test_later_changes_to_users_and_roles_are_described():
