@@ -71,18 +71,25 @@ class Reason:
 
 
 def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
-    """Return one line per distinct reason, prefixed with the hosts that share it.
+    """Return the lines to print for ``reasons``, with each message and hint once.
 
-    For example: "etcd01, etcd02: connection refused".
+    A message is prefixed with the hosts that share it. Messages that share a hint are
+    joined into one line, which ends with that hint: "etcd01, etcd02: etcd is not
+    running; etcd03: etcd has crashed; `inv start`".
     """
-    hosts: dict[str, list[str]] = {}
+    # A message without a hint gets a line of its own.
+    groups: dict[tuple[str, str], dict[str, list[str]]] = {}
     for reason in reasons:
-        text = Reason(reason.message, reason.hint).text
-        hosts.setdefault(text, []).append(reason.host)
+        key = reason.hint, "" if reason.hint else reason.message
+        hosts = groups.setdefault(key, {})
+        hosts.setdefault(reason.message, []).append(reason.host)
     lines = []
-    for text, names in hosts.items():
-        where = ", ".join(filter(None, names))
-        lines.append(f"{where}: {text}" if where else text)
+    for (hint, _), hosts in groups.items():
+        messages = [
+            str(Reason(message, host=", ".join(filter(None, names))))
+            for message, names in hosts.items()
+        ]
+        lines.append(Reason("; ".join(messages), hint).text)
     return lines
 
 

@@ -94,6 +94,11 @@ def clauses(message: str) -> Iterator[Clause]:
         last = match
 
 
+def statement(message: str) -> str:
+    """Return the first clause of ``message``, which says what is wrong."""
+    return str(next(clauses(message)))
+
+
 def remedy(clause: Clause) -> str:
     """Return the clause's command if it is an unconditional fix, and otherwise ''.
 

@@ -24,6 +24,8 @@ AMOUNT = r"\d (?:[KMGT]iB|B|ms|s|min|h|d|%)(?!\w)"
 LARGE_COUNT = (
     r"(?<![\w,./-])(?<!revision )(?P<number>\d{4,}) (?=keys|writes|deleted|missing)"
 )
+# The start of a clause about particular hosts, as in "etcd01, etcd02: it is stopped".
+HOSTS = r"[\w.-]+(, [\w.-]+)*: "
 
 
 def lay_out(
@@ -54,11 +56,22 @@ def _blocks(text: str) -> Iterator[tuple[str, str]]:
     """
     for has_command, run in groupby(markup.clauses(text), lambda c: bool(c.command)):
         if not has_command:
-            yield markup.SEPARATOR.join(clause.text for clause in run), ""
+            yield from ((paragraph, "") for paragraph in _paragraphs(run))
             continue
         for number, clause in enumerate(run):
             label = clause.text.rstrip(",: ") or ("" if number else DEFAULT_LABEL)
             yield label and f"{label}:", clause.command
+
+
+def _paragraphs(prose: Iterable[markup.Clause]) -> Iterator[str]:
+    """Join consecutive prose clauses, starting a new paragraph for different hosts."""
+    texts: list[str] = []
+    for clause in prose:
+        if texts and re.match(HOSTS, texts[0]) and re.match(HOSTS, clause.text):
+            yield markup.SEPARATOR.join(texts)
+            texts = []
+        texts.append(clause.text)
+    yield markup.SEPARATOR.join(texts)
 
 
 def _command_line(command: str, terminal: TerminalInfo, indent: int) -> str:

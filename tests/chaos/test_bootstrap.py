@@ -28,13 +28,9 @@ def test_deploy_resumes_after_two_hosts_fail_during_bootstrap(
     for name in NAMES[1:]:
         hosts.lab.off(name)
     done = run.end().failed(4, "error: etcd01: ", "not ready after 30 s")
-    told = [
-        line.split(": ")[1]
-        for line in done.stderr.splitlines()
-        if line.startswith("error: ")
-    ]
-    assert set(NAMES) <= set(", ".join(told).split(", ")), done
-    new.inv("status").failed(4, "error: etcd02: ", "error: etcd03: ")
+    errors = done.stderr[done.stderr.index("error: ") :]
+    assert all(name in errors for name in NAMES), done
+    new.inv("status").failed(4, "error: etcd02: ", "etcd03: ")
     assert hosts.sh("etcd01", UNSURE) == "activating"
     for name in NAMES[1:]:
         hosts.lab.on(name)

@@ -229,7 +229,7 @@ def test_hung_member_is_stopped_by_hand_if_a_host_is_off(
     """There is no quorum, and `inv stop` cannot help because it needs all hosts."""
     hosts.lab.off("etcd03")
     hosts.sh("etcd02", "kill -STOP $(pgrep -x etcd)")
-    assert re.search("systemctl stop etcd.*inv start", cluster.inv("status").stdout)
+    assert re.search("systemctl stop etcd.*inv start", cluster.inv("status").stderr)
     hosts.sh("etcd02", "systemctl stop etcd")
     cluster.inv("start").failed(4, "etcd03")
     cluster.inv("put", "/served", "again").ok()

@@ -82,7 +82,7 @@ def test_doctor_passes_on_a_healthy_cluster(patient: Project, hosts: Hosts) -> N
         assert row["leader_changes"] >= 1
     brief = patient.inv("doctor").lines
     assert not any(line.startswith("ok") for line in brief)
-    assert "inv doctor --all" in brief[-1]
+    assert "inv doctor --all" in brief[0]
     table = patient.inv("doctor", "--all")
     assert (table.stderr == "") == (table.code == 0)
     assert [rule for rule in DOCTOR_RULES if rule not in table.stdout.split()] == []
@@ -496,7 +496,10 @@ def test_doctor_reports_a_fragmented_or_full_database(
     shown = patient.inv("doctor").failed(5).lines
     lines = [line for line in shown if line.split()[1:2] == ["database"]]
     assert lines
-    assert all("inv defrag" in line for line in lines), lines
+    for line in lines:
+        reference = line.split()[-1]
+        (footnote,) = [line for line in shown if line.startswith(reference)]
+        assert "inv defrag" in footnote
     patient.inv("defrag").ok()
     patient.inv("backup").ok()
     calm(patient.inv("doctor", "--json"))

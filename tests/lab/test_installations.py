@@ -78,7 +78,7 @@ def test_rerun_of_the_original_tool_starts_no_empty_member(
         bare.eventually(lambda: bare.sh(FIRST, state) == "failed")
     elif "/etc/etcd/etcd.conf" in {kind.variables, kind.yaml}:
         assert bare.sh(FIRST, PID) == "0"
-        assert "inv deploy" in ours.inv("status").failed(5).stdout
+        assert "inv deploy" in ours.inv("status").failed(5).stderr
     else:
         assert old_client_reads(bare, kind)
     assert bare.sh(FIRST, DATABASES) == OUR_DATABASE

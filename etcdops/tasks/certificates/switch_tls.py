@@ -137,7 +137,7 @@ def _find_failed_member(run: Run, facts: HostResults[HostFacts]) -> dict[str, Tl
             return {down[0]: before}
     raise Refused(
         f"the cluster is not healthy: {verdict}",
-        hint="`inv status`; `inv start`",
+        hint=verdict.hint("`inv status`; `inv start`"),
         kind="unhealthy",
     )
 

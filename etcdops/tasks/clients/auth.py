@@ -257,7 +257,7 @@ def _inspect_healthy_cluster(run: Run) -> Facts:
     if not health:
         raise Refused(
             f"the cluster is not healthy: {health}",
-            hint="`inv status`",
+            hint=health.hint("`inv status`"),
             kind="unhealthy",
         )
     return facts

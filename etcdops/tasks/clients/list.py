@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any
 
 from etcdops.errors import OpsError
+from etcdops.output.footnotes import Footnotes
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients import application, certificate, users_and_roles
@@ -36,17 +37,20 @@ def list_(run: Run) -> None:
                 " `inv client.add NAME --prefix=/NAME/`"
             )
             return
+        footnotes = Footnotes()
         lines = [
             (
                 client.name,
                 client.prefix,
                 client.rights,
                 "no certificate" if row["days_left"] is None else str(row["days_left"]),
-                _sync_status(client, row, access),
+                footnotes.cell(_sync_status(client, row, access)),
             )
             for client, row in zip(clients, rows, strict=True)
         ]
         run.ui.table(("name", "prefix", "rights", "days left", "cluster"), lines)
+        for footnote in footnotes:
+            run.ui.result(footnote)
         if access and not access.on:
             run.ui.warn(
                 "authentication is off, so every application has full access; to"

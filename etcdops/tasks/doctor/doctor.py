@@ -82,11 +82,15 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
     cluster = inspection.with_newest_backup(run, cluster)
     health = cluster.store_health
     is_empty = cluster.is_new and not running_restore(cluster.answers)
-    if lost := is_empty and health and lost_cluster_reason(health.catalog):
-        run.ui.warn(lost.text)
+    lost = is_empty and health and lost_cluster_reason(health.catalog)
     skipped = DEPLOY_ONLY_RULES if cluster.runtime.in_container else set()
     rules = {name: rule for name, rule in DOCTOR_RULES.items() if name not in skipped}
-    report(run, rules, cluster, _member_row, show_all=show_all)
+    try:
+        report(run, rules, cluster, _member_row, show_all=show_all)
+    finally:
+        # This comes last, because the table's advice would create an empty cluster.
+        if lost:
+            run.ui.warn(lost.text)
 
 
 def _member_row(member: Member, cluster: Inspection) -> Row:

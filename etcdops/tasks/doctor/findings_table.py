@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from etcdops.errors import NeedsAttention, Unhealthy, reason_lines
+from etcdops.errors import NeedsAttention, Reason, Unhealthy
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.output import count
+from etcdops.output.footnotes import Footnotes
 from etcdops.output.markup import plain_document
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
@@ -19,7 +20,8 @@ from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 
 Row = dict[str, Any]  # a member's entry in the JSON output
 SERIOUS_LEVELS = ("error", "warning")
-STATES = (*LEVELS, "unseen", "ok")  # the sort order of the table
+OTHER_STATES = ("note", "unseen", "ok")
+COLUMNS = ("state", "check", "reason")
 
 
 def rules_by_name(*rules: Rule) -> dict[str, Rule]:
@@ -39,7 +41,7 @@ def report(
     *,
     show_all: bool = True,
 ) -> None:
-    """Apply ``rules`` and print the findings, most severe first.
+    """Apply ``rules`` and print the findings.
 
     Afterward, raise the errors of any hosts that could not be inspected. Otherwise,
     raise ``Unhealthy`` if a rule reported an error, or ``NeedsAttention`` if the worst
@@ -51,9 +53,13 @@ def report(
             only counting them.
     """
     results = apply(rules, cluster)
-    lines = [line for result in results for line in result.lines]
-    # Count table lines, so that the same finding on several hosts counts once.
-    counts = Counter(state for state, _, _ in lines)
+    # The same finding on several hosts counts once.
+    distinct = {
+        (result.rule, replace(finding, host=""))
+        for result in results
+        for finding in result.findings
+    }
+    counts = Counter(finding.level for _, finding in distinct)
     problems = [
         count(counts[level], level) for level in SERIOUS_LEVELS if counts[level]
     ]
@@ -77,33 +83,52 @@ def report(
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
-    run.emit(plain_document(document), lambda: _show(run, results, show_all=show_all))
+    final_hints = {error.hint for error in cluster.hosts.errors.values()}
+    run.emit(
+        plain_document(document),
+        lambda: _show(run, results, final_hints, show_all=show_all),
+    )
     cluster.hosts.raise_errors()
     if problems:
         failed_rules = [
             result.rule for result in results if result.state in SERIOUS_LEVELS
         ]
         error_type = Unhealthy if counts["error"] else NeedsAttention
-        raise error_type(
-            f"{' and '.join(problems)}: {', '.join(failed_rules)}",
-            hint="see the table for what to do about each",
-        )
+        raise error_type(f"{' and '.join(problems)}: {', '.join(failed_rules)}")
 
 
-def _show(run: Run, results: Sequence[RuleResult], *, show_all: bool) -> None:
+def _show(
+    run: Run,
+    results: Sequence[RuleResult],
+    final_hints: Collection[str],
+    *,
+    show_all: bool,
+) -> None:
+    """Print the errors and warnings after the other results, and then the advice.
+
+    In that order, what matters most stays on the screen. ``final_hints`` are omitted,
+    because the task's error will print them.
+    """
     counted = [] if show_all else [result for result in results if result.is_quiet]
-    lines = [
-        line for result in results if result not in counted for line in result.lines
-    ]
-    if lines:
-        lines.sort(key=lambda line: STATES.index(line[0]))
-        run.ui.table(("state", "check", "result; what to do"), lines)
     if counted:
         passed = sum(result.state == "ok" for result in counted)
         summary = f"{count(passed, 'check')} passed"
         if unseen := len(counted) - passed:
             summary += f", {unseen} could not run"
         run.ui.result(f"{summary}; to list them: `inv doctor --all`")
+    listed = [result for result in results if result not in counted]
+    footnotes = Footnotes()
+    for states in (OTHER_STATES, SERIOUS_LEVELS):
+        rows = [
+            (state, result.rule, cell)
+            for state in states
+            for result in listed
+            for cell in footnotes.cells(result.reasons(state, final_hints))
+        ]
+        if rows:
+            run.ui.table(COLUMNS, rows)
+    for footnote in footnotes:
+        run.ui.result(footnote)
 
 
 @dataclass(frozen=True)
@@ -132,17 +157,16 @@ class RuleResult:
         """Whether the check passed, or could not run and did not report why."""
         return self.state == "ok" or not (self.findings or self.summary)
 
-    @property
-    def lines(self) -> list[tuple[str, str, str]]:
-        """The table lines for this result. Hosts with the same finding share a line."""
-        if not self.findings:
-            return [(self.state, self.rule, self.summary or "could not be checked")]
+    def reasons(self, state: str, omitted_hints: Collection[str] = ()) -> list[Reason]:
+        """Return what the table shows for this result in the rows with ``state``."""
+        if not self.findings and state == self.state:
+            return [Reason(self.summary or "could not be checked")]
         return [
-            (level, self.rule, line)
-            for level in LEVELS
-            for line in reason_lines(
-                finding.reason for finding in self.findings if finding.level == level
-            )
+            replace(finding.reason, hint="")
+            if finding.hint in omitted_hints
+            else finding.reason
+            for finding in self.findings
+            if finding.level == state
         ]
 
 

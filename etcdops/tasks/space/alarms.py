@@ -19,14 +19,11 @@ def alarms(run: Run) -> None:
     raised = find_alarms(views)
 
     kinds = sorted({alarm.kind for alarm in raised})
-    rows = [
-        (alarm.kind, alarm.member, health_gate.ALARM_HINTS.get(alarm.kind, ""))
-        for alarm in raised
-    ]
+    rows = [(alarm.kind, alarm.member) for alarm in raised]
 
     def show() -> None:
         if raised:
-            run.ui.table(("alarm", "raised by", "what to do"), rows)
+            run.ui.table(("alarm", "raised by"), rows)
         else:
             run.ui.result("no alarm")
 

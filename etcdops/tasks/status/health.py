@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from etcdops.errors import Reason, Unhealthy, join_reasons
+from etcdops.errors import Reason, Unhealthy, join_reasons, reason_lines
 from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.cluster_health import member_list_differences
 from etcdops.formats.etcd.etcdctl_output import View
@@ -13,7 +13,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
-from etcdops.output.markup import plain_document
+from etcdops.output.markup import plain_document, statement
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts import runtime_support
@@ -51,9 +51,11 @@ def health(run: Run) -> None:
             }
         )
         took = f"{view.took:.1f} ms" if healthy else ""
-        cells.append((member.name, member.address, YES_NO[healthy], took, error))
+        verdict = YES_NO[healthy]
+        cells.append((member.name, member.address, verdict, took, statement(error)))
     columns = ("member", "endpoint", "healthy", "took", "reason")
     run.emit(plain_document(rows), lambda: run.ui.table(columns, cells))
+    warn_about_other_members(run, views, reasons)
     raise_errors(views, reasons)
 
 
@@ -67,6 +69,17 @@ def with_applicable_hint(reason: Reason, views: Views) -> Reason:
     manager = max((view.manager for view in views.values()), default="")
     kind = runtime.parse({"MANAGER": manager})
     return replace(reason, hint=runtime_support.adapt_hint(reason.hint, kind))
+
+
+def warn_about_other_members(run: Run, views: Views, reasons: Sequence[Reason]) -> None:
+    """If a host failed, print the advice for the members on the other hosts.
+
+    The task's error then covers only the failed hosts.
+    """
+    if views.errors:
+        others = [reason for reason in reasons if reason.host in views and reason.hint]
+        for line in reason_lines(others):
+            run.ui.warn(line)
 
 
 def raise_errors(views: Views, reasons: Sequence[Reason]) -> None:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 from etcdops.errors import (
+    Reason,
     Unhealthy,
     join_reasons,
+    reason_lines,
 )
 from etcdops.formats.etcd import quota_and_defrag
 from etcdops.formats.etcd.cluster_health import (
@@ -23,7 +26,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
 )
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.output import Style, format_duration, format_size
-from etcdops.output.markup import plain_document
+from etcdops.output.markup import plain_document, statement
 from etcdops.recovery.plan.recovery_window import (
     describe_earliest_time,
     describe_window,
@@ -35,8 +38,8 @@ from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.collect import Situation, collect_situation
-from etcdops.tasks.status.health import YES_NO, raise_errors
-from etcdops.tasks.status.verdict import Verdict, evaluate
+from etcdops.tasks.status.health import YES_NO, raise_errors, warn_about_other_members
+from etcdops.tasks.status.verdict import DAMAGED_CERTIFICATE, Verdict, evaluate
 
 NO_BACKUP = "no backup yet"
 COLUMNS = (
@@ -64,11 +67,17 @@ def _report(run: Run, situation: Situation, verdict: Verdict) -> None:
     run.emit(plain_document(document), lambda: _show(run, situation, verdict, document))
     if situation.split:
         raise Unhealthy(join_reasons(situation.split))
-    for warning in verdict.warnings:
+    damaged = [
+        replace(DAMAGED_CERTIFICATE, host=row["member"])
+        for row in verdict.rows
+        if DAMAGED_CERTIFICATE.text in row["errors"]
+    ]
+    for warning in reason_lines([*verdict.warnings, *damaged]):
         run.ui.warn(warning)
     reasons = [*verdict.reasons, *verdict.backup_reasons]
     if upkeep := situation.upkeep:
         reasons += list(upkeep.reasons(datetime.now(UTC), shown=reasons))
+    warn_about_other_members(run, situation.views, verdict.reasons)
     raise_errors(situation.views, reasons)
 
 
@@ -88,7 +97,10 @@ def _document(situation: Situation, verdict: Verdict) -> dict[str, Any]:
         "backup": verdict.scheduled and verdict.scheduled.document(back_to),
         "stored_log": window_document(situation.store.window),
         "recovery_point": situation.store.document,
-        "warnings": verdict.warnings,
+        # Each warning keeps its own hint, even if several share it.
+        "warnings": reason_lines(
+            Reason(warning.text, host=warning.host) for warning in verdict.warnings
+        ),
         "upkeep": upkeep
         and {
             "ended": upkeep.ended.isoformat(),
@@ -111,6 +123,9 @@ def _show(
     summary_line = headline(document, situation.views, last)
     run.ui.result(summary_line, Style.BAD if verdict.reasons else Style.GOOD)
     run.ui.table(COLUMNS, [_status_cells(row, limit) for row in verdict.rows])
+    backup = situation.config.backup
+    # A local store without a copy of this directory is of no use on another machine.
+    is_store_portable = backup.s3 or backup.sftp or backup.include_folder
     for note in (
         scheduled and backup_line(scheduled),
         not store.window
@@ -118,7 +133,7 @@ def _show(
         and describe_earliest_time(verdict.back_to),
         store.window and describe_window(store.window),
         verdict.cost,
-        situation.recovery_hint,
+        is_store_portable and situation.recovery_hint,
         situation.upkeep,
         rotation and f"{rotation}; {rotation.hint}",
         document["transport"] and f"transport: {document['transport']}",
@@ -213,5 +228,5 @@ def _status_cells(row: dict[str, Any], limit: int) -> tuple[str, ...]:
         str(row.get("raft_term", "")),
         str(row.get("lag", "")),
         days,
-        "; ".join(row["errors"]),
+        "; ".join(map(statement, row["errors"])),
     )

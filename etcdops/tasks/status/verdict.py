@@ -9,10 +9,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.config.settings import Member
-from etcdops.errors import (
-    Reason,
-    reason_lines,
-)
+from etcdops.errors import Reason
 from etcdops.formats.etcd import restore_state
 from etcdops.formats.etcd.cluster_health import (
     check_health,
@@ -45,6 +42,7 @@ from etcdops.tasks.status.collect import CERTIFICATE, Situation
 from etcdops.tasks.status.health import with_applicable_hint
 
 Row = dict[str, Any]  # one member, as printed by --json
+DAMAGED_CERTIFICATE = Reason("its certificate is damaged", "`inv distribute`")
 
 
 @dataclass(frozen=True)
@@ -63,7 +61,7 @@ class Verdict:
     rows: Sequence[Row]
     reasons: Sequence[Reason]
     backup_reasons: Sequence[Reason]
-    warnings: Sequence[str]
+    warnings: Sequence[Reason]
     scheduled: ScheduleStatus | None
     back_to: datetime | None
     cost: str
@@ -94,7 +92,7 @@ def evaluate(situation: Situation) -> Verdict:
     lost = lost_cluster_reason(store.catalog) if is_empty else None
     if lost:
         reasons = _advise_restore(views, lost, rows)
-    warnings = [*_warnings(views), *(reason.text for reason in situation.warnings)]
+    warnings = [*_warnings(views), *situation.warnings]
     backup_reasons = [*scheduled.reasons] if scheduled else []
     backup_reasons += _too_new(situation)
     continuous = situation.config.backup.continuous
@@ -104,7 +102,7 @@ def evaluate(situation: Situation) -> Verdict:
         if continuous:
             backup_reasons.append(unknown)
         else:
-            warnings.append(unknown.text)
+            warnings.append(unknown)
     elif not lost:
         backup_reasons += store.reasons(continuous)
     return Verdict(
@@ -150,10 +148,12 @@ def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
     yield from ports.harmful(situation.closed_ports)
 
 
-def _warnings(views: Views) -> Iterator[str]:
-    yield from reason_lines(quota.nearly_full(views))
+def _warnings(views: Views) -> Iterator[Reason]:
+    yield from quota.nearly_full(views)
     if has_lost_quorum(views):
-        yield "the cluster has no quorum and cannot accept writes; see docs/night.md"
+        yield Reason(
+            "the cluster has no quorum and cannot accept writes", "see docs/night.md"
+        )
 
 
 def _unfinished_restores(views: Views) -> Iterator[Reason]:
@@ -244,7 +244,7 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
         try:
             row["certificate_days_left"] = read_certificate.inspect(pem).days_left(now)
         except read_certificate.PemError:
-            errors.append("its certificate is damaged; `inv distribute`")
+            errors.append(DAMAGED_CERTIFICATE.text)
     return row
 
 

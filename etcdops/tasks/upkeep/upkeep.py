@@ -24,6 +24,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import error_lines
+from etcdops.output.footnotes import Footnotes
 from etcdops.output.markup import plain_document, recommended_tasks
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.catalog import with_hosts
@@ -355,19 +356,21 @@ def _report(
             run.ui.line(backup_line(schedule))
         run.ui.line(describe_earliest_time(back_to))
         if results:
-            run.ui.table(
-                ("job", "result", "reason or required action"),
-                [
-                    (result.job, result.result, result.left or result.why)
-                    for result in results
-                ],
-            )
+            footnotes = Footnotes()
+            rows = [
+                (result.job, result.result, footnotes.cell(result.left or result.why))
+                for result in results
+            ]
+            run.ui.table(("job", "result", "reason"), rows)
+            for footnote in footnotes:
+                run.ui.result(footnote)
         elif health:
             run.ui.result("nothing to do")
 
     run.emit(plain_document(document), show)
     if not health:
-        raise Unhealthy(f"the cluster is not healthy: {health}", hint="`inv status`")
+        hint = health.hint("`inv status`")
+        raise Unhealthy(f"the cluster is not healthy: {health}", hint=hint)
     if missing := rollback.find(Repository(run), views, stored):
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
     if risks := preflight.restart_safety.of_hosts(locked.hosts):

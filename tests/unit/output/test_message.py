@@ -45,6 +45,13 @@ LAID_OUT = {
         "    inv get 'a; `b`' --revision=7",
     ],
     f"lost; `{LONG}`": ["lost", "  run:", LONG],
+    "a, b: down; c: hung; or slow; `inv start`": [
+        "a, b: down",
+        "  c: hung; or slow",
+        "  run:",
+        "    inv start",
+    ],
+    "down; otherwise: wait": ["down; otherwise: wait"],
     "`mkdir a`": ["mkdir a"],
     # Records of 0.2.0 have no markup.
     "the cluster prod will be down, for all its clients, until inv start": [

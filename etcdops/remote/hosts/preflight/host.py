@@ -341,13 +341,17 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
     ]
     if config.cluster.tls:
         needed += [(paths.SERVER, "distribute"), (paths.PEER, "distribute")]
-    for path, task in needed:
-        if path not in facts.paths:
-            yield facts.refused(
-                f"{path} is missing",
-                f"run `inv {task}`; or perform all deployment steps: `inv deploy`",
-                kind="file-missing",
-            )
+    missing = [(path, task) for path, task in needed if path not in facts.paths]
+    tasks = dict.fromkeys(task for _, task in missing)
+    if len(tasks) > 1:
+        yield facts.refused(
+            f"missing steps: {', '.join(tasks)}",
+            "run them in that order, or all at once: `inv deploy`",
+            kind="file-missing",
+        )
+    elif missing:
+        path, task = missing[0]
+        yield facts.refused(f"{path} is missing", f"`inv {task}`", kind="file-missing")
 
 
 def start_over_hint(facts: HostFacts) -> str:

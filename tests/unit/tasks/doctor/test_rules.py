@@ -219,14 +219,14 @@ def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
 
 def test_undetermined_result_is_not_shown_as_ok() -> None:
     (result,) = apply({"disk": lambda _: iter([NotKnownYet("too early")])}, cluster())
-    assert result.lines == [("unseen", "disk", "too early")]
+    assert (result.state, result.summary) == ("unseen", "too early")
 
 
 def test_slow_response_is_not_mistaken_for_clock_skew() -> None:
     fast = [healthy(name, clock=(-0.1, 0.1)) for name in NAMES[1:]]
     checkup = cluster(healthy(NAMES[0], clock=(-1.0, 5.0)), *fast)
     (result,) = apply({"clock": DOCTOR_RULES["clock"]}, checkup)
-    assert result.lines == [("ok", "clock", "at most 6000 ms apart")]
+    assert (result.state, result.summary) == ("ok", "at most 6000 ms apart")
 
 
 def test_only_the_service_rule_fails_on_new_hosts() -> None:

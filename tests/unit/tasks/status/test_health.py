@@ -1,0 +1,35 @@
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import HostError, OpsError
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
+from etcdops.host_results import HostResults
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.status import health
+from tests.unit.build import config, view
+
+
+def test_unreachable_host_does_not_hide_the_advice_for_another_member(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    views = HostResults(
+        {
+            "etcd01": view(),
+            "etcd02": View(healthy=False, error=IN_OLD_CLUSTER),
+            "etcd03": HostError("no route to host", host="etcd03"),
+        }
+    )
+    monkeypatch.setattr(health, "query_members", lambda *_, **__: views)
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    with pytest.raises(OpsError) as raised:
+        health.health(run)
+    assert raised.value.exit_code == HostError.exit_code
+    table, warnings = capsys.readouterr()
+    assert IN_OLD_CLUSTER in table
+    assert "inv " not in table
+    assert warnings == f"warning: etcd02: {IN_OLD_CLUSTER}; inv add-member etcd02\n"
