@@ -28,7 +28,7 @@ from etcdops.recovery.plan.recovery_window import (
 from etcdops.recovery.plan.timeline_record import TIMELINES_DIR
 from etcdops.recovery.project_dir.records import RECORDS_DIR
 from etcdops.recovery.repository.last_seen import known_loss
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import (
     describe_cold_file,
     undecryptable_backups,
@@ -45,13 +45,13 @@ from etcdops.tasks.backup.window_chart import Bar, draw
 def list_(run: Run) -> None:
     """List the stored backups, newest first, and warn about damaged ones."""
     now = datetime.now(UTC)
-    with open_repository(run) as repository:
-        store = repository.store
-        catalog = repository.catalog()
-        damage = repository.damage(catalog)
-        # Measuring lists more directories, whose cold files do not affect a restore.
-        cold = [describe_cold_file(path, store.archived) for path in store.archived]
-        total_size, wal_size = _measure_store(store)
+    repository = Repository(run)
+    store = repository.store
+    catalog = repository.catalog()
+    damage = repository.damage(catalog)
+    # Measuring lists more directories, whose cold files do not affect a restore.
+    cold = [describe_cold_file(path, store.archived) for path in store.archived]
+    total_size, wal_size = _measure_store(store)
     manifests = catalog.listing.backups
     for warning in (*store.damaged, *undecryptable_backups(catalog).values(), *cold):
         run.ui.warn(warning)
