@@ -29,7 +29,7 @@ MIN_TEXT_WIDTH = 32  # sentences are hard to read in a narrower column
 # The names of the columns that a terminal may omit, most useful first. A table's first
 # column is never omitted.
 SECONDARY = (
-    *("age", "keys", "size", "revision", "revisions", "hash"),
+    *("name", "age", "keys", "size", "revision", "revisions", "hash"),
     *("version", "lag", "cert", "term", "endpoint", "client URLs", "peer URLs"),
     *("who", "took", "started (UTC)", "slow", "via"),
     *("timeline", "history", "etcd", "member", "encrypted"),

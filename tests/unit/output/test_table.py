@@ -77,6 +77,8 @@ MEMBER = "etcd-production-frankfurt-01"
 IPV6 = "2001:db8:1234:5678:9abc:def0:1234:5678"
 # A long but realistic cell for each column name. Other columns have short cells.
 LONG_CELLS = {
+    "file": f"members/{MEMBER}/client.pem",
+    "run": "20261226T045831Z-snapshot.unschedule-1a2b",
     **dict.fromkeys(("member", "name", "host", "client", "raised by"), MEMBER),
     **dict.fromkeys(("client URLs", "peer URLs"), f"https://[{IPV6}]:2379"),
     **dict.fromkeys(("endpoint", "via"), IPV6),
@@ -144,6 +146,12 @@ def test_secondary_columns_are_shown_in_order_of_usefulness(
     lines = shown(columns, [[*row, MEMBER, "no"]], width)
     assert header_of(lines) == header
     assert [line.split()[0] for line in lines[3:-1]] == [NAME]
+
+
+def test_members_keeps_ids_and_long_names_rather_than_ipv6_urls() -> None:
+    columns = columns_of("status.members")
+    row = [LONG_CELLS.get(column, "never started") for column in columns]
+    assert header_of(shown(columns, [row], 80)) == ["id", "name", "state"]
 
 
 def test_history_omits_the_start_time_and_the_end_of_a_long_command() -> None:

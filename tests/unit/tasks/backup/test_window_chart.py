@@ -16,12 +16,20 @@ from etcdops.paths import ROOT
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Damage
 from etcdops.recovery.plan.recovery_window import stored_window
-from etcdops.tasks.backup.list_backups import timeline_bars
+from etcdops.recovery.store.local import LocalStore
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.list_backups import list_, timeline_bars
 from etcdops.tasks.backup.window_chart import draw
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, base, catalog, file, record
+from tests.unit.fleet import Answering
+from tests.unit.snapshots import NOW, manifest, no_progress, put
+from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
 
 GOLDEN = Path(__file__).with_name("window_charts.txt")
+CONFIG = f"""
+cluster: {{name: prod, version: 3.6.16}}
+members: [{{name: etcd01, address: {HERE}}}]
+backup: {{dir: store}}
+"""
 SECOND, DAY = 1 / 3600, 24  # in hours
 IDS = [f"{number}e9e05c52164694d" for number in range(1, 7)]
 
@@ -127,6 +135,25 @@ def test_damaged_and_future_backups_are_not_drawn() -> None:
     stored = catalog(backups=[intact, damaged, future])
     (bar,) = timeline_bars(stored, damage)
     assert bar.backups == [intact.taken]
+
+
+def test_narrow_listing_marks_the_backups_of_another_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(TerminalInfo, "of", lambda stream: TerminalInfo(60))
+    path = put(tmp_path / "config.yaml", CONFIG.encode())
+    source = put(tmp_path / "source", b"data")
+    for id_, address, hours in (("a", HERE, 2), ("b", THERE, 1)):
+        backup = manifest(
+            b"data", age=hours * HOUR, cluster_id=id_, members=at(address)
+        )
+        LocalStore(tmp_path / "store").add(source, backup, no_progress)
+    list_(Run(path, _fleet=Answering({})))
+    lines = capsys.readouterr().out.splitlines()
+    assert "member" not in lines[1]
+    assert [lines[number].split()[-1] for number in (1, 3, 4)] == ["own", "no", "yes"]
+    assert "backups, by timeline:" in lines
+    assert not any("--timeline" in line for line in lines)
 
 
 @pytest.mark.parametrize(
