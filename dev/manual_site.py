@@ -26,11 +26,35 @@ if TYPE_CHECKING:
 SITE = ROOT / "dist" / "site"
 HOME = "README.md"
 LOCAL_LINK = re.compile(r"\]\(([\w./-]+)[)#]")
+STYLESHEET = "assets/manual.css"
+STYLES = """\
+/* The theme breaks code anywhere, even within the name of a setting. */
+.md-typeset code { word-break: normal; }
+/* Linked file and test names are too long to keep whole in a table. */
+.md-typeset td + td a code { word-break: break-word; }
+"""
+# The offline plugin loads a script from a CDN, unless a polyfill has "iframe-worker" in
+# its path.
+SEARCH_SHIM = "assets/instead-of-iframe-worker.js"
+SEARCH_SHIM_TEMPLATE = """\
+// Browsers do not start a worker from a file:// URL, so start it from its source text.
+// The search is the site's only worker.
+if (location.protocol === "file:") {
+  const source = new Blob([%s], { type: "text/javascript" });
+  window.Worker = class extends Worker {
+    constructor() {
+      super(URL.createObjectURL(source));
+    }
+  };
+}
+"""
 SETTINGS = {
     "site_name": "etcdops",
-    # These two let the site and its search work from a file:// URL.
+    # These three let the site and its search work from a file:// URL.
     "use_directory_urls": False,
     "plugins": ["search", "offline"],
+    "extra": {"polyfills": [SEARCH_SHIM]},
+    "extra_css": [STYLESHEET],
     "exclude_docs": "!/templates/",  # excluded by default, but the README links to it
     "theme": {
         "font": False,  # make no requests to a font service
@@ -60,6 +84,7 @@ def build(checkout: Path, site: Path) -> None:
         config.write_text(json.dumps({**SETTINGS, "nav": nav}))
         zensical = [sys.executable, "-m", "zensical"]
         call([*zensical, "build", "--strict", f"--config-file={config}"])
+        _write_assets(work / "site")
         shutil.rmtree(site, ignore_errors=True)  # missing before the first build
         shutil.copytree(work / "site", site)
 
@@ -70,6 +95,13 @@ def navigation(readme: str) -> list[object]:
     rows = re.findall(r"(?m)^\| ([^|]+) \| (\[.*) \|$", table)
     sections = [{title: LOCAL_LINK.findall(links)} for title, links in rows]
     return [{"Overview": HOME}, *sections]
+
+
+def _write_assets(site: Path) -> None:
+    (site / STYLESHEET).write_text(STYLES)
+    (worker,) = site.glob("assets/javascripts/workers/search.*.js")
+    source = json.dumps(worker.read_text(encoding="utf-8"))
+    (site / SEARCH_SHIM).write_text(SEARCH_SHIM_TEMPLATE % source)
 
 
 def _copy_with_links(checkout: Path, file: Path, target: Path) -> None:
