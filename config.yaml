@@ -1,21 +1,21 @@
-# The cluster that the tasks of this project work on. Every key: docs/config.md
+# A sample cluster for the Vagrant lab. docs/config.md describes every setting.
 cluster:
-  name: etcd-cluster          # names the cluster in messages and in its token
-  version: 3.6.14             # the etcd release
-  tls: true                   # false: plain http
-members:                      # name, address; optional: ssh (host or alias to reach it), port
+  name: etcd-cluster          # cannot be changed after the first deploy
+  version: 3.6.14             # the etcd release to install
+  tls: true                   # set to false for plain HTTP
+members:                      # one member per host; use three or five
   - {name: etcd01, address: 192.168.40.100}
   - {name: etcd02, address: 192.168.40.101}
   - {name: etcd03, address: 192.168.40.102}
 ssh:
-  user: vagrant               # anyone with sudo; a password prompt when sudo asks for one
+  user: vagrant               # root, or an account with sudo
   key: ~/.vagrant.d/insecure_private_key
-  known_hosts: .vagrant/known_hosts   # a file of the lab's own: VMs come and go with new keys
-  host_keys: accept-new       # strict | accept-new
-  connect_timeout: 30         # seconds; emulated machines are slow
-# firewall:                   # for a box on which firewalld or ufw is on
+  known_hosts: .vagrant/known_hosts   # separate, because new VMs have new keys
+  host_keys: accept-new       # or strict, to reject unknown host keys
+  connect_timeout: 30         # in seconds; emulated machines are slow
+# firewall:                   # uncomment if the box enables firewalld or ufw
 #   clients: [192.168.40.0/24]
 pki:
-  dir: pki                    # keys never leave it, but for each member's own
+  dir: pki                    # the CAs and private keys; keep a secure copy
 backup:
-  dir: backups
+  dir: backups                # the directory for backups

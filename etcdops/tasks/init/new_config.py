@@ -23,6 +23,7 @@ EXAMPLE_ADDRESSES = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 # The SHA-256 of the sample config.yaml for virtual machines, as shipped in this release
 # and in earlier ones.
 SAMPLE_CONFIG_HASHES = {
+    "0ffb8b5f02db3eb10472ae81ef4027c3cab31d0a7c87934ad8420cd490571900",
     "d490e9c5e3a593939f3ce447b1a343436ac843e0fa9a7f6a85fa254b891fda9c",
     "ad56a2496bd3f1a9d8307399048e21f58ef1436f6776dc019bd4ec7773f232db",
     "55705a12348df52eef0c7713ee0fd89ab5e625357dd396849247664185abb0b1",
