@@ -97,6 +97,7 @@ class Power:
         self._hosts = hosts
         self._machines = machines
         self._disks: list[Disk] = []  # in mount order
+        self._data_disks: dict[str, Disk] = {}  # by host
 
     def add_disk(self, path: Path) -> None:
         """Mount an empty disk at ``path``."""
@@ -118,6 +119,7 @@ class Power:
             # A lived-in host binds /srv/disk to /var/lib/etcd.
             data = "srv/disk" if machine.kind == "lived-in" else "var/lib/etcd"
             self.add_disk(machine.directory / "root" / data)
+            self._data_disks[machine.name] = self._disks[-1]
 
     def sync(self) -> None:
         """Make the current state durable, so that a cut loses only what follows."""
@@ -131,6 +133,7 @@ class Power:
         contents do not, which exposes an empty file under its final name.
         """
         running = [machine for machine in self._machines if machine.power != "off"]
+        self._check_data_disks(running)
         self._freeze(running)
         before = self._files()
         for disk in self._disks:
@@ -167,6 +170,13 @@ class Power:
             original = machine.directory.with_name(f".{machine.name}")
             if original.exists():
                 original.rename(machine.directory)
+
+    def _check_data_disks(self, machines: Sequence[Machine]) -> None:
+        """Assert that etcd's data is still on the separate disk, where there is one."""
+        for machine in machines:
+            if disk := self._data_disks.get(machine.name):
+                device = self._hosts.sh(machine.name, "stat -c %d /var/lib/etcd")
+                assert int(device) == disk.path.stat().st_dev, machine.name
 
     def _freeze(self, machines: Sequence[Machine]) -> None:
         """Stop the hosts' processes, so that none can sync or react to the cut."""

@@ -7,6 +7,7 @@ import os
 import random
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -23,7 +24,6 @@ SAMPLE = int(os.environ.get("ETCDOPS_CRASH_SAMPLE") or 40)
 SEED = int(
     os.environ.get("ETCDOPS_CRASH_SEED") or random.SystemRandom().randrange(10**6)
 )
-OLD = VERSION
 
 
 def change_a_setting(project: Project) -> None:
@@ -67,15 +67,21 @@ TASKS = {
 }
 
 
-def new_project(hosts: Hosts, directory: Path) -> Project:
-    """Create ``directory`` with an undeployed project that can run every task."""
+def new_project(
+    hosts: Hosts,
+    directory: Path,
+    releases: tuple[str, str] = (VERSION, NEW),
+    **sections: Any,
+) -> Project:
+    """Create ``directory`` with an undeployed project that can run every task.
+
+    It starts at the first of ``releases``, and can be upgraded to the second.
+    """
     directory.mkdir()
+    sections.setdefault("ssh", {"connect_timeout": 5})
+    release = archives(hosts, *releases)
     project = Project(
-        hosts,
-        directory,
-        version=OLD,
-        release=archives(hosts, OLD, NEW),
-        ssh={"connect_timeout": 5},
+        hosts, directory, version=releases[0], release=release, **sections
     )
     leftovers.temporary(project)
     return project

@@ -10,34 +10,36 @@ ETCDOPS_CRASH_SAMPLE and ETCDOPS_CRASH_SEED apply as in test_crash.py.
 from __future__ import annotations
 
 import random
+import signal
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 
 from tests.chaos.crash import Boundary, Matrix
 from tests.chaos.crash_tasks import SAMPLE, SEED, TASKS, new_project
-from tests.chaos.states import State
+from tests.chaos.states import State, commit
 from tests.disks import Power, on_disks
-from tests.hosts import Hosts, Project
+from tests.hosts import NAMES, Hosts, Project
+from tests.lab import kept
+from tests.lab.held_commands import reached
 from tests.lab.members import FIVE
+from tests.lab.restores import held_at, is_restored, is_untouched
 
 pytestmark = pytest.mark.loop
 
-# The rows of the crash matrix to run
-NAMES = (
-    "add-member",
-    "backup",
-    "client.add",
-    "deploy",
-    "destroy",
-    "remove-member",
-    "restore",
-    "rotate-certs",
-)
 # The modules whose commands write no files. A cut there shows little.
-QUERIES = ("canary.", "connected_clients.", "facts.", "host_ports.", "query_members.")
+QUERIES = (
+    "canary.",
+    "compare_data.",
+    "connected_clients.",
+    "facts.",
+    "host_ports.",
+    "query_members.",
+    "read_trust.",
+    "state_keys.",
+)
 # etcd02 has a single disk. No task uses etcd05, which therefore keeps running.
 WITH_DATA_DISK = ("etcd01", "etcd03", "etcd04")
 
@@ -85,7 +87,7 @@ def place(hosts: Hosts, power: Power, control_disk: Path) -> Project:
 
 
 @pytest.mark.timeout(900 + SAMPLE * 300)
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", TASKS)
 def test_task_survives_power_cuts_after_and_within_it(
     place: Project,
     state: Callable[[str], State],
@@ -101,3 +103,41 @@ def test_task_survives_power_cuts_after_and_within_it(
     say(f"\nETCDOPS_CRASH_SEED={SEED} ETCDOPS_CRASH_SAMPLE={SAMPLE}")
     matrix.run(SAMPLE, chance)
     assert not matrix.wrong, "\n".join(matrix.wrong)
+
+
+def cut_during_restore(
+    project: Project, power: Power, backup: str, moment: str, *, keeps_journal: bool
+) -> None:
+    with held_at(project, moment) as holders:
+        power.sync()  # the wrapper that blocks the restore must not end up empty
+        run = project.start("restore", backup, "--yes")
+        reached(project, holders)
+        run.signal(signal.SIGKILL)
+        assert run.end().code == -signal.SIGKILL
+        power.cut(keeps_journal=keeps_journal)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("moment", ["new data coming", "configuration", "release"])
+def test_restore_cut_during_the_swap_can_be_undone_or_repeated(
+    place: Project, state: Callable[[str], State], power: Power, moment: str
+) -> None:
+    """The swap is too short for a random cut to hit, so etcd02 is blocked within it.
+
+    The first cut keeps only what was synced, and the second also keeps the journal.
+    """
+    state("deployed").come_back(place)
+    backup = place.inv("backup", "--json").ok().json()["name"]
+    backed_up = kept.Moment.of(place)
+    kept.fill(place, "since")
+    latest = kept.Moment.of(place)
+
+    cut_during_restore(place, power, backup, moment, keeps_journal=False)
+    place.inv("restore-undo", "--yes").ok()
+    commit(place, NAMES)
+    # An overlay file system renumbers its directories at each boot.
+    is_untouched(place, replace(latest, data=kept.Moment.of(place).data))
+
+    cut_during_restore(place, power, backup, moment, keeps_journal=True)
+    place.inv("restore", backup, "--yes").ok()
+    is_restored(place, backed_up, latest)

@@ -19,15 +19,14 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from tests.chaos import leftovers
 from tests.chaos.clients import Clients
+from tests.chaos.crash_tasks import new_project
 from tests.chaos.moves import MOVES
 from tests.chaos.walk import NEW, OLD, Walk
-from tests.hosts import Hosts, Project
+from tests.hosts import Hosts
 from tests.lab.addresses import new_address
 from tests.lab.archiver import ArchiverProcess
 from tests.lab.members import FIVE, address
-from tests.lab.releases import archives
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 600)
 SEED = int(
@@ -60,19 +59,16 @@ def walk(
                 f"{time.monotonic() - began:6.1f}  {text}", file=sys.stderr, flush=True
             )
 
-    directory = tmp_path / "project"
-    directory.mkdir()
     key = pyrage.x25519.Identity.generate()
     identity = tmp_path / "age.txt"
     identity.write_text(f"{key}\n")
     identity.chmod(0o600)
     with hosts.more(len(FIVE)):
         hosts.bare()
-        project = Project(
+        project = new_project(
             hosts,
-            directory,
-            version=OLD,
-            release=archives(hosts, OLD, NEW),
+            tmp_path / "project",
+            (OLD, NEW),
             ssh={
                 "connect_timeout": 1,
                 "known_hosts": str(known(hosts, tmp_path / "known_hosts")),
@@ -87,7 +83,6 @@ def walk(
                 "include_folder": True,
             },
         )
-        leftovers.temporary(project)
         say(f"ETCDOPS_WALK_SEED={SEED} ETCDOPS_WALK_SECONDS={SECONDS:.0f}")
         project.inv("deploy").ok()
         with (
