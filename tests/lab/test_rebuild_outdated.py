@@ -86,8 +86,12 @@ def test_repeated_rebuilds_are_confirmed_and_never_reuse_a_revision(
     restored = restore_and_write("restored", "third")
     with restored.running():
         assert "code" not in restored.ask("maintenance/defragment", {})
-    restore_and_write("restored", "fourth")
-    assert len(keys_in(tmp_path / "new.db")[1]) == 15
+    restored = restore_and_write("restored", "fourth")
+    with restored.running():
+        compaction = {"revision": seen, "physical": True}
+        assert "code" not in restored.ask("kv/compaction", compaction)
+    restore_and_write("restored", "fifth")
+    assert len(keys_in(tmp_path / "new.db")[1]) == 20
 
 
 def test_revision_beyond_the_clock_is_bumped_with_a_warning(tmp_path: Path) -> None:
