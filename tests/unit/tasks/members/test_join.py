@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from dataclasses import replace
-from itertools import count, cycle
+from itertools import cycle
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -392,11 +392,9 @@ def test_a_learner_in_sync_is_promoted(says: View, in_sync: bool) -> None:
 
 
 def test_repeatedly_restarted_copy_does_not_count_as_progress(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> None:
-    clock = SimpleNamespace(monotonic=count().__next__, sleep=lambda seconds: None)
     sizes = cycle([0, 10, 20])
-    monkeypatch.setattr("etcdops.tasks.members.join.time", clock)
     monkeypatch.setattr(Run, "fleet", Answering({"etcd04": None}))
     for name in ("_add", "_require_reachable", "_require_start"):
         monkeypatch.setattr(Join, name, lambda *_: None)
@@ -409,7 +407,7 @@ def test_repeatedly_restarted_copy_does_not_count_as_progress(
     join = Join(run, NEW, survey_of(*map(runs, NAMES)), JoinState(), "", EDIT)
     with pytest.raises(OpsError, match="is not in sync after"):
         join._start_and_promote()
-    assert clock.monotonic() < run.timeout + 10
+    assert sum(clock.sleeps) < run.timeout + 10
 
 
 def test_survey_lists_members_with_a_quorum_leader_first() -> None:
