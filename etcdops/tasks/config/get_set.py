@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from dataclasses import replace
 
 from etcdops.config import keys
 from etcdops.config.edit_config import Draft
@@ -122,8 +123,10 @@ def _write(run: Run, action: str, old: Draft, new: Draft, *, dry_run: bool) -> N
     new.write(action, check_only=True)
     if dry_run:
         return
-    before = old.valid_part
-    after = new.valid_part
+    # An error in a required section must not hide that the store changes.
+    required = suggestions.example_cluster()
+    before = replace(old, values={**old.values, **required}).valid_part
+    after = replace(new, values={**new.values, **required}).valid_part
     if before and after and store_migration.replaces_chosen_store(before, after):
         run.confirm(
             f"This replaces the store {store_address(before)} with"

@@ -134,10 +134,14 @@ def command_without_config(key: str, typed: str | None) -> str:
 
     The value is validated against an example cluster with only the required settings.
     """
-    member = {"name": "etcd01", "address": "10.0.0.11"}
-    values = {"cluster": keys.required_examples("cluster"), "members": [member]}
-    draft = Draft(Path("config.yaml"), values)
+    draft = Draft(Path("config.yaml"), example_cluster())
     return _store_command(draft, key, typed or "") or command(draft, key, typed)
+
+
+def example_cluster() -> dict[str, object]:
+    """Return stand-ins for the sections that every configuration needs."""
+    member = {"name": "etcd01", "address": "10.0.0.11"}
+    return {"cluster": keys.required_examples("cluster"), "members": [member]}
 
 
 def _placeholder(key: str) -> str:

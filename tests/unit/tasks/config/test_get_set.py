@@ -383,6 +383,12 @@ def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
         assert load_config(user.path).notify.command == command
 
 
+def test_invalid_member_does_not_skip_the_store_confirmation(user: User) -> None:
+    text = "cluster: {name: a, version: 3.6.16}\nmembers: [{name: a}]\n" + SFTP
+    said = user.types("backup.s3.bucket", "bbb", into=text)
+    assert (said.code, user.text) == (3, text)
+
+
 def test_unrelated_error_does_not_hide_the_store_warning(user: User) -> None:
     text = BASE + SFTP + "upkeep: {evry: 6h}\n"
     said = user.types("backup.s3.bucket", "bbb", "--yes", into=text)
