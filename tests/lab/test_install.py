@@ -139,6 +139,22 @@ def test_offline_installation_works(
     assert extras_of(user) == set(EXTRA_MODULES)
 
 
+@pytest.mark.parametrize("fabric", ["fabric", "fabric==3.2.2 'invoke<3'"])
+def test_fab_still_works_in_a_shared_virtualenv(
+    user: Newcomer, clone: Path, fabric: str
+) -> None:
+    install(["python3-venv"])
+    (user.home / "fabfile.py").write_text(
+        "from fabric import task\n@task\ndef where(c):\n    print(c.host)\n"
+    )
+    user.types(f"python3 -m venv v && v/bin/pip install --no-compile {fabric}").ok()
+    user.types(f"v/bin/pip install --no-compile {clone} && v/bin/pip check").ok()
+    assert "where" in user.types("v/bin/fab --list").ok().stdout
+    # This is the call that Invoke 3 breaks. The task does not connect.
+    assert "127.0.0.1" in user.types("v/bin/fab -H 127.0.0.1 where").ok().stdout
+    assert "deploy" in user.types("v/bin/etcdops --list").ok().stdout
+
+
 def test_hint_works_after_the_wheel_is_deleted(user: Newcomer, clone: Path) -> None:
     user.types(f"cp {clone}/dist/*.whl . && uv tool install ./*.whl && rm *.whl").ok()
     user.types(hint_for("age", user)).ok()
