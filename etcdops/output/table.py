@@ -40,14 +40,7 @@ SECONDARY = (
 SUMMARIES = {"command", "top prefixes"}
 # The names of the advice columns, each of which must be last in its table. Markup is
 # not interpreted in other columns.
-ADVICE = {
-    "cluster",
-    "errors",
-    "reason",
-    "result; what to do",
-    "what to do",
-    "reason or required action",
-}
+ADVICE = {"cluster", "errors", "reason"}
 COUNT_COLUMNS = {"keys", "lag", "revisions"}
 # The names of the verdict columns, and their status words from worst to best.
 VERDICT_COLUMNS = {"alarm", "healthy", "result", "same as majority", "state"}

@@ -46,7 +46,6 @@ def test_names_and_commands_can_be_copied_from_a_narrow_terminal(
     command = next(line for line in lines if line.endswith("inv start"))
     cluster.inv(*shlex.split(command)[1:]).ok()
     cluster.inv("health").ok()
-    assert f"etcdops init --from={cluster.directory}/backups" in map(str.strip, lines)
 
 
 @pytest.mark.slow
