@@ -55,6 +55,9 @@ def list_(run: Run) -> None:
     manifests = catalog.listing.backups
     for warning in (*store.damaged, *undecryptable_backups(catalog).values(), *cold):
         run.ui.warn(warning)
+    # One command usually fixes all unreadable files, so show only the first hint.
+    if hints := [denial.hint for denial in store.denied.values() if denial.hint]:
+        run.ui.line(hints[0])
     own_names = {
         backup.name for timeline in catalog.followed for backup in timeline.backups
     }

@@ -25,6 +25,7 @@ from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, parse_snapsh
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.store import AccessDenied
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.backup import backup as back_up
@@ -94,6 +95,17 @@ def test_list_shows_newest_first_and_warns_of_damaged(
         [old.name, "2", "d", "36", "20", "56", "KiB", "3.6.16", "etcd01", "no"],
     ]
     assert err.startswith("warning: prod-20260101T000000Z-r1.db: has no manifest")
+
+
+def test_list_shows_how_to_fix_unreadable_manifests(
+    run: Run, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run, 1)
+    store(run, 2)
+    denial = AccessDenied("cannot be read", hint="`sudo chown -hR 1000 /prod`")
+    monkeypatch.setattr(LocalStore, "read", Mock(side_effect=denial))
+    list_(run)
+    assert capsys.readouterr().err.count("sudo chown") == 1
 
 
 def test_list_shows_the_store_size_including_the_wal(
