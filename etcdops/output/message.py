@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from itertools import groupby
+from itertools import groupby, pairwise
 
 from etcdops.output import markup
 from etcdops.output.terminal import Style, TerminalInfo, width_of
@@ -64,14 +64,15 @@ def _blocks(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _paragraphs(prose: Iterable[markup.Clause]) -> Iterator[str]:
-    """Join consecutive prose clauses, starting a new paragraph for different hosts."""
-    texts: list[str] = []
-    for clause in prose:
-        if texts and re.match(HOSTS, texts[0]) and re.match(HOSTS, clause.text):
-            yield markup.SEPARATOR.join(texts)
-            texts = []
-        texts.append(clause.text)
-    yield markup.SEPARATOR.join(texts)
+    """Join consecutive prose clauses, unless they list several hosts' problems.
+
+    A hint after such a list gets its own line too, because it applies to all of them.
+    """
+    texts = [clause.text for clause in prose]
+    starts = [index for index, text in enumerate(texts) if re.match(HOSTS, text)]
+    breaks = [*starts[1:], starts[-1] + 1] if len(starts) > 1 else []
+    for start, end in pairwise([0, *breaks, len(texts)]):
+        yield markup.SEPARATOR.join(texts[start:end])
 
 
 def _command_line(command: str, terminal: TerminalInfo, indent: int) -> str:

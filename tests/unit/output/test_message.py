@@ -45,12 +45,14 @@ LAID_OUT = {
         "    inv get 'a; `b`' --revision=7",
     ],
     f"lost; `{LONG}`": ["lost", "  run:", LONG],
-    "a, b: down; c: hung; or slow; `inv start`": [
+    "a, b: down; c: hung; wait; or not; `inv start`": [
         "a, b: down",
-        "  c: hung; or slow",
+        "  c: hung",
+        "  wait; or not",
         "  run:",
         "    inv start",
     ],
+    "a: down; b: hung": ["a: down", "  b: hung"],
     "down; otherwise: wait": ["down; otherwise: wait"],
     "`mkdir a`": ["mkdir a"],
     # Records of 0.2.0 have no markup.
