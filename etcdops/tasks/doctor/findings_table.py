@@ -59,7 +59,7 @@ def report(
         for result in results
         for finding in result.findings
     }
-    counts = Counter(finding.level for _, finding in distinct)
+    counts = Counter[str](finding.level for _, finding in distinct)
     problems = [
         count(counts[level], level) for level in SERIOUS_LEVELS if counts[level]
     ]

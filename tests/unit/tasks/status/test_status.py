@@ -223,6 +223,7 @@ def test_new_project_directory_finds_the_last_backup_in_the_store(
     assert "last backup 5 h ago" in shown
     assert f"a restore would recover revision {backup.revision} from " in shown
     assert "would be lost" not in shown
+    assert "init --from" not in shown  # the store is local
 
 
 @pytest.mark.parametrize(("version", "is_named"), [("3.7.9", False), ("3.99.0", True)])
