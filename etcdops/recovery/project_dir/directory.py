@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,9 +13,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Self
 
-from pydantic import BaseModel, ConfigDict, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from etcdops import atomic_file
+from etcdops import atomic_file, file_encoding
 from etcdops.atomic_file import NewFile, file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
@@ -47,6 +48,7 @@ class Origin(BaseModel):
         store: The settings that locate the store, or None if 0.2.0 wrote the origin.
         kept_config: Written only by 0.2.0. The digest of a config.yaml that a fetch
             left in place without knowing whether it was newer than the copy.
+        is_damaged: The file exists but is invalid, so all other fields are empty.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -59,14 +61,18 @@ class Origin(BaseModel):
     commits: frozenset[str] = frozenset()
     store: dict[str, Any] | None = None
     kept_config: str = ""
+    is_damaged: bool = Field(default=False, exclude=True)
 
     @classmethod
     def read(cls, pki: Path) -> Self:
         """Read the origin from ``pki``, treating a missing or invalid file as empty."""
         try:
-            return cls.model_validate_json((pki / ORIGIN).read_bytes())
-        except (FileNotFoundError, ValidationError):
+            text = file_encoding.decode((pki / ORIGIN).read_bytes())
+            return cls.model_validate_json(text)
+        except FileNotFoundError:
             return cls()
+        except ValidationError:
+            return cls(is_damaged=True)
 
     def write(self, pki: Path) -> None:
         text = json.dumps(self.model_dump(), sort_keys=True, default=sorted)
@@ -85,6 +91,18 @@ class ProjectDir:
     @property
     def pki(self) -> Path:
         return self.config.resolve(self.config.pki.dir)
+
+    @property
+    def name(self) -> str:
+        """HOST:PATH, which identifies this directory to the others."""
+        return f"{socket.gethostname()}:{self.path_of(CONFIG).parent}"
+
+    @property
+    def synced_at(self) -> int:
+        """The Unix time at which the origin was last written, or 0."""
+        with suppress(OSError):
+            return int((self.pki / ORIGIN).stat().st_mtime)
+        return 0
 
     @cached_property
     def files(self) -> Files:

@@ -11,12 +11,16 @@ TIMEOUT = 20  # seconds
 HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 
 
-def commits(path: Path) -> list[str]:
-    """Return the commits that changed a file, newest first; none if Git fails."""
+def commits(path: Path) -> dict[str, int]:
+    """Return the time of each commit that changed a file, newest first.
+
+    Return none if Git fails.
+    """
     # By default, Git omits the side of a merge whose version was discarded.
-    options = ("--full-history", "--topo-order")
+    options = ("--full-history", "--topo-order", "--timestamp")
     output = _git(path, "rev-list", *options, "HEAD", "--", path.name)
-    return [commit[:16] for commit in output.decode().split()]
+    lines = map(str.split, output.decode().splitlines())
+    return {commit[:16]: int(time) for time, commit in lines}
 
 
 def content(path: Path, commit: str) -> bytes:

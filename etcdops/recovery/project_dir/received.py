@@ -33,11 +33,13 @@ echo done"""
 def _read(run: Run) -> dict[str, Version]:
     """Return the version of each locked host by ``Host.key``; empty if it has none."""
     records = {}
-    for key, text in run.operation.lock.received.items() if run.operation else ():
+    received = run.operation.lock.received if run.operation else {}
+    for key, text in received.items():
         try:
             records[key] = RECORD.validate_json(text or "{}")
         except ValidationError:
-            run.ui.warn(f"{paths.RECEIVED} is damaged on a host, so it is ignored")
+            run.ui.warn(f"{paths.RECEIVED} is damaged on {key}, so it is ignored")
+            received[key] = ""  # warn only once
             records[key] = {}
     return records
 
@@ -46,7 +48,9 @@ def compare(run: Run, version: Version) -> tuple[Version, dict[str, Changes]]:
     """Return ``version`` with the hosts' past added, and the changes it has missed."""
     unseen: dict[str, Changes] = {}
     for theirs in filter(None, _read(run).values()):
-        unseen |= versions.unseen(version, theirs)
+        # A host that was down has an older record, which must not hide a newer one.
+        for name, changes in versions.unseen(version, theirs).items():
+            unseen[name] = changes.union(unseen.get(name, ()))
         version = versions.including(version, theirs, theirs.keys() - unseen.keys())
     return version, unseen
 

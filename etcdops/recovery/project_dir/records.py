@@ -56,6 +56,7 @@ class ProjectRecord(BaseModel):
         ends_copies: The writer has disabled backup.include_folder.
         version: The version of the copy, or None if 0.3.0 or earlier wrote it.
         commits: The commits of config.yaml that any directory has synced.
+        owner: The directory whose per-machine settings the copy has, as HOST:PATH.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -75,6 +76,7 @@ class ProjectRecord(BaseModel):
     ends_copies: bool = False
     version: Version | None = None
     commits: frozenset[str] = frozenset()
+    owner: str = ""
 
 
 @dataclass(frozen=True)

@@ -118,6 +118,7 @@ def save(
         fields["digest"] = digest_of(copy.files)
         fields["encrypted"] = records.encrypt(copy.files, directory.keys)
         fields["version"] = copy.version
+        fields["owner"] = copy.owner
         fields["commits"] = comparison.update.commits
         fields["ends_copies"] = not directory.is_included
     record = record.model_copy(update=fields)

@@ -33,7 +33,7 @@ from etcdops.errors import OpsError, Reason, Refused, UsageError
 from etcdops.pki import passwords
 from etcdops.recovery.project_dir import received, save, versions
 from etcdops.recovery.project_dir.comparison import StoreComparison
-from etcdops.recovery.project_dir.directory import ProjectDir, store_settings
+from etcdops.recovery.project_dir.directory import ORIGIN, ProjectDir, store_settings
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
@@ -214,7 +214,10 @@ class Syncer:
                     comparison = replace(comparison, decisions=decisions)
                 stale = self._stale_reason(comparison)
                 if not (stale and self._is_blocking):
-                    comparison = self._merge(comparison)
+                    # An edit is normally recorded when it is stored, so that it can
+                    # simply be undone if the task stops before that.
+                    records = bool(comparison.decisions.ours or run.sync.store_error)
+                    comparison = self._merge(comparison, records_edits=records)
                 run.sync.has_removed_recipient = (
                     bool(stale) and comparison.has_removed_recipient
                 )
@@ -238,6 +241,11 @@ class Syncer:
             directory = ProjectDir(load_config(run.path))
         except OpsError:
             return None  # the task reports or repairs the error
+        if directory.origin.is_damaged:
+            self._warn(
+                f"{directory.pki / ORIGIN} is damaged, so it is ignored; any difference"
+                " from the store may count as a conflict"
+            )
         self._version = self._version or directory.origin.version
         history = History()
         made = {versions.MEMBERS} if Sync.NEW_MEMBERS in self._policy else set()
@@ -281,7 +289,11 @@ class Syncer:
             self._warn(stale.text)
 
     def _merge(
-        self, comparison: StoreComparison, *, changes_files: bool = True
+        self,
+        comparison: StoreComparison,
+        *,
+        changes_files: bool = True,
+        records_edits: bool = True,
     ) -> StoreComparison:
         """Record the local changes, fetch the store's, and return a new comparison."""
         run = self._run
@@ -313,7 +325,7 @@ class Syncer:
                 run.ui.warn(warning)
             run.reload_config()
             self._at_start = self._synced = fingerprint_of(run.path)
-        else:
+        elif records_edits:
             # An origin from 0.2.0 needs the store's settings to detect a later move.
             store = directory.origin.store or store_settings(directory.config)
             with suppress(OpsError, OSError):  # the directory may be read-only
@@ -325,8 +337,7 @@ class Syncer:
     def check_hosts(self) -> None:
         """Treat the directory as stale if the hosts have changes that it lacks."""
         run = self._run
-        has_opted_out = run.config.backup.include_folder is False and not self._version
-        if has_opted_out or self._supersedes_store:
+        if self._supersedes_store:
             return
         directory = ProjectDir(run.config)
         version, unseen = received.compare(run, self._version)
@@ -342,8 +353,10 @@ class Syncer:
                 self._set_stale(stale)
                 return
             version = versions.including(version, unseen, unseen)
-        if directory.is_included and version != self._version and not run.sync.stale:
-            self._version = version
+        if version == self._version or run.sync.stale:
+            return
+        self._version = version
+        if directory.is_included:
             with self._sync_lock(), suppress(OpsError, OSError):
                 origin = directory.origin.model_copy(update={"version": version})
                 origin.write(directory.pki)

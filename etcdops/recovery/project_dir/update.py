@@ -9,13 +9,13 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import socket
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as Names
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
+from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
@@ -69,6 +69,7 @@ class Copy(NamedTuple):
 
     files: Files
     version: Version
+    owner: str
 
 
 @dataclass(frozen=True)
@@ -130,7 +131,7 @@ class Update:
 
     @cached_property
     def merge(self) -> versions.Merge:
-        author = f"{socket.gethostname()}:{self._path.parent}"
+        author = self.directory.name
         signed = versions.EntryChange(0, ABSENT, author, secrets.token_hex(4))
         plan = self.keeping(
             {REVOCATION_LIST} & self.own.keys(), self._outdated_groups()
@@ -177,7 +178,7 @@ class Update:
     # Git
 
     @cached_property
-    def _commits(self) -> list[str]:
+    def _commits(self) -> dict[str, int]:
         return git.commits(self._path)
 
     @property
@@ -188,14 +189,21 @@ class Update:
     @cached_property
     def _log(self) -> list[Commit]:
         log = []
-        for commit in self._commits[:MAX_COMMITS]:
+        for commit, time in islice(self._commits.items(), MAX_COMMITS):
+            is_new = commit not in self._synced_commits
+            is_recent = time >= self.directory.synced_at
             with suppress(OpsError):  # an old commit may not be valid YAML
-                files = {CONFIG: git.content(self._path, commit)}
-                is_new = commit not in self._synced_commits
-                log.append(Commit(values_of(files, self._path), is_new))
+                values = self._values_at(commit)
+                before = {}
+                with suppress(OpsError):
+                    before = self._values_at(f"{commit}^")
+                log.append(Commit(values, before, is_new, is_recent))
             if log and not log[0].is_new:
                 break  # no older commit can decide anything
         return log
+
+    def _values_at(self, commit: str) -> Values:
+        return values_of({CONFIG: git.content(self._path, commit)}, self._path)
 
     @property
     def commits(self) -> frozenset[str]:
@@ -254,8 +262,8 @@ class Update:
     def _combine(self, taken: Names[str], machine: bytes) -> Files:
         """Return our files with the entries ``taken`` from the copy.
 
-        config.yaml gets its per-machine settings from ``machine``. It has the copy's
-        comments, unless the local file has been edited or is tracked by Git.
+        config.yaml gets its per-machine settings from ``machine``. It has a newer
+        copy's comments, unless the local file has been edited or is tracked by Git.
         """
         files = {}
         shared = {}
@@ -268,7 +276,8 @@ class Update:
             ).items():
                 if (name_of(key) in taken) == is_taken:
                     shared[key] = value
-        keeps_text = self._is_text_edited or self._commits or not self.is_unmerged
+        is_newer = self.copy and self.copy.number > self.directory.origin.number
+        keeps_text = self._is_text_edited or self._commits or not is_newer
         template = (self.own if keeps_text else self.stored)[CONFIG]
         files[CONFIG] = settings.rewritten(template, shared, machine, self._path)
         return files
@@ -305,14 +314,16 @@ class Update:
     def new_copy(self) -> Copy | None:
         """Return the merged copy, or None if this machine cannot create it.
 
-        It keeps the previous copy's per-machine settings, so that what a new machine
-        starts from does not depend on who wrote last.
+        Only the directory that stored the first copy updates its per-machine settings,
+        so that what a new machine starts from does not depend on who wrote last.
         """
         taken = self.merge.incoming | self._withheld
         if RECIPIENTS in taken or (taken and not self.stored):
             return None
-        files = self._combine(taken, (self.stored or self.own)[CONFIG])
-        return Copy(files, self._new_version)
+        name = self.directory.name
+        owner = (self.copy and self.stored and self.copy.record.owner) or name
+        machine = self.own if owner == name else self.stored
+        return Copy(self._combine(taken, machine[CONFIG]), self._new_version, owner)
 
     # To the directory
 

@@ -54,10 +54,18 @@ NEVER_SET = frozenset({ANONYMOUS})
 
 
 class Commit(NamedTuple):
-    """A commit of config.yaml. It is *new* until some directory has synced it."""
+    """A commit of config.yaml.
+
+    Attributes:
+        before: The values in its first parent.
+        is_new: No directory has synced it yet.
+        is_recent: It was made after this directory was last synced.
+    """
 
     values: Values
+    before: Values
     is_new: bool
+    is_recent: bool
 
 
 @dataclass(frozen=True)
@@ -228,8 +236,9 @@ def _is_new(
         return False
     if not changes or not log or log[0].values.get(name, ABSENT) != value:
         return True
-    # The commit may predate the latest change, unless that was made here.
-    return log[0].is_new and max(changes).author == author
+    # The commit's author may not have seen the latest change, unless that was made
+    # here, and before the commit.
+    return log[0].is_new and log[0].is_recent and max(changes).author == author
 
 
 def _is_committed(
@@ -240,8 +249,21 @@ def _is_committed(
     A commit may also record a change that was made earlier and has since been undone.
     Git must therefore show this replacement more often than ``changes`` do.
     """
+    # A merged branch that left the entry alone must not look like a return to the value
+    # from which it started.
+    log = [
+        commit
+        for commit in log
+        if commit.values.get(name) != commit.before.get(name)
+        or commit is log[0]
+        or commit is log[-1]
+    ]
     committed = [commit.values.get(name, ABSENT) for commit in log]
     if committed[:1] != [new] or old not in committed:
+        return False
+
+    # If no commit was ever synced, Git's history may be older than all of ``changes``.
+    if log[-1].is_new and any(change.value == new for change in changes):
         return False
 
     def count(oldest_first: Iterable[str]) -> int:

@@ -21,4 +21,4 @@ def test_hook_of_a_linked_worktree_finds_the_commits(tmp_path: Path, monkeypatch
 
 def test_directory_without_a_usable_repository_has_no_commits(tmp_path: Path) -> None:
     (tmp_path / ".git").mkdir()
-    assert git.commits(tmp_path / "config.yaml") == []
+    assert git.commits(tmp_path / "config.yaml") == {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import time
 
 import pytest
 
@@ -103,6 +104,29 @@ def test_conflict_does_not_reveal_a_secret(machines: Machines) -> None:
     assert "secret" not in refusal(machines, "second").message
 
 
+def test_store_that_was_rolled_back_keeps_later_comments(machines: Machines) -> None:
+    with machines.task("first"):
+        machines.write("first/config.yaml", f"{machines.text}# a later comment\n")
+    machines.records[-1].unlink()
+    assert "a later comment" in machines.sync("first").path.read_text()
+
+
+def test_damaged_origin_is_reported_once_and_rebuilt(machines, capsys) -> None:
+    change(machines, "first", LAST, 4)
+    machines.write("first/pki/stored.json", "<<<<<<< HEAD")
+    assert machines.sync("first").config.backup.keep.last == 4
+    assert "stored.json is damaged" in capsys.readouterr().err
+    machines.sync("first")
+    assert not capsys.readouterr().err
+
+
+def test_origin_may_have_a_byte_order_mark(machines: Machines) -> None:
+    path = machines.root / "second/pki/stored.json"
+    path.write_text(path.read_text(), encoding="utf-8-sig", newline="\r\n")
+    change(machines, "first", LAST, 4)
+    assert machines.sync("second").config.backup.keep.last == 4
+
+
 def test_directory_that_cannot_be_written_is_not_told_to_run_init(
     machines, monkeypatch
 ):
@@ -158,10 +182,41 @@ def test_only_a_person_can_overwrite_the_changes_of_a_lost_directory(machines) -
 
 
 @pytest.mark.usefixtures("removed_ca")
-def test_one_host_with_the_record_is_enough(machines: Machines) -> None:
+def test_one_host_with_the_record_is_enough(machines: Machines, capsys) -> None:
     machines.hosts.received["etcd01"] = "damaged"
     with pytest.raises(Refused, match=CA):
         machines.deploy("second")
+    machines.deploy("first")
+    assert capsys.readouterr().err.count("received.json is damaged on etcd01") == 2
+
+
+def test_repair_keeps_the_newest_record_of_any_host(machines: Machines) -> None:
+    machines.copy("third")
+    with machines.store_down():
+        machines.set("first", LAST, 3)
+        machines.deploy("first")
+        machines.copy("missed-one")
+        older = machines.hosts.received["etcd02"]
+        machines.set("first", LAST, 4)
+        machines.deploy("first")
+        machines.hosts.received["etcd02"] = older  # this host was down
+        machines.deploy("third", Sync.NEVER_BLOCKED)
+        with pytest.raises(Refused, match=LAST):
+            machines.deploy("missed-one")
+
+
+@pytest.mark.parametrize("setting", [None, False])
+def test_directory_from_before_the_first_copy_is_refused(machines, setting) -> None:
+    machines.write(f"second/{CA}", "old")
+    machines.set("second", "backup.include_folder", setting)
+    (machines.root / "second/pki/stored.json").unlink()
+    machines.deploy("first")
+    with machines.store_down():
+        with pytest.raises(Refused, match="the hosts have changes"):
+            machines.deploy("second")
+        with terminal("mine"):
+            machines.deploy("second")
+    assert not any(machines.hosts.received.values())
 
 
 def test_deploy_without_changes_only_adds_a_missing_record(machines, monkeypatch):
@@ -239,6 +294,26 @@ def test_older_files_undo_nothing(machines: Machines) -> None:
     with machines.store_down():
         message = refusal(machines, "first").message
     assert LAST in message and CA in message
+
+
+def test_edit_can_be_undone_after_a_task_that_changed_nothing(machines) -> None:
+    machines.set("first", LAST, 3)
+    with pytest.raises(Refused), machines.task("first", Sync.DEPLOYS) as run:
+        machines.hosts.lock(run)
+        raise Refused("not confirmed", kind="not-confirmed")
+    machines.write("first/config.yaml", machines.text)
+    before = machines.records
+    machines.deploy("first")
+    assert machines.records == before
+
+
+def test_edit_that_only_the_hosts_recorded_is_a_change(machines: Machines) -> None:
+    machines.set("first", LAST, 3)
+    with machines.store_down(), machines.task("first", Sync.DEPLOYS) as run:
+        machines.hosts.lock(run)  # the hosts need no new files
+    machines.set("first", LAST, 4)
+    machines.deploy("first")
+    assert stored_config(machines).backup.keep.last == 4
 
 
 def test_older_config_does_not_encrypt_for_a_removed_key(machines: Machines) -> None:
@@ -331,6 +406,35 @@ def test_own_change_can_be_replaced_by_a_commit(machines: Machines) -> None:
 
 
 @pytest.mark.usefixtures("clones")
+def test_older_branch_does_not_replace_an_own_change(machines, monkeypatch) -> None:
+    first = machines.root / "first"
+    git(first, "switch", "-qc", "experiment")
+    with monkeypatch.context() as yesterday:
+        yesterday.setenv("GIT_COMMITTER_DATE", f"@{time.time() - 86400:.0f} +0000")
+        commit_value(machines, "first", 9)
+    git(first, "switch", "-q", "-")
+    commit_value(machines, "first", 4)
+    machines.deploy("first")
+    git(first, "switch", "-q", "experiment")
+    assert "9 here, but 4" in refusal(machines, "first").message
+
+
+@pytest.mark.usefixtures("clones")
+def test_merge_of_an_unrelated_branch_does_not_repeat_an_undone_change(machines):
+    first = machines.root / "first"
+    for value in (3, 4):
+        commit_value(machines, "first", value)
+        machines.deploy("first")
+    git(first, "switch", "-qc", "comment", "HEAD~1")
+    machines.write("first/config.yaml", f"# new\n{(first / 'config.yaml').read_text()}")
+    commit(first)
+    git(first, "switch", "-q", "-")
+    git(first, "merge", "-q", "--no-edit", "comment")
+    machines.configure("second", LAST, 3)
+    assert machines.deploy("first").config.backup.keep.last == 3
+
+
+@pytest.mark.usefixtures("clones")
 def test_conflict_that_was_resolved_in_git_is_not_raised_again(machines) -> None:
     commit_value(machines, "first", 3)
     machines.deploy("first")
@@ -370,6 +474,13 @@ def test_new_machine_does_not_get_the_last_writers_login(machines: Machines) -> 
     machines.write("with-key/keys/ssh", "")
     assert machines.fetch("with-key").config.ssh.key == "keys/ssh"
     assert machines.sync("second").config.ssh.user == "ops"
+
+
+def test_new_machine_gets_the_first_writers_current_login(machines: Machines) -> None:
+    machines.configure("second", "ssh.user", "bob")
+    machines.configure("first", "ssh.user", "ops")
+    machines.configure("second", LAST, 3)
+    assert machines.fetch("new").config.ssh.user == "ops"
 
 
 # Directories and records from 0.3.0
@@ -437,6 +548,16 @@ def test_colleague_may_still_run_0_3_0(machines: Machines) -> None:
     for name in ("first", "second"):
         backup = machines.deploy(name).config.backup
         assert (backup.compress, backup.keep.last) == (True, 3)
+
+
+@pytest.mark.usefixtures("old_team")
+def test_commits_from_before_the_first_version_do_not_undo_a_change(machines) -> None:
+    for value in (3, 4):
+        commit_value(machines, "first", value)
+    store_as_0_3_0(machines, "first")
+    machines.fetch("server")
+    machines.configure("server", LAST, 3)
+    assert machines.deploy("first").config.backup.keep.last == 3
 
 
 def test_config_that_a_task_repairs_is_stored(machines: Machines) -> None:

@@ -72,7 +72,7 @@ class FakeRepository:
         """Save, and return the record that was added, if any."""
         before = {*self.store}
         comparison = compared(**given)
-        copy = Copy(comparison.directory.files, {}) if with_copy else None
+        copy = Copy(comparison.directory.files, {}, "") if with_copy else None
         save.save(self, comparison, observed, copy, **options)
         return next((new for new in read(self.store) if new.path not in before), None)
 
