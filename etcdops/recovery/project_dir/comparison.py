@@ -152,9 +152,8 @@ class StoreComparison:
     @property
     def has_unrelated_cas(self) -> bool:
         """Whether the directory and the copy have no CA in common."""
-        own = self.directory.facts
-        copied = self.copy.record.facts if self.copy else own
-        return bool(own.cas and copied.cas) and not own.is_related_to(copied)
+        copy = self.copy
+        return bool(copy and self.directory.facts.is_unrelated_to(copy.record.facts))
 
     @property
     def has_removed_recipient(self) -> bool:

@@ -59,6 +59,10 @@ class PkiMetadata(BaseModel):
         """Return whether both share a CA, and so descend from the same directory."""
         return bool({*self.cas, *self.former_cas} & {*other.cas, *other.former_cas})
 
+    def is_unrelated_to(self, other: PkiMetadata) -> bool:
+        """Return whether both have CAs, but none in common."""
+        return bool(self.cas and other.cas) and not self.is_related_to(other)
+
     def trusts_retired_cas_of(self, stored: PkiMetadata) -> bool:
         return bool({*self.cas} & {*stored.former_cas})
 

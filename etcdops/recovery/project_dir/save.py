@@ -30,8 +30,6 @@ TIMERS = {
     "export-metrics": paths.METRICS_TIMER,
 }
 PRINT_EXISTING_PATHS = 'for path; do [ ! -e "$path" ] || echo "$path"; done'
-# A new record is needed only if one of these fields changes.
-SIGNIFICANT_FIELDS = {"facts", "timers", "trust"}
 
 
 class OtherHosts(OpsError):
@@ -100,10 +98,7 @@ def save(
     record = record.model_copy(update={"facts": facts})
     if directory.facts.is_missing_cas_of(known):
         copy = None
-    has_changed = record.model_dump(include=SIGNIFICANT_FIELDS) != previous.model_dump(
-        include=SIGNIFICANT_FIELDS
-    )
-    if not (copy or has_changed):
+    if record == previous and not copy:
         return ""
 
     catalog = repository.catalog()

@@ -40,7 +40,7 @@ from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG, Files
 from etcdops.recovery.project_dir.update import Copy, Update, values_of
 from etcdops.recovery.project_dir.versions import Decisions, Version, describe, is_file
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.factory import store_of, wait_for_store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
@@ -236,9 +236,8 @@ class Syncer:
 
     def _compare(self, *, reads_store: bool = True) -> StoreComparison | None:
         """Compare with the store, which counts as empty if it cannot be read."""
-        run = self._run
         try:
-            directory = ProjectDir(load_config(run.path))
+            directory = ProjectDir(load_config(self._run.path))
         except OpsError:
             return None  # the task reports or repairs the error
         if directory.origin.is_damaged:
@@ -247,29 +246,32 @@ class Syncer:
                 " from the store may count as a conflict"
             )
         self._version = self._version or directory.origin.version
-        history = History()
+        history = self._read_history(directory) if reads_store else History()
         made = {versions.MEMBERS} if Sync.NEW_MEMBERS in self._policy else set()
-        if not reads_store:
-            return StoreComparison(directory, history, Decisions(made))
+        comparison = StoreComparison(directory, history, Decisions(made))
+        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
+            self._supersedes_store = True
+        return comparison
+
+    def _read_history(self, directory: ProjectDir) -> History:
+        """Return the store's records, or none if it cannot be read."""
+        run = self._run
         run.sync.store_error = ""
         try:
             reading = in_background(
                 lambda: History.read(directory, store_of(run, directory.config))
             )
             history = wait_for_store(run, reading, STORE_TIMEOUT)
-            self.has_compared = True
         except (OpsError, OSError) as error:
             self._fail(f"could not compare this directory with the store: {error}")
+            return History()
+        self.has_compared = True
         if directory.is_included and directory.origin.path and not history.number:
             self._warn(
-                run.sync.store_error
-                or "could not compare this directory with the store, which has no"
-                " record of it; its disk may not be mounted"
+                "could not compare this directory with the store, which has no record"
+                " of it; its disk may not be mounted"
             )
-        comparison = StoreComparison(directory, history, Decisions(made))
-        if Sync.NEW_CAS in self._policy and comparison.has_unrelated_cas:
-            self._supersedes_store = True
-        return comparison
+        return history
 
     def _stale_reason(self, comparison: StoreComparison) -> Reason | None:
         is_second_machine = Sync.LOCAL in self._policy and comparison.is_second_machine
@@ -302,7 +304,6 @@ class Syncer:
             return comparison
         update = comparison.update
         self._version = update.own_version
-        is_unsafe = update.new_executables and not self._is_attended
         if directory.is_missing_pki:
             return comparison
         if self._is_dry:
@@ -312,6 +313,7 @@ class Syncer:
                     f" directory, which the real run fetches; {comparison.update_hint}"
                 )
             return comparison
+        is_unsafe = update.new_executables and not self._is_attended
         if changes_files and not is_unsafe and (update.changed or update.is_unmerged):
             aside = update.apply(directory.config.resolve(LOCAL))
             self._version = update.merge.version
@@ -337,11 +339,12 @@ class Syncer:
     def check_hosts(self) -> None:
         """Treat the directory as stale if the hosts have changes that it lacks."""
         run = self._run
-        if self._supersedes_store:
+        is_unreadable = not self._synced  # which must not block a repair
+        if self._supersedes_store or (is_unreadable and not self._is_blocking):
             return
         directory = ProjectDir(run.config)
         version, unseen = received.compare(run, self._version)
-        if directory.is_missing_pki:  # such a directory has no files to send
+        if unseen and directory.is_missing_pki:  # it has no files to send
             unseen = {name: unseen[name] for name in unseen if not is_file(name)}
         if unseen:
             stale = received.stale_reason(unseen)
@@ -420,6 +423,8 @@ class Syncer:
                     if comparison.is_synced and (has_changed or not is_final):
                         self._warn(NOT_STORED)
                     return False
+                if comparison.directory.is_missing_pki:
+                    return True
                 copy = self._new_copy(comparison, has_changed, has_succeeded)
                 return self._save(comparison, copy, observes, has_succeeded)
         except (OpsError, OSError) as error:
@@ -470,8 +475,7 @@ class Syncer:
     def _new_copy(
         self, comparison: StoreComparison, has_changed: bool, has_succeeded: bool
     ) -> Copy | None:
-        directory = comparison.directory
-        if not comparison.is_synced or directory.is_missing_pki:
+        if not comparison.is_synced:
             return None
         if self._supersedes_store:
             return comparison.update.new_copy() if has_succeeded else None
@@ -487,7 +491,8 @@ class Syncer:
         stale = comparison.stale_reason(is_attended=True)
         if stale and has_changed and stale != self._run.sync.stale:
             self._warn(f"this change may not be stored yet: {stale.text}")
-        if comparison.blocker or comparison.is_stored or not directory.keys.recipients:
+        recipients = comparison.directory.keys.recipients
+        if comparison.blocker or comparison.is_stored or not recipients:
             return None
         return comparison.update.new_copy()
 
@@ -498,21 +503,16 @@ class Syncer:
         observes: bool,
         has_succeeded: bool,
     ) -> bool:
-        run = self._run
-        directory = comparison.directory
-        config = directory.config
-        history = comparison.history
-        if directory.is_missing_pki:
-            return True
-        with open_repository(run.fresh(config)) as repository:
-            if not history.number and not save.has_backup(config, repository.store):
-                return False
-            observed = save.observe_hosts(run, config) if observes else {}
-            replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
-            if path := save.save(
-                repository, comparison, observed, copy, replaces_cas=replaces_cas
-            ):
-                self._merge_rival(repository, comparison, path)
+        config = comparison.directory.config
+        repository = Repository(self._run.fresh(config))
+        if not (comparison.history.number or save.has_backup(config, repository.store)):
+            return False
+        observed = save.observe_hosts(self._run, config) if observes else {}
+        replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
+        if path := save.save(
+            repository, comparison, observed, copy, replaces_cas=replaces_cas
+        ):
+            self._merge_rival(repository, comparison, path)
         return True
 
     def _merge_rival(

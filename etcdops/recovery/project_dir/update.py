@@ -131,8 +131,8 @@ class Update:
 
     @cached_property
     def merge(self) -> versions.Merge:
-        author = self.directory.name
-        signed = versions.EntryChange(0, ABSENT, author, secrets.token_hex(4))
+        nonce = secrets.token_hex(4)
+        signed = versions.EntryChange(0, ABSENT, self.directory.name, nonce)
         plan = self.keeping(
             {REVOCATION_LIST} & self.own.keys(), self._outdated_groups()
         )
@@ -174,6 +174,13 @@ class Update:
     @property
     def _path(self) -> Path:
         return self.directory.path_of(CONFIG)
+
+    def _settings(self, files: Files) -> dict[Key, str]:
+        return settings.shared(files.get(CONFIG, b""), self._path)
+
+    def _config(self, files: Files) -> Config:
+        text = file_encoding.decode(files[CONFIG])
+        return parse_config(text, self.directory.config.path)
 
     # Git
 
@@ -225,17 +232,16 @@ class Update:
         if is_file(name):
             value = values_of(files, self._path).get(name)
             return f"version {value[:8]}" if value else "deleted"
-        shared = settings.shared(files[CONFIG], self._path)
+        shared = self._settings(files)
         text = next((shared[key] for key in shared if name_of(key) == name), "null")
         return format_value(name, json.loads(text))
 
     @property
     def changed(self) -> set[str]:
         """The entries that ``apply`` changes."""
-        has_revocations = self.own.get(REVOCATION_LIST) != self.directory.files.get(
-            REVOCATION_LIST
-        )
-        return self.merge.incoming | ({REVOCATION_LIST} if has_revocations else set())
+        if self.own.get(REVOCATION_LIST) == self.directory.files.get(REVOCATION_LIST):
+            return self.merge.incoming
+        return self.merge.incoming | {REVOCATION_LIST}
 
     @property
     def new_executables(self) -> set[str]:
@@ -244,16 +250,14 @@ class Update:
         This includes deleting a ``release`` setting, which changes the download source
         or drops a checksum.
         """
-        ours = settings.shared(self.own[CONFIG], self._path)
-        theirs = settings.shared(self.stored.get(CONFIG, b""), self._path)
-        keys = [*theirs, *(key for key in ours if key[1] == "release")]
+        releases = (key for key in self._settings(self.own) if key[1] == "release")
+        keys = [*self._settings(self.stored), *releases]
         names = {name_of(key) for key in keys if settings.is_executable(key)}
         return names & self.merge.incoming
 
     @cached_property
     def stored_config(self) -> Config:
-        text = file_encoding.decode(self.stored[CONFIG])
-        return parse_config(text, self.directory.config.path)
+        return self._config(self.stored)
 
     @property
     def _is_text_edited(self) -> bool:
@@ -271,9 +275,7 @@ class Update:
             for name, content in side.items():
                 if (name_of(_key_of(name)) in taken) == is_taken:
                     files[name] = content
-            for key, value in settings.shared(
-                side.get(CONFIG, b""), self._path
-            ).items():
+            for key, value in self._settings(side).items():
                 if (name_of(key) in taken) == is_taken:
                     shared[key] = value
         is_newer = self.copy and self.copy.number > self.directory.origin.number
@@ -374,20 +376,13 @@ class Update:
         fields = {}
         # With conflicts left, the copy may hold recipients that we have yet to accept.
         is_merged = (self.is_unmerged or config) and not self.merge.conflicts
-        if (
-            self.copy
-            and is_merged
-            and max(number, self.copy.number) >= directory.origin.number
-        ):
-            is_same = settings.shared(files[CONFIG], self._path) == settings.shared(
-                self.stored[CONFIG], self._path
-            )
-            matching = (
-                {**self.stored, CONFIG: files[CONFIG]} if is_same else self.stored
-            )
-            written = parse_config(file_encoding.decode(files[CONFIG]), self._path)
-            fields = origin_fields(self.copy, matching, written)
-            fields["number"] = max(number, self.copy.number)
+        number = max(number, self.copy.number if self.copy else 0)
+        if self.copy and is_merged and number >= directory.origin.number:
+            matching = {**self.stored}
+            if self._settings(files) == self._settings(self.stored):
+                matching[CONFIG] = files[CONFIG]
+            fields = origin_fields(self.copy, matching, self._config(files))
+            fields["number"] = number
         self.write_origin(self.merge.version, **fields)
         return aside
 

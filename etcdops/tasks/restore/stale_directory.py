@@ -86,12 +86,13 @@ class StaleDirectory:
         """Warn before the confirmation prompt, while the operator can still update."""
         ui = self.run.ui
         pki = self.run.config.pki.dir
+        newest = self.comparison.history.newest
         if self._is_missing_cas:
             ui.warn(
                 f"with this {pki}, no application will be able to connect with its"
                 f" current certificate; {self.comparison.update_hint}"
             )
-        elif self._is_unrelated:
+        elif newest and self._local_pki.is_unrelated_to(newest.facts):
             ui.warn(
                 "the store last saw this cluster with different CAs from those in"
                 f" {pki}; certificates issued by the earlier CAs will be rejected"
@@ -197,11 +198,3 @@ class StaleDirectory:
         if copy and copy.path != comparison.directory.origin.path:
             is_missing |= self._local_pki.is_missing_cas_of(copy.record.facts)
         return self.run.config.cluster.tls and is_missing and is_avoidable
-
-    @property
-    def _is_unrelated(self) -> bool:
-        newest = self.comparison.history.newest
-        last = newest.facts if newest else self._local_pki
-        return bool(
-            self._local_pki.cas and last.cas
-        ) and not self._local_pki.is_related_to(last)

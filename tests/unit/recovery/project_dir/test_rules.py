@@ -219,6 +219,16 @@ def test_directory_from_before_the_first_copy_is_refused(machines, setting) -> N
     assert not any(machines.hosts.received.values())
 
 
+def test_unreadable_pki_does_not_block_a_repair(machines: Machines) -> None:
+    machines.deploy("first")
+    (machines.root / "first/pki/ca.pem").unlink()
+    (machines.root / "first/pki/ca.pem").mkdir()
+    with machines.task("first", Sync.NEVER_BLOCKED) as run:
+        machines.hosts.lock(run)
+    with pytest.raises(OpsError, match="Is a directory"):
+        machines.deploy("first")
+
+
 def test_deploy_without_changes_only_adds_a_missing_record(machines, monkeypatch):
     machines.deploy("first")
     machines.hosts.received["etcd02"] = ""
