@@ -187,6 +187,17 @@ class Model:
                 self.choose(entry, value, before[entry])
         self.commit(name)
 
+    def merge_older_branch(self, name: str) -> None:
+        """Merge a branch that starts at an older commit and only adds a comment."""
+        self.pull(name)
+        self.git(name, "switch", "-qC", "side", "HEAD~1")
+        path = self.root / name / CONFIG
+        path.write_text(f"# {next(self.clock)}\n{path.read_text()}")
+        self.git(name, "commit", "-qam", "comment")
+        self.git(name, "switch", "-q", "main")
+        self.git(name, "merge", "-q", "--no-edit", "-Xours", "side")
+        self.commit(name)
+
     # Tasks
 
     def deploy(self, name: str) -> None:
@@ -260,7 +271,7 @@ class Model:
         }
         if name in CLONES:
             actions |= {self.commit: 4, self.pull: 3, self.revert: 2}
-            actions[self.check_out_old_commit] = 1
+            actions |= {self.check_out_old_commit: 1, self.merge_older_branch: 1}
         (action,) = self.random.choices([*actions], [*actions.values()])
         self.log.append(f"{name}: {action.__name__} (store {self.store_state})")
         action(name)
