@@ -125,8 +125,9 @@ def union(first: bytes | None, second: bytes) -> bytes:
         return second
     serials = parse(first, REVOKED) | parse(second, REVOKED)
     for_members = is_for_members(first) or is_for_members(second)
-    if serials == parse(first, REVOKED) and for_members == is_for_members(first):
-        return first
+    for crl in (first, second):  # a rebuilt list has new dates, so it looks changed
+        if serials == parse(crl, REVOKED) and for_members == is_for_members(crl):
+            return crl
     return build_crl(serials, datetime.now(UTC), for_members=for_members)
 
 

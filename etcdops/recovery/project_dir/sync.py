@@ -327,7 +327,7 @@ class Syncer:
                 run.ui.warn(warning)
             run.reload_config()
             self._at_start = self._synced = fingerprint_of(run.path)
-        elif records_edits:
+        elif records_edits or directory.origin.store is None:
             # An origin from 0.2.0 needs the store's settings to detect a later move.
             store = directory.origin.store or store_settings(directory.config)
             with suppress(OpsError, OSError):  # the directory may be read-only

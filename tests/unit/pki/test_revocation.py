@@ -246,7 +246,7 @@ def test_union_keeps_the_revocations_of_both_lists(
 ) -> None:
     merged = revocation.union(listed and crl_of(listed), crl_of(added))
     assert contents_of(merged) == expected
-    assert (merged == crl_of(expected)) == (listed in (None, expected))
+    assert (merged == crl_of(expected)) == (expected in (listed, added))
 
 
 def test_corrupt_local_crl_is_reported_and_kept(tmp_path: Path) -> None:

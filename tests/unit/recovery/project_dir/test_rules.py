@@ -9,10 +9,12 @@ import time
 import pytest
 
 from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.pki import revocation
 from etcdops.recovery.project_dir import records, update
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.sync import syncing
 from etcdops.recovery.store.local import LocalStore
+from tests.unit.keystore import NOW
 from tests.unit.machines import Machines, change, commit, git, refusal, terminal
 
 LAST = "backup.keep.last"
@@ -102,6 +104,15 @@ def test_conflict_does_not_reveal_a_secret(machines: Machines) -> None:
     machines.set("second", "notify.url", "http://127.0.0.1:9/secret-a")
     change(machines, "first", "notify.url", "http://127.0.0.1:9/secret-b")
     assert "secret" not in refusal(machines, "second").message
+
+
+def test_own_revocation_list_is_stored_as_it_is(machines: Machines) -> None:
+    for serial in (1, 2):
+        with machines.task("first") as run:
+            revocation.add(run.keystore.directory, [serial], NOW, for_members=False)
+            deployed = machines.pki("first")
+    machines.sync("second")
+    assert machines.pki("first") == machines.pki("second") == deployed
 
 
 def test_store_that_was_rolled_back_keeps_later_comments(machines: Machines) -> None:

@@ -112,7 +112,7 @@ def test_no_revocation_is_lost(ours, theirs) -> None:
     },
 )
 def test_local_comments_are_kept(monkeypatch, ours, is_tracked, theirs, kept) -> None:
-    monkeypatch.setattr(git, "commits", lambda path: ["a"] * is_tracked)
+    monkeypatch.setattr(git, "commits", lambda path: {"a": 0} if is_tracked else {})
     base = configured("# base")
     update = plan(configured(ours), configured(f"{theirs}\n# theirs"), base=base)
     text = update.files[CONFIG].decode()
