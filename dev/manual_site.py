@@ -30,8 +30,23 @@ STYLESHEET = "assets/manual.css"
 STYLES = """\
 /* The theme breaks code anywhere, even within the name of a setting. */
 .md-typeset code { word-break: normal; }
-/* Linked file and test names are too long to keep whole in a table. */
-.md-typeset td + td a code { word-break: break-word; }
+/* The README's test names are too long to keep whole in a table. */
+.md-typeset a[href$=".py"] code { word-break: break-word; }
+/* On a phone, a fourth column would be off the screen, so put it below the others. */
+@media (max-width: 45em) {
+  .md-typeset__table { display: block; }
+  tr:has(> :nth-child(4):last-child) {
+    display: flex;
+    flex-wrap: wrap;
+    border-top: 1px solid var(--md-typeset-table-color);
+  }
+  .md-typeset table:not([class]) tr:has(> :nth-child(4):last-child) > * {
+    border: 0;
+    min-width: 0;
+    padding: 0.5em;
+  }
+  tr > :nth-child(4):last-child { width: 100%; }
+}
 """
 # The offline plugin loads a script from a CDN, unless a polyfill has "iframe-worker" in
 # its path.
