@@ -491,8 +491,9 @@ class Syncer:
         stale = comparison.stale_reason(is_attended=True)
         if stale and has_changed and stale != self._run.sync.stale:
             self._warn(f"this change may not be stored yet: {stale.text}")
-        recipients = comparison.directory.keys.recipients
-        if comparison.blocker or comparison.is_stored or not recipients:
+        if comparison.blocker or not comparison.directory.keys.recipients:
+            return None
+        if comparison.is_stored and not comparison.update.has_new_commits:
             return None
         return comparison.update.new_copy()
 

@@ -313,6 +313,11 @@ class Update:
         stored = self.copy and self.copy.record.version
         return stored == self._new_version and not has_new_text
 
+    @property
+    def has_new_commits(self) -> bool:
+        """Whether the other clones have yet to learn that some commits are synced."""
+        return bool(self.copy and self.commits - self.copy.record.commits)
+
     def new_copy(self) -> Copy | None:
         """Return the merged copy, or None if this machine cannot create it.
 

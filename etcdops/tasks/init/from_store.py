@@ -214,6 +214,9 @@ def _candidates(history: History, origin: Origin) -> list[StoredRecord | BrokenR
         for record in records
         if record.number >= origin.number or record.path == origin.path
     ]
+    if not unseen and origin.version:
+        # The store was rolled back, but merging by version undoes nothing.
+        unseen = [copy for copy in history.copies if copy.record.version]
     if not unseen and history.copies:
         raise Refused(
             f"the store has only {history.copies[0].path}, and this directory comes"

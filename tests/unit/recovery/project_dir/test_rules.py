@@ -122,6 +122,17 @@ def test_store_that_was_rolled_back_keeps_later_comments(machines: Machines) -> 
     assert "a later comment" in machines.sync("first").path.read_text()
 
 
+def test_conflict_can_be_decided_after_the_store_was_rolled_back(machines) -> None:
+    for value in (3, 4):
+        change(machines, "first", LAST, value)
+    for record in machines.records[1:]:
+        record.unlink()
+    machines.set("first", LAST, 3)
+    assert "--keep=mine" in refusal(machines, "first").hint
+    machines.fetch("first", keep="mine")
+    assert last(machines, "first") == stored_config(machines).backup.keep.last == 3
+
+
 def test_damaged_origin_is_reported_once_and_rebuilt(machines, capsys) -> None:
     change(machines, "first", LAST, 4)
     machines.write("first/pki/stored.json", "<<<<<<< HEAD")
@@ -383,6 +394,16 @@ def test_clone_that_missed_a_revert_does_not_undo_it(machines: Machines) -> None
         machines.fetch("pipeline", yes=True)
     git(machines.root / "second", "pull", "-q")
     assert machines.deploy("second").config.backup.keep.last == before
+
+
+@pytest.mark.usefixtures("clones")
+def test_clone_does_not_deploy_a_commit_that_was_reverted_unused(machines) -> None:
+    commit_value(machines, "first", 3)
+    git(machines.root / "second", "pull", "-q")
+    git(machines.root / "first", "revert", "--no-edit", "HEAD")
+    assert machines.stored("first").warning is None
+    machines.deploy("first")
+    assert LAST in refusal(machines, "second").message
 
 
 @pytest.mark.usefixtures("clones")

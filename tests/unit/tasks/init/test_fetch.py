@@ -353,9 +353,7 @@ def test_older_genuine_copy_does_not_roll_a_directory_back(machines: Machines) -
     machines.write("first/pki/notes.txt", "new")
     push(machines.run("first"))
     machines.records[-1].unlink()
-    with pytest.raises(Refused, match="comes from the newer"):
-        machines.fetch("first")
-    push(machines.run("first"))
+    machines.fetch("first")
     machines.fetch("new")
     assert machines.pki("new")["notes.txt"] == b"new"
 
