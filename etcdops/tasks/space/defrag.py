@@ -76,7 +76,7 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
     health = check_health(run.config.names, views)
     if not health:
         lost = members_without_quorum(views)
-        hint = "`inv status`"
+        hint = health.hint("`inv status`")
         if 0 < len(lost) < quorum(len(views.names)):
             options = [
                 f"if {name} is lost, first `inv replace-member {name}`; or, to"
