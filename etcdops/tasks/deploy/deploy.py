@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from etcdops import paths
 from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config
-from etcdops.errors import Unhealthy, reason_lines
+from etcdops.errors import Reason, Unhealthy, reason_lines
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import even_size_warning, leader_last
 from etcdops.formats.etcd.why_down import drop_in_reason
@@ -723,10 +723,14 @@ def change_files(
 
 
 def _warn_of_old_configuration(run: Run, plan: DeployPlan) -> None:
+    reasons = []
     for name, why in plan.restart_reasons.items():
         if why:
             is_installed = run.config.cluster.version in plan.facts[name].releases
             hint = (
                 "`inv restart`" if is_installed else "`inv install`; then `inv restart`"
             )
-            run.ui.warn(f"{name} still runs with its old configuration ({why}); {hint}")
+            message = f"etcd still runs with its old configuration ({why})"
+            reasons.append(Reason(message, hint, host=name))
+    for line in reason_lines(reasons):
+        run.ui.warn(line)

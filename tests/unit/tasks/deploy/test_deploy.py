@@ -200,8 +200,9 @@ def test_single_step_only_warns_about_needed_restarts(
         for line in capsys.readouterr().err.splitlines()
         if line.startswith("warning: ")
     ]
-    assert [line.split()[1] for line in warnings] == [*NAMES]
-    assert all(line.endswith("; inv restart") for line in warnings)
+    (warning,) = warnings
+    assert warning.startswith("warning: etcd01, etcd02, etcd03: etcd still runs")
+    assert warning.endswith("; inv restart")
 
 
 def test_unattended_change_skips_a_host_that_is_down(log: Log) -> None:
