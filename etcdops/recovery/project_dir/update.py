@@ -201,7 +201,7 @@ class Update:
             is_recent = time >= self.directory.synced_at
             with suppress(OpsError):  # an old commit may not be valid YAML
                 values = self._values_at(commit)
-                before = {}
+                before: Values = {}
                 with suppress(OpsError):
                     before = self._values_at(f"{commit}^")
                 log.append(Commit(values, before, is_new, is_recent))
