@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -69,3 +70,12 @@ def open_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     """Report all ports as open, without querying any host's firewall."""
     monkeypatch.setattr(ports, "find_closed", lambda run, names: [])
     monkeypatch.setattr(ports, "read_firewalls", lambda run, names: HostResults({}))
+
+
+@pytest.fixture
+def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    time.tzset()
+    yield
+    monkeypatch.undo()
+    time.tzset()

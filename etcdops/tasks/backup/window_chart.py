@@ -114,7 +114,8 @@ def _cells(bar: Bar, axis: Axis) -> str:
 
 
 def _axis_lines(axis: Axis) -> list[str]:
-    start, end = show(axis.start), show(axis.end)
+    start = show(axis.start)
+    end = show(axis.end)
     if start == end:
         return [f"└ {start}"]
     length = f" {format_duration(axis.end - axis.start)} "

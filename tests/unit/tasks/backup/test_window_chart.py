@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -30,17 +28,13 @@ cluster: {{name: prod, version: 3.6.16}}
 members: [{{name: etcd01, address: {HERE}}}]
 backup: {{dir: store}}
 """
-SECOND, DAY = 1 / 3600, 24  # in hours
+# Ages are in hours.
+SECOND = 1 / 3600
+DAY = 24
 IDS = [f"{number}e9e05c52164694d" for number in range(1, 7)]
 
 
-@pytest.fixture(autouse=True)
-def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setenv("TZ", "Europe/Berlin")
-    time.tzset()
-    yield
-    monkeypatch.undo()
-    time.tzset()
+pytestmark = pytest.mark.usefixtures("in_berlin")
 
 
 def restored(number: int, hours_ago: float):
