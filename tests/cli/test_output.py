@@ -91,18 +91,19 @@ def test_version_flag_prints_name_and_version(inv: Inv) -> None:
 
 
 @pytest.mark.parametrize("words", HOSTS)
-def test_unreachable_hosts_exit_with_4_and_one_line_each(
+def test_unreachable_hosts_exit_with_4_and_share_one_hint(
     inv: Inv, config: Path, words: str
 ) -> None:
     done = inv(*words.split(), config=config)
     assert done.returncode == 4
-    *errors, last = [
+    errors, last = [
         line for line in done.stderr.splitlines() if not line.startswith("==> ")
     ]
     assert last == f"error: 3 hosts failed; the addresses are in {config}"
-    assert [line.partition("; ")[0] for line in errors] == [
-        f"error: m{n}: 127.0.0.{n + 1}:{port(config)}: connection refused"
-        for n in (1, 2, 3)
+    *messages, hint = errors.removeprefix("error: ").split("; ")
+    assert hint.startswith("check that sshd is running")
+    assert messages == [
+        f"m{n}: 127.0.0.{n + 1}:{port(config)}: connection refused" for n in (1, 2, 3)
     ]
 
 
@@ -110,7 +111,7 @@ def test_unreachable_hosts_exit_with_4_and_one_line_each(
 def test_json_is_one_document_or_nothing(inv: Inv, config: Path, words: str) -> None:
     done = inv(*words.split(), "--json", config=config)
     assert done.returncode == 4
-    assert len(done.stderr.splitlines()) == 4
+    assert len(done.stderr.splitlines()) == 2
     if done.stdout:
         assert "m3" in str(json.loads(done.stdout))
 
