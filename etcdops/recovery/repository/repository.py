@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
@@ -83,9 +83,6 @@ class Repository:
     @property
     def _rescue_store(self) -> Store:
         return LocalStore(self.run.config.resolve(RESCUE_DIR))
-
-    def close(self) -> None:
-        """Do nothing, because the run owns the connection."""
 
     def forget_listing(self) -> None:
         self.failure: OpsError | None = None
@@ -337,7 +334,3 @@ def add_locally(
     store = CompressedStore(LocalStore(directory), config.backup, config.resolve)
     with run.ui.transfer("store") as progress:
         return store.add(snapshot, manifest, progress)
-
-
-def open_repository(run: Run, id_: str = "") -> closing[Repository]:
-    return closing(Repository(run, id_))
