@@ -82,12 +82,9 @@ class Backups:
         for manifest in self.repository.manifests():
             if name in (manifest.name, manifest.file):
                 return self._from_store(self.store, manifest)
-        for document, denial in self.store.denied.items():
-            if name.startswith(document.removesuffix(".json")):
-                raise denial
-        for problem in self.store.damaged:
-            if name in problem:
-                raise OpsError(
+        for file, problem in self.store.skipped.items():
+            if _backup_name(file) == _backup_name(name):
+                raise self.store.denied.get(file) or OpsError(
                     f"{self.store.where}: {problem}", hint="`inv snapshot.list`"
                 )
         backup = name.removesuffix(".db")
@@ -179,3 +176,9 @@ def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
     repository = Repository(run, id_, is_optional=True)
     with workspace_with_fallback(run.config) as work:
         yield Backups(repository, work)
+
+
+def _backup_name(name: str) -> str:
+    """Return ``name`` without the suffix of a backup's manifest or snapshot."""
+    parts = FILE_NAME.fullmatch(name)
+    return parts["name"] if parts else name
