@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
@@ -73,3 +74,32 @@ def test_backups_resume_after_the_age_key_is_replaced(
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
     assert kept.keys(cluster) == last
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("compress", [False, True])
+def test_encrypted_file_from_backup_is_restored_without_the_store(
+    project: NewProject, tmp_path: Path, compress: bool
+) -> None:
+    keys = age(tmp_path)
+    section = {"recipients": keys.recipients, "identity": "identity.txt"}
+    cluster = project(
+        members=members("etcd01"), backup={"age": section, "compress": compress}
+    )
+    cluster.inv("deploy").ok()
+    kept.fill(cluster, "saved")
+    saved = kept.keys(cluster)
+    cluster.inv("backup", f"{tmp_path}/usb/").ok()
+    (file,) = (tmp_path / "usb").iterdir()
+    assert file.read_bytes().startswith(b"age-encryption.org/")
+    shutil.rmtree(tmp_path / "backups")
+
+    kept.wipe(cluster)
+    cluster.inv("snapshot.verify", str(file)).ok()
+    cluster.inv("restore-keys", kept.PREFIX, "--yes", f"--snapshot={file}").ok()
+    assert kept.keys(cluster) == saved
+    kept.wipe(cluster)
+    cluster.inv("restore", str(file), "--yes").ok()
+    assert kept.keys(cluster) == saved
+    assert [*(tmp_path / "usb").iterdir()] == [file]
+    assert not [*tmp_path.rglob("decrypted.db")]
