@@ -12,7 +12,6 @@ which determines the cell's color and the row's position.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -96,23 +95,16 @@ def lay_out(columns: Row, rows: Sequence[Row], terminal: TerminalInfo) -> list[s
 def without_header(rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
     """Return the lines of a table that needs no header.
 
-    If the table is too wide, the last cell of each row moves below the other cells.
+    On a terminal, the columns between the first and the last are omitted from left to
+    right until the table fits.
     """
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = [GAP.join(map(str.ljust, row, widths)).strip() for row in rows]
-    if not terminal.width or all(width_of(line) <= terminal.width for line in lines):
-        return lines
-    lines = []
-    for *inline, last in rows:
-        first, *rest = filter(None, inline)
-        cells = [first, *(GAP + cell for cell in rest)]
-        lines += message.fill(cells, terminal.width, "", OVERFLOW_INDENT)
-        lines += message.fill(
-            re.split("(?= )", last),
-            terminal.width,
-            " " * OVERFLOW_INDENT,
-            OVERFLOW_INDENT,
-        )
+    widths = [max(map(width_of, column)) for column in zip(*rows, strict=True)]
+    lines = [GAP.join(map(_padded, row, widths)).strip() for row in rows]
+    is_too_wide = terminal.width and any(
+        width_of(line) > terminal.width for line in lines
+    )
+    if is_too_wide and widths[2:]:
+        return without_header([[row[0], *row[2:]] for row in rows], terminal)
     return lines
 
 

@@ -165,22 +165,29 @@ def test_history_omits_the_start_time_and_the_end_of_a_long_command() -> None:
     ]
 
 
-@pytest.mark.parametrize("width", [60, 80, 120])
-def test_a_table_without_a_header_is_broken_between_its_cells(width: int) -> None:
-    revisions = "revision 1798261075501609 to 1798261075501700"
-    rows = [
-        ["2026-12-20 14:28 to 14:30", revisions, "by shop through m1", "changed /a"],
-        [
-            "",
-            "revision 7",
-            "by root through m2",
-            "deleted 10,412 keys below /registry/",
-        ],
-    ]
-    lines = table.without_header(rows, TerminalInfo(width))
-    assert max(map(width_of, lines)) <= width
-    for cell in (cell for row in rows for cell in row):
-        assert any(cell in line for line in lines)
+CHANGE = [
+    "2026-12-20 14:32",
+    "revision 81240",
+    "by root via etcd02",
+    "deleted 10,412 keys below /school/pupil/",
+]
+
+
+@pytest.mark.parametrize(
+    ("width", "shown"),
+    [
+        (0, [0, 1, 2, 3]),
+        (120, [0, 1, 2, 3]),
+        (80, [0, 2, 3]),
+        (60, [0, 3]),
+        (20, [0, 3]),
+    ],
+)
+def test_table_without_a_header_omits_inner_columns_that_do_not_fit(
+    width: int, shown: list[int]
+) -> None:
+    lines = table.without_header([CHANGE], TerminalInfo(width))
+    assert lines == ["  ".join(CHANGE[index] for index in shown)]
 
 
 STATES = [["ok", "a"], ["note", "b"], ["error", "c"], ["warning", "d"], ["error", "e"]]

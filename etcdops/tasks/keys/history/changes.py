@@ -335,7 +335,7 @@ def _rows(
 
 
 def _describe_writers(group: ChangeGroup) -> str:
-    """Return text such as 'by shop through etcd02' or 'by 3 clients'."""
+    """Return text such as 'by shop via etcd02' or 'by 3 clients'."""
     writers = dedupe_by_client(group.writers)
     if len(writers) > MAX_NAMED_WRITERS:
         return f"by {len(writers)} clients"

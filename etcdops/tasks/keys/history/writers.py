@@ -59,7 +59,7 @@ class Writer(NamedTuple):
             "unknown": "an unknown client",
         }
         who = names.get(self.kind, self.client)
-        return f"{who} through {self.member}" if self.member else who
+        return f"{who} via {self.member}" if self.member else who
 
 
 UNKNOWN = Writer("unknown", "", "")

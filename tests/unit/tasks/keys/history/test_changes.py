@@ -91,11 +91,9 @@ def test_narrow_terminal_shows_whole_cells_and_colored_commands(
         TerminalInfo, "of", lambda stream: TerminalInfo(60, has_colors=True)
     )
     lines = show(tmp_path, capsys)
-    assert lines[:4] == [
-        "by 2026-11-22 14:40  revision 36",
-        "   deleted /registry/pods/default/pod-29",
-        "2026-11-22 14:32  revision 35",
-        "   changed /registry/pods/default/pod-30",
+    assert lines[:2] == [
+        "by 2026-11-22 14:40  deleted /registry/pods/default/pod-29",
+        "2026-11-22 14:32     changed /registry/pods/default/pod-30",
     ]
     assert lines[-1] == "    \x1b[36minv restore a.db --revision=35\x1b[0m"
 

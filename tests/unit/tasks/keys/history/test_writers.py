@@ -62,7 +62,7 @@ def test_writer_has_no_member_if_several_are_possible() -> None:
 
 
 def test_writer_is_described_in_words() -> None:
-    assert str(Writer("application", "shop", "etcd02")) == "shop through etcd02"
+    assert str(Writer("application", "shop", "etcd02")) == "shop via etcd02"
     assert (
         str(Writer("gateway", "etcd01", ""))
         == "a client with the certificate of etcd01"
