@@ -546,6 +546,9 @@ def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
         OpsError, match=f"{stored.file}: size is 24608 bytes, expected 57376"
     ):
         verify(run, stored.name)
+    # A word from that error does not name the backup.
+    with pytest.raises(UsageError, match="is neither a local file nor a backup"):
+        verify(run, "size")
 
 
 @pytest.mark.parametrize("which", ["nothing", "lastest", "prod-20260101T000000Z-r1"])
