@@ -1,8 +1,8 @@
 """Operators, Git and a faulty store act in random order on three directories.
 
-The model knows nothing about versions. It notes when someone deliberately chose each
-value, and watches the hosts and every directory that a task changes. None of them may
-return to an earlier value, unless that value was chosen again in the meantime.
+The invariants do not depend on versions. The model notes when someone deliberately
+chose each value, and watches the hosts and every directory that a task changes. None of
+them may return to an earlier value, unless that value was chosen again in the meantime.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from unittest import mock
 import pytest
 
 from etcdops.errors import OpsError, Refused
-from etcdops.recovery.project_dir import settings, sync
+from etcdops.recovery.project_dir import settings, sync, versions
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG, Files
@@ -216,7 +216,16 @@ class Model:
         policy = Sync.LOCAL | Sync.NEVER_BLOCKED
         run = self.machines.run(name)
         with self.task(name), sync.syncing(run, policy, setting=entry):
-            self.write(name, entry, value)
+            if self.is_last_synced(name, entry, value):  # this decides nothing new
+                self.machines.set(name, entry, value)
+            else:
+                self.write(name, entry, value)
+
+    def is_last_synced(self, name: str, entry: str, value: int | None) -> bool:
+        version = ProjectDir(self.machines.run(name).config).origin.version
+        contents = {(CONFIG, *entry.split(".")): str(value)} if value else {}
+        digest = versions.values_of(contents).get(entry, versions.ABSENT)
+        return digest == versions.latest(versions.changes_of(version, entry))
 
     def deploy_while_colleague_works(self, name: str) -> None:
         colleague = self.random.choice([one for one in DIRECTORIES if one != name])
