@@ -347,7 +347,8 @@ class Sftp:
             # OpenSSH reports an I/O error as SFTP_FAILURE, and a file system that
             # cannot sync directories as SFTP_BAD_MESSAGE. Other servers may use
             # SFTP_FAILURE for an unsupported extension.
-            code, text = status.get_int(), status.get_text()
+            code = status.get_int()
+            text = status.get_text()
             if code == sftp.SFTP_FAILURE and "support" not in text.lower():
                 raise OSError(text)
 
