@@ -195,10 +195,19 @@ def merge(
         ours = values.get(name, ABSENT)
         newest = latest(known if has_seen(known, other) else other)
         is_edited = ours != latest(known)
+        is_unchecked = name == MEMBERS and both and not decisions.accepts_members
         if name in decisions.theirs:
             is_kept = ours == latest(other)
         elif name in decisions.ours or ours == newest:
             is_kept = True
+            if (
+                is_unchecked
+                and ours != newest
+                and _is_new(name, ours, both, read_log(), signed.author)
+            ):
+                # The conflict is decided, but only a task can check the new list.
+                known = both
+                result.pending.add(name)
         else:
             log = () if is_file(name) else read_log()
             is_deliberate = name in decisions.made or _is_new(
@@ -208,7 +217,7 @@ def merge(
             is_kept = (is_uncontested and is_deliberate) or _is_committed(
                 name, newest, ours, both, log
             )
-            if is_kept and name == MEMBERS and both and not decisions.accepts_members:
+            if is_kept and is_unchecked:
                 result.pending.add(name)
             elif not is_kept and (is_edited or not has_seen(other, known)):
                 result.conflicts.add(name)

@@ -291,6 +291,18 @@ def test_member_list_is_stored_only_once_deploy_accepts_it(machines) -> None:
     assert machines.sync("second").config.names == ["etcd01", "b"]
 
 
+def test_member_list_that_wins_a_conflict_waits_for_deploy(machines) -> None:
+    machines.set("second", "members", [{**MISTYPED[0], "name": "a"}])
+    machines.deploy("second")
+    machines.set("first", "members", MISTYPED)
+    assert "members" in str(refusal(machines, "first"))
+    machines.fetch("first", keep="mine")
+    machines.sync("first")
+    assert machines.sync("second").config.names == ["a"]
+    machines.deploy("first")
+    assert machines.sync("second").config.names == ["etcd01", "b"]
+
+
 def test_member_list_that_a_task_writes_last_is_stored_and_recorded(machines) -> None:
     with machines.task("first") as run:
         machines.hosts.lock(run)
