@@ -85,9 +85,11 @@ def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
         hosts.setdefault(reason.message, []).append(reason.host)
     lines = []
     for (hint, _), hosts in groups.items():
+        # After another message, one without a host would seem to be about that host.
+        ordered = sorted(hosts.items(), key=lambda item: any(item[1]))
         messages = [
             str(Reason(message, host=", ".join(filter(None, names))))
-            for message, names in hosts.items()
+            for message, names in ordered
         ]
         lines.append(Reason("; ".join(messages), hint).text)
     return lines

@@ -47,7 +47,9 @@ def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) ->
 
     asked = new.refuses(3, task=["destroy"], kind="no-terminal").stderr
     # The order of the hosts varies, because the leader comes last.
-    assert re.search("etcd03.* /etc/systemd/system/etcdops-backup.timer", asked)
+    assert re.search("etcd03.* " + phrase("remove its files, keys and timers"), asked)
+    planned = new.inv("destroy", "--dry-run").ok().stdout
+    assert re.search("etcd03 .*/etc/systemd/system/etcdops-backup.timer", planned)
     assert phrase("connected now from") in asked
     done = new.as_planned(*DESTROY)
     assert traces(hosts) == before | {"/var/lib/etcd", "/var/backups/etcd", "etcd"}

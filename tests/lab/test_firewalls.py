@@ -82,11 +82,14 @@ def refused(project: Project, task: Sequence[str], *words: str) -> Done:
 
 def type_advice(hosts: Hosts, done: Done) -> None:
     """Run the commands that the hints recommend, on the hosts that each line names."""
-    pattern = rf"(?m)^\w+: ([\w, ]+): .*; on {phrase('that host')}: ([^;\n]+)"
+    pattern = rf"(?m)^\w+: (.*); on {phrase('each host listed')}: ([^;\n]+)"
     advice = re.findall(pattern, done.stderr)
     assert advice, done
-    for names, command in advice:
-        hosts.each(command, names.split(", "))
+    for problems, command in advice:
+        # Problems that share a hint share a line, and each starts with its hosts.
+        prefixes = re.findall(r"(?:^|; )([\w, ]+): ", problems)
+        named = ", ".join(prefixes).split(", ")
+        hosts.each(command, [name for name in ALL if name in named])
 
 
 def firewall_of_init(project: Project) -> object:

@@ -215,7 +215,8 @@ def test_login_or_sudo_failure_is_reported_and_changes_nothing(
     errors = errors_of(done)
     assert errors[0].startswith("etcd01: " if each_its_own else f"{', '.join(NAMES)}: ")
     assert words in errors[0]
-    assert len(errors) == (len(NAMES) + 1 if each_its_own else 1), errors
+    assert all(name in errors[0] for name in NAMES), errors
+    assert len(errors) == (2 if each_its_own else 1), errors
     assert all("; " in line for line in errors), errors
     # The password must not be shown. The test's directory name also contains "wrong".
     assert "wrong" not in done.stderr.replace(str(new.directory), "")

@@ -30,3 +30,8 @@ def test_messages_without_a_hint_keep_their_own_lines_and_order() -> None:
         "b: stopped; `inv start`",
         "no leader",
     ]
+
+
+def test_reason_without_a_host_comes_before_those_that_share_its_hint() -> None:
+    reasons = [Reason("expired", "renew", host="m1"), Reason("the CA differs", "renew")]
+    assert reason_lines(reasons) == ["the CA differs; m1: expired; renew"]

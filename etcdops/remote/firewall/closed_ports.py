@@ -21,7 +21,7 @@ from etcdops.remote.firewall.rules import (
 )
 
 Hosts = Mapping[str, HostPorts]  # reachable hosts only
-THAT_HOST = "that host"
+LISTED_HOSTS = "each host listed"
 
 
 @dataclass(frozen=True)
@@ -161,7 +161,7 @@ def open_port_hint(
     host: HostPorts,
     target: Target,
     sources: Collection[str],
-    where: str = THAT_HOST,
+    where: str = LISTED_HOSTS,
 ) -> str:
     """Return a hint on how to open this port of ``host`` to the members ``sources``.
 
@@ -184,7 +184,7 @@ def open_port_hint(
 
 
 def _firewall_hint(
-    config: Config, host: HostPorts, target: Target, where: str = THAT_HOST
+    config: Config, host: HostPorts, target: Target, where: str = LISTED_HOSTS
 ) -> str:
     assert host.firewall
     name, port = target

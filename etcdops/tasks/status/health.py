@@ -72,13 +72,13 @@ def with_applicable_hint(reason: Reason, views: Views) -> Reason:
 
 
 def warn_about_other_members(run: Run, views: Views, reasons: Sequence[Reason]) -> None:
-    """If a host failed, print the advice for the members on the other hosts.
+    """If a host failed, print the advice for the cluster and the other members.
 
     The task's error then covers only the failed hosts.
     """
     if views.errors:
-        others = [reason for reason in reasons if reason.host in views and reason.hint]
-        for line in reason_lines(others):
+        others = [reason for reason in reasons if reason.host not in views.errors]
+        for line in reason_lines(reason for reason in others if reason.hint):
             run.ui.warn(line)
 
 

@@ -36,7 +36,7 @@ def harm(
 
 def test_hint_has_the_firewalld_command_that_opens_the_port() -> None:
     assert harm(["etcd02"], 2380, firewalld(zone(FOR_APPLICATIONS))) == [
-        "etcd02: firewalld blocks port 2380; on that host: `firewall-cmd --zone=public"
+        "etcd02: firewalld blocks port 2380; on each host listed: `firewall-cmd --zone=public"
         " --add-port=2380/tcp && firewall-cmd --permanent --zone=public"
         " --add-port=2380/tcp`; or let etcdops manage the rules:"
         " docs/hosts.md#manage-firewall-rules"

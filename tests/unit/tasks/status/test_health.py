@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.errors import HostError, OpsError
+from etcdops.errors import HostError, OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
 from etcdops.host_results import HostResults
@@ -33,3 +33,16 @@ def test_unreachable_host_does_not_hide_the_advice_for_another_member(
     assert IN_OLD_CLUSTER in table
     assert "inv " not in table
     assert warnings == f"warning: etcd02: {IN_OLD_CLUSTER}; inv add-member etcd02\n"
+
+
+def test_unreachable_host_does_not_hide_the_advice_for_the_cluster(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    views = HostResults({"etcd01": view(), "etcd02": HostError("down", host="etcd02")})
+    reasons = [
+        Reason("these hosts are empty", "`inv restore latest`"),
+        Reason("it is down", "check its address", host="etcd02"),
+    ]
+    health.warn_about_other_members(Run(Path("config.yaml")), views, reasons)
+    warnings = capsys.readouterr().err
+    assert warnings == "warning: these hosts are empty; inv restore latest\n"
