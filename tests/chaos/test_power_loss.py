@@ -66,6 +66,8 @@ class PowerCutMatrix(Matrix):
         keeps_journal = self.chance.choice((False, True))
         self.say(f"{self.name}: cutting the power, {keeps_journal=}")
         self.power.cut(keeps_journal=keeps_journal)
+        # apply.sh deletes the work directory of an interrupted run only after an hour.
+        self.project.hosts.each("rm -rf /opt/.etcdops.*", FIVE)
 
 
 @pytest.fixture(scope="module")
