@@ -365,8 +365,7 @@ def members_to_start(
     commands = dict.fromkeys(hanging_members(views_of(facts)), "restart")
     for name, fact in facts.items():
         if fact.unit.active != "active":
-            runs_with_old_files = fact.is_running and restart_reasons.get(name)
-            commands[name] = "restart" if runs_with_old_files else "start"
+            commands[name] = "restart" if restart_reasons.get(name) else "start"
     return commands
 
 
@@ -383,9 +382,12 @@ def members_to_restart(
 
 
 def _restart_reason(host_state: desired.DesiredHost, changes: Sequence[Change]) -> str:
-    """Return why a member needs a restart, or '' if it needs none or is down."""
+    """Return why a member needs a restart, or '' if it needs none or is stopped."""
     if not host_state.facts.is_running:
-        return ""
+        # systemd retries a failed member, perhaps just before its files are replaced.
+        is_retried = host_state.facts.unit.active == "activating"
+        has_new_settings = {paths.CONF, paths.UNIT} & {*written_paths(changes)}
+        return "its settings change" if is_retried and has_new_settings else ""
     gets_release = host_changes.release_changes(changes)
     other_archive = (
         "its release was installed from a different archive" if gets_release else ""

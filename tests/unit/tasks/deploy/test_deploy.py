@@ -334,13 +334,8 @@ def with_unit(unit: UnitFact) -> HostFacts:
 START: dict[str, tuple[HostFacts, str, str]] = {
     "new": (fresh("etcd02"), "", "start"),
     "stopped": (with_unit(UnitFact("inactive")), "", "start"),
-    "stopped, with a reason to restart": (
-        with_unit(UnitFact("inactive")),
-        "log-level",
-        "start",
-    ),
     "failed": (with_unit(UnitFact("failed")), "", "start"),
-    "between two attempts": (with_unit(UnitFact("activating")), "log-level", "start"),
+    "between two attempts": (with_unit(UnitFact("activating")), "", "start"),
     "waits for its peers": (with_unit(WAITING), "", "start"),
     "waits for its peers with an old configuration": (
         with_unit(WAITING),
@@ -363,6 +358,17 @@ def test_member_that_is_not_serving_is_started_or_restarted(
         {"etcd02": command} if command else {}
     )
     assert deploy.members_to_restart(three(serving, facts), {"etcd02": reason}) == {}
+
+
+@pytest.mark.parametrize(
+    ("state", "command"), [("activating", "restart"), ("inactive", "start")]
+)
+def test_member_that_systemd_retries_cannot_keep_its_old_settings(
+    log: Log, state: str, command: str
+) -> None:
+    down = serving("etcd02", unit=UnitFact(state), view=silent(), paths={})
+    facts = three(serving, down)
+    assert deploy.plan_deploy(run_with(facts), facts).start == {"etcd02": command}
 
 
 def test_members_of_an_overloaded_cluster_keep_running() -> None:
