@@ -60,6 +60,9 @@ def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) ->
     new.inv(*hinted(done.stderr, "destroy"), "--yes").ok()
     assert traces(hosts) == before
     assert hinted(done.stdout, "restore") == ["restore", "latest"]
+    new.inv("install", "distribute", "configure").ok()
+    warning = new.inv("start", "--dry-run").ok().stderr
+    assert hinted(warning, "restore") == ["restore", "latest"]
     new.inv("restore", "latest", "--yes").ok()
     assert kept.keys(new) == keys
     hosts.each("systemctl is-active etcdops-backup.timer")

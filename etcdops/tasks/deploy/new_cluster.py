@@ -1,4 +1,4 @@
-"""Check and update the backup store when deploy creates a new cluster."""
+"""Check and update the backup store when a task creates a new cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def confirm_empty_cluster(run: Run) -> None:
     If the store has backups or cannot be read, also ask for confirmation when running
     in a terminal.
     """
-    creates = "deploy creates a new, empty cluster"
+    creates = "this creates a new, empty cluster"
     try:
         catalog = Repository(run).catalog()
     except OpsError as error:

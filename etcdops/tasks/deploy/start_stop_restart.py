@@ -41,6 +41,7 @@ from etcdops.tasks.deploy.deploy import (
     start_stopped_members,
     warn_of_drop_ins,
 )
+from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 
 RESTART = "systemctl restart etcd"
 
@@ -93,6 +94,8 @@ def start(run: Run, members: Collection[str] = ()) -> bool:
         # Waiting is pointless: either a restart would not help, or there is no quorum
         # to allow one.
         raise Unhealthy(str(check_health(run.config.names, views)))
+    if not any(fact.has_data for fact in facts.values()):
+        confirm_empty_cluster(run)
     if plan.joining:
         plan = check_ports(run, plan)
     if plan.start:

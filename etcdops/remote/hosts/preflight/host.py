@@ -334,13 +334,10 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """Refuse `inv start` if an earlier deploy step has not been run."""
     if facts.runtime.in_container:
         return
-    needed = [
-        (paths.CURRENT, "install"),
-        (paths.CONF, "configure"),
-        (paths.UNIT, "configure"),
-    ]
+    needed = [(paths.CURRENT, "install")]
     if config.cluster.tls:
         needed += [(paths.SERVER, "distribute"), (paths.PEER, "distribute")]
+    needed += [(paths.CONF, "configure"), (paths.UNIT, "configure")]
     missing = [(path, task) for path, task in needed if path not in facts.paths]
     tasks = dict.fromkeys(task for _, task in missing)
     if len(tasks) > 1:
