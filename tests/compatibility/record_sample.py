@@ -154,6 +154,19 @@ def folder(project: Project, sample: Path) -> None:
     project.inv("rotate-certs").ok()
 
 
+def received(project: Project, sample: Path) -> None:
+    """Record a host that has received a newer version than the copy in old/ has."""
+    encrypt_backups()
+    append(FOLDER / "config.yaml", "  include_folder: true")
+    project.inv("deploy").ok()
+    project.inv("backup").ok()
+    shutil.copytree(FOLDER / "pki", FOLDER / "old/pki")
+    shutil.copy(FOLDER / "config.yaml", FOLDER / "old")
+    project.inv("config", "cluster.settings.snapshot-count", "5000").ok()
+    project.inv("deploy", "--yes").ok()
+    stop_and_keep(project, sample)
+
+
 def kept_log(project: Project, sample: Path) -> None:
     """Record a value that exists only in a kept WAL file that etcd has deleted."""
     for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
@@ -261,6 +274,7 @@ KINDS = {
     for record in (
         store,
         folder,
+        received,
         applications,
         records,
         kept_log,

@@ -6,6 +6,7 @@ tests/compatibility/README.md describes the samples.
 from __future__ import annotations
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -71,6 +72,22 @@ def test_applications_regain_access_from_the_store_and_its_key(
     patroni.log_in()
     assert patroni.put("/service/a") == ""
     assert hosts.sh(HOST, "systemctl is-active etcdops-backup.timer") == "active"
+
+
+@each_sample("received")
+def test_host_accepts_the_current_directory_and_refuses_an_older_one(
+    old: Project, hosts: Hosts
+) -> None:
+    process = hosts.sh(HOST, "pidof etcd")
+    old.inv("deploy").ok()
+    assert hosts.sh(HOST, "pidof etcd") == process
+
+    # Without the store's records, only the host knows about the later change.
+    shutil.rmtree(old.directory / "backups/folder")
+    shutil.rmtree(old.directory / "pki")
+    for name in ("pki", "config.yaml"):
+        (old.directory / "old" / name).rename(old.directory / name)
+    old.refuses(3, task=["deploy", "--yes"], kind="stale-directory")
 
 
 @each_sample("applications")
