@@ -23,10 +23,10 @@ ROLES = {"shop": required_permissions(SHOP)}
 @pytest.mark.parametrize(
     ("known", "says"),
     [
-        (Access(True), "user is missing; `inv client.add shop`"),
+        (Access(True), "user is missing [1]\n[1] run: `inv client.add shop`"),
         (
             Access(True, {"shop": []}, ROLES),
-            "permissions are missing; `inv client.add shop`",
+            "permissions are missing [1]\n[1] run: `inv client.add shop`",
         ),
         (Access(True, {"shop": ["shop", "root"]}, ROLES), "extra permissions: root"),
         (Access(True, {"shop": ["shop"]}, ROLES), "agrees"),
@@ -47,7 +47,10 @@ def test_application_with_an_old_ca_needs_renewal(
     (tmp_path / "clients/shop").mkdir(parents=True)
     (tmp_path / "clients/shop/application.json").write_text(SHOP.model_dump_json())
     (tmp_path / "clients/shop/ca.pem").write_text("the old one")
-    says = "needs a new certificate (the CA has changed); `inv client.renew shop`"
+    says = (
+        "needs a new certificate (the CA has changed) [1]\n"
+        "[1] run: `inv client.renew shop`"
+    )
     assert (
         listed(tmp_path, monkeypatch, Access(True, {"shop": ["shop"]}, ROLES)) == says
     )
@@ -56,7 +59,10 @@ def test_application_with_an_old_ca_needs_renewal(
 def listed(directory: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:
     monkeypatch.setattr(users_and_roles, "read", lambda run, names: ("etcd01", known))
     shown: list[tuple[str, ...]] = []
-    ui = SimpleNamespace(table=lambda header, lines: shown.extend(lines))
+    footnotes: list[str] = []
+    ui = SimpleNamespace(
+        table=lambda header, lines: shown.extend(lines), result=footnotes.append
+    )
     run: Any = SimpleNamespace(
         now=Clock().now,
         keystore=Keystore(directory, config().pki),
@@ -66,4 +72,4 @@ def listed(directory: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> s
     )
     list_(run)
     (line,) = shown
-    return line[-1]
+    return "\n".join([line[-1], *footnotes])
