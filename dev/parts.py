@@ -19,7 +19,7 @@ from etcdops.paths import ROOT
 # {"tests/lab/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # With this many parts, each takes less than ``MAX_PART_SECONDS``.
-PARTS = 18
+PARTS = 21
 MAX_PART_SECONDS = 12 * 60
 # Each worker has its own hosts, and a test on real hosts spends half its time waiting.
 # Four workers would overload two cores, causing etcd election timeouts.
@@ -27,7 +27,8 @@ WORKERS = 3
 # Tests in one file share their setup, so bundle them up to this total duration.
 BUNDLE_SECONDS = 150
 UNMEASURED_SECONDS = 30  # assumed for a test that is not in SECONDS_FILE
-CRASH_MATRIX = "tests/chaos/test_crash.py"
+# The files that run the crash matrix, with kills and with power cuts.
+CRASH_MATRIX = {"tests/chaos/test_crash.py", "tests/chaos/test_power_loss.py"}
 
 Seconds = Mapping[str, int]
 
@@ -74,7 +75,7 @@ def _bundles(seconds: Seconds) -> Iterator[Seconds]:
         bundle: dict[str, int] = {}
         for test in tests:
             is_full = _total_seconds(bundle) + seconds[test] > BUNDLE_SECONDS
-            if bundle and (is_full or file == CRASH_MATRIX):
+            if bundle and (is_full or file in CRASH_MATRIX):
                 yield bundle
                 bundle = {}
             bundle[test] = seconds[test]
@@ -82,7 +83,7 @@ def _bundles(seconds: Seconds) -> Iterator[Seconds]:
 
 
 def _packing_order(bundle: Seconds) -> tuple[bool, int]:
-    return file_of(next(iter(bundle))) != CRASH_MATRIX, -_total_seconds(bundle)
+    return file_of(next(iter(bundle))) not in CRASH_MATRIX, -_total_seconds(bundle)
 
 
 def _total_seconds(seconds: Seconds) -> int:

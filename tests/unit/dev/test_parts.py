@@ -48,7 +48,7 @@ def test_no_part_is_too_long(packed: list[dict[str, int]]) -> None:
 
 def test_every_part_includes_crash_matrix_cases(packed: list[dict[str, int]]) -> None:
     for part in packed:
-        assert CRASH_MATRIX in parts.by_file(part)
+        assert CRASH_MATRIX & parts.by_file(part).keys()
 
 
 def test_pytest_selects_the_part(packed: list[dict[str, int]]) -> None:
@@ -56,7 +56,7 @@ def test_pytest_selects_the_part(packed: list[dict[str, int]]) -> None:
 
 
 def test_pytest_selects_one_case_of_each_function() -> None:
-    (case,) = collect("--rotation=1", CRASH_MATRIX)
+    (case,) = collect("--rotation=1", "tests/chaos/test_crash.py")
     assert case.endswith("[backup]")
 
 
