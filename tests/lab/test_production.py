@@ -41,11 +41,12 @@ IS_LONG = SECONDS >= 2 * 3600
 # The run is divided into equal periods, and the store is off during one of them. In a
 # long run, a period is longer than upkeep.every, so the outage also affects upkeep.
 PERIODS, OUTAGE = 7, 2
-# The shortest intervals allowed, so that data expires within two hours.
+# The shortest intervals allowed, so that data expires within two hours. backup.keep
+# must span more than the recovery window: the WAL expires only up to a backup that
+# precedes the window, and otherwise the window keeps only about one backup per day.
 SHORTER_INTERVALS = {
     "backup.schedule.every": "15m",
     "upkeep.every": "15m",
-    "backup.keep.last": "2",
     "backup.continuous.keep": "1h",
 }
 KEYS = 20_000
