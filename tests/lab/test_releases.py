@@ -119,7 +119,7 @@ def test_rejected_setting_is_reported_before_the_start_timeout(mixed: Project) -
         mixed.changed("ssh", command_timeout=600),
     ):
         mixed.inv("deploy").failed(
-            4, f"error: {NAMES[0]}: ", "panic: unrecognized level"
+            4, f"error: {', '.join(NAMES)}: ", "panic: unrecognized level"
         )
     mixed.inv("deploy").ok()
 
