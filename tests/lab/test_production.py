@@ -179,7 +179,7 @@ def test_two_commands_recover_every_key_after_a_store_outage(
         for period in range(PERIODS):
             if period == OUTAGE:
                 hosts.lab.off(BACKUP_HOST)
-            time.sleep(SECONDS / PERIODS)
+            time.sleep(SECONDS / PERIODS)  # the duration is what is being tested
             if period == OUTAGE:
                 hosts.lab.on(BACKUP_HOST)
             backups |= stored(hosts, "*.db*.age")

@@ -203,12 +203,13 @@ def _show_window(
 def timeline_bars(catalog: Catalog, damage: Damage) -> Iterator[Bar]:
     """Yield a bar for each timeline of this cluster, newest first."""
     history = catalog.history
-    gaps = gaps_in(stored_window(catalog, damage))
-    id_by_span_end = {
-        last: timeline.id
+    window = [
+        (timeline.id, span)
         for timeline, start, end in catalog.periods
-        for _, last in stored_spans(timeline, damage, start, end)
-    }
+        for span in stored_spans(timeline, damage, start, end)
+    ]
+    gaps = gaps_in([span for _, span in window])
+    id_by_span_end = {last: id_ for id_, (_, last) in window}
     followed = [timeline.id for timeline in catalog.followed]
     for id_ in filter(None, dict.fromkeys([*followed, *catalog.timelines])):
         state = "replaced" if id_ in followed else "never chosen"
