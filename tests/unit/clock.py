@@ -14,6 +14,7 @@ class FakeClock:
 
     Attributes:
         now: The value of ``monotonic()``. A test may also advance it.
+        wall: The value of ``time()``, or None to use the real wall clock.
         sleeps: The duration of each sleep so far.
         on_sleep: Called with the duration after each sleep, to simulate what happens in
             the meantime.
@@ -21,6 +22,7 @@ class FakeClock:
 
     def __init__(self) -> None:
         self.now = 1000.0
+        self.wall: float | None = None
         self.sleeps: list[float] = []
         self.on_sleep: Callable[[float], object] = lambda seconds: None
 
@@ -33,11 +35,14 @@ class FakeClock:
     def monotonic(self) -> float:
         return self.now
 
+    def time(self) -> float:
+        return time.time() if self.wall is None else self.wall
+
     def sleep(self, seconds: float) -> None:
         self.now += seconds
         self.sleeps.append(seconds)
         self.on_sleep(seconds)
 
     def __getattr__(self, name: str) -> object:
-        """Provide the rest of the ``time`` module, including the real wall clock."""
+        """Provide the rest of the ``time`` module."""
         return getattr(time, name)

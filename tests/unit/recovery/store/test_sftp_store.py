@@ -11,7 +11,6 @@ import pytest
 
 from etcdops.config.settings import SftpSection, SshSection
 from etcdops.errors import HostError, OpsError
-from etcdops.recovery.store import sftp
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.remote.ssh.sftp import RemoteFile
 from tests.unit.snapshots import manifest, no_progress, put
@@ -118,9 +117,9 @@ def source(tmp_path: Path) -> Path:
     ],
 )
 def test_add_deletes_only_abandoned_parts_and_its_own_leftovers(
-    store, server, source, monkeypatch, name: str, age: int, is_deleted: bool
+    store, server, source, clock, name: str, age: int, is_deleted: bool
 ) -> None:
-    monkeypatch.setattr(sftp, "time", Mock(time=lambda: age))
+    clock.wall = age
     server.files[name] = b"old"
     assert store.add(source, BACKUP, no_progress) == BACKUP
     assert server.files == STORED | ({} if is_deleted else {name: b"old"})

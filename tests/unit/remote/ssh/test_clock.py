@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import time
 from datetime import UTC, datetime, timedelta
-
-import pytest
 
 from etcdops.remote.ssh import Clock
 
@@ -25,14 +22,12 @@ def test_clock_follows_the_majority_of_hosts() -> None:
     assert hours_ahead(clock) == 1
 
 
-def test_clock_is_continuous_when_the_local_time_is_corrected(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_clock_is_continuous_when_the_local_time_is_corrected(clock) -> None:
     """A certificate that was just issued must not appear to be from the future."""
-    clock = Clock()
-    clock.record_offset("etcd01", -2 * HOUR)
-    before, real = clock.now(), time.time
-    monkeypatch.setattr(time, "time", lambda: real() - 2 * HOUR)
-    clock.record_offset("etcd01", 0.0)
-    clock.record_offset("etcd02", 0.0)
-    assert timedelta(0) <= clock.now() - before < timedelta(minutes=1)
+    hosts_clock = Clock()
+    hosts_clock.record_offset("etcd01", -2 * HOUR)
+    before = hosts_clock.now()
+    clock.wall = clock.time() - 2 * HOUR
+    hosts_clock.record_offset("etcd01", 0.0)
+    hosts_clock.record_offset("etcd02", 0.0)
+    assert timedelta(0) <= hosts_clock.now() - before < timedelta(minutes=1)
