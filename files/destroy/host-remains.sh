@@ -88,6 +88,7 @@ uninstall)
     remove_if_empty /var/lib/etcd/restore-* /etc/systemd/system/etcd.service.d
     ! has_own_mount || move_data_folder /var/lib/etcd ''
     installed | while read -r path; do rm -rf -- "$path"; done
+    rm -rf /opt/.etcdops.???????? # left by an interrupted apply.sh; it may hold keys
     remove_if_empty /opt/etcd /var/lib/etcd /usr/local/lib/etcdops
     systemctl reset-failed etcdops-times.service 2>/dev/null || :
     ;;

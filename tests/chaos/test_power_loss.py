@@ -67,7 +67,10 @@ class PowerCutMatrix(Matrix):
         self.say(f"{self.name}: cutting the power, {keeps_journal=}")
         self.power.cut(keeps_journal=keeps_journal)
         # apply.sh deletes the work directory of an interrupted run only after an hour.
-        self.project.hosts.each("rm -rf /opt/.etcdops.*", FIVE)
+        # If other users can read one, it stays, and fails the comparison.
+        self.project.hosts.each(
+            "find /opt -maxdepth 1 -name '.etcdops.*' -perm 700 -exec rm -rf {} +", FIVE
+        )
 
 
 @pytest.fixture(scope="module")

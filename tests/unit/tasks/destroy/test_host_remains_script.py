@@ -88,6 +88,8 @@ def test_only_unused_data_is_deleted(fake_hosts: FakeHosts) -> None:
 def test_uninstall_removes_only_our_releases_and_links(fake_hosts: FakeHosts) -> None:
     host = fake_hosts["etcd01"]
     is_deleted = {
+        "/opt/.etcdops.Ab3dEf7h/f0": True,
+        "/opt/.etcdops.conf": False,
         "/opt/etcd/3.5.9/archive.sha256": True,
         "/opt/etcd/3.6.16/archive.sha256": True,
         "/opt/etcd/3.6.16/etcd": True,
