@@ -17,11 +17,12 @@ from etcdops.cli.task import OpsTask, is_destructive
 from etcdops.errors import UsageError
 from etcdops.output import Reporter
 
+MISSING_ARGUMENTS = r"^'.*' did not receive required positional arguments: "
 # Regexes that match Invoke's error messages, and our replacements for them.
 MESSAGE_REWRITES: dict[str, str | Callable[[re.Match[str]], str]] = {
     r"<Argument: (\S+).*?>": lambda match: f"--{match[1].replace('_', '-')}",
     r"^Flag (\S+) needed value and was not given one": r"\1 needs a value",
-    r"^'.*' did not receive required positional arguments: ": "missing: ",
+    MISSING_ARGUMENTS: "missing: ",
     r"^Sub-collection '(.*)' not found": r"there is no group of tasks '\1'",
 }
 
@@ -68,16 +69,16 @@ class _Explainer:
 
         ``context`` has no name if the error is outside the arguments of a task.
         """
-        for pattern, replacement in MESSAGE_REWRITES.items():
-            message = re.sub(pattern, replacement, message)
         task_name = context.name or ""
         hint = (
             f"`inv {task_name} --help`"
             if task_name
             else "to list the tasks: `inv --list`"
         )
-        if message.startswith("missing: "):
+        if re.match(MISSING_ARGUMENTS, message):
             hint = MISSING_ARGUMENT_HINTS.get(task_name, hint)
+        for pattern, replacement in MESSAGE_REWRITES.items():
+            message = re.sub(pattern, replacement, message)
         if unknown := re.fullmatch(r"No idea what '(.*)' is!", message):
             message, hint = self._explain_unknown(unknown[1], context, hint)
         return UsageError(message.rstrip(".!"), hint=hint)

@@ -66,6 +66,6 @@ if [ "$1" = start ] && [ $failed = 1 ] && [ "${before:-0}" != 0 ]; then
 fi
 case $failed in
 0) member_property Type && exit 0 ;;
-124) echo "not ready after $2 s" ;;
+124) echo "not ready after $2 s" && exit 75 ;; # NOT_READY in apply.py
 esac
 exit 1

@@ -18,12 +18,13 @@ from etcdops.formats.etcd import why_down
 from etcdops.formats.etcd.releases import Archive
 from etcdops.remote.hosts.resources import Change, DataDirMount, File, Release, Takeover
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host, TimeoutPolicy, retry_if_lost
+from etcdops.remote.ssh import CommandResult, Host, TimeoutPolicy, retry_if_lost
 
 TAR_BLOCK_SIZE = 512
 CHUNK = 1 << 18
 MAX_EXPANSION_FACTOR = 4  # upper bound on unpacked size / archive size
 TAKEOVER_SECONDS = 3600  # allows time for an adopted etcd to stop
+NOT_READY = 75  # the exit code of service.sh when the start times out
 
 
 def push(
@@ -129,23 +130,23 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     )
     if result.rc != 0:
         verb = {"restart": "come back", "begin": "start"}.get(action, action)
-        reason = _diagnose_failure(host, result.stdout.strip() or result.stderr.strip())
+        reason = _diagnose_failure(host, result)
         raise HostError(
             f"etcd did not {verb}: {reason.message}", host=host.name, hint=reason.hint
         )
     return result.stdout.strip() == "notify"
 
 
-def _diagnose_failure(host: Host, script_output: str) -> Reason:
-    """Return why etcd did not start or stop, given the output of service.sh."""
+def _diagnose_failure(host: Host, result: CommandResult) -> Reason:
+    """Return why etcd did not start or stop, given the result of service.sh."""
     report = host.run(
         host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
     ).stdout
     service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
-    if script_output:
+    if script_output := result.stdout.strip() or result.stderr.strip():
         last = f"; last log message: {service.failure}" if service.failure else ""
         hint = "on the host: `journalctl -u etcd -e`"
-        if script_output.startswith("not ready after"):
+        if result.rc == NOT_READY:
             hint += (
                 "; if it is still loading a large database, increase"
                 " cluster.start_timeout"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.config.settings import Config, Member
-from etcdops.formats.etcd.flags import flag_for_variable
+from etcdops.formats.etcd.flags import flag_for_variable, variable_for_flag
 from etcdops.formats.etcd.releases import architecture, binary_names, supports_arm64
 from etcdops.formats.etcd.runtime import MANAGED_UNIT
 from etcdops.pki import revocation
@@ -366,7 +366,9 @@ def etcd_conf(target: DesiredHost) -> bytes:
     )
 
 
-def restart_reason(target: DesiredHost, *, sends_cas: bool = False) -> str:
+def restart_reason(
+    target: DesiredHost, *, sends_cas: bool = False, ignored_flags: Sequence[str] = ()
+) -> str:
     """Return why the running etcd needs a restart, or '' if it does not.
 
     The reason is a short phrase, such as the names of the changed settings. Pass
@@ -385,6 +387,7 @@ def restart_reason(target: DesiredHost, *, sends_cas: bool = False) -> str:
     settings = etcd_conf(target)
     # These settings matter only at the first start.
     ignored: tuple[str, ...] = ("ETCD_INITIAL_ADVERTISE_", "ETCD_INITIAL_CLUSTER")
+    ignored += tuple(map(variable_for_flag, ignored_flags))
     if target.target_stage is TlsStage.PLAIN:
         # Plain http does not use the CAs, even if `inv enable-tls` has installed them.
         ignored += tuple(CA_VARIABLES.values())

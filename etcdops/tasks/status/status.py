@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -39,7 +38,7 @@ from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.collect import Situation, collect_situation
 from etcdops.tasks.status.health import YES_NO, raise_errors, warn_about_other_members
-from etcdops.tasks.status.verdict import DAMAGED_CERTIFICATE, Verdict, evaluate
+from etcdops.tasks.status.verdict import Verdict, damaged_certificates, evaluate
 
 NO_BACKUP = "no backup yet"
 COLUMNS = (
@@ -67,11 +66,7 @@ def _report(run: Run, situation: Situation, verdict: Verdict) -> None:
     run.emit(plain_document(document), lambda: _show(run, situation, verdict, document))
     if situation.split:
         raise Unhealthy(join_reasons(situation.split))
-    damaged = [
-        replace(DAMAGED_CERTIFICATE, host=row["member"])
-        for row in verdict.rows
-        if DAMAGED_CERTIFICATE.text in row["errors"]
-    ]
+    damaged = damaged_certificates(situation.views, verdict.rows)
     for warning in reason_lines([*verdict.warnings, *damaged]):
         run.ui.warn(warning)
     reasons = [*verdict.reasons, *verdict.backup_reasons]

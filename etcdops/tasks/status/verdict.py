@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
@@ -239,13 +239,27 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
             "raft_index": status.index,
             "lag": max(0, newest_index - status.applied),
         }
-    pem = CERTIFICATE.of(view) if member.name in views else b""
-    if pem and STAGE.of(view) is not tls_stage.TlsStage.PLAIN:
+    if pem := _certificate_in_use(member.name, views):
         try:
             row["certificate_days_left"] = read_certificate.inspect(pem).days_left(now)
         except read_certificate.PemError:
             errors.append(DAMAGED_CERTIFICATE.text)
     return row
+
+
+def _certificate_in_use(name: str, views: Views) -> bytes:
+    """Return the member's certificate, or b'' if it is unreachable or uses no TLS."""
+    if name not in views or STAGE.of(views[name]) is tls_stage.TlsStage.PLAIN:
+        return b""
+    return CERTIFICATE.of(views[name])
+
+
+def damaged_certificates(views: Views, rows: Sequence[Row]) -> Iterator[Reason]:
+    """Yield a reason for each certificate whose expiration date could not be read."""
+    for row in rows:
+        name = row["member"]
+        if "certificate_days_left" not in row and _certificate_in_use(name, views):
+            yield replace(DAMAGED_CERTIFICATE, host=name)
 
 
 def _mark_closed_ports(rows: Sequence[Row], closed: Sequence[ClosedPort]) -> None:

@@ -292,9 +292,10 @@ class RollingUpgrade:
                 )
             return
         for name, want in host_changes.desired_states(self.old, facts).items():
-            why = desired.restart_reason(want) if facts[name].is_running else ""
             # An upgrade overrides snapshot-count itself, to force Raft snapshots.
-            if why and why != "snapshot-count":
+            if facts[name].is_running and (
+                why := desired.restart_reason(want, ignored_flags=["snapshot-count"])
+            ):
                 message = f"a restart would change more than the release: {why}"
                 yield Refused(
                     message,

@@ -18,7 +18,7 @@ import pytest
 from etcdops import host_scripts, paths
 from etcdops.errors import HostError
 from etcdops.formats.etcd.releases import Archive
-from etcdops.remote.hosts.apply import _tar_stream, control_etcd
+from etcdops.remote.hosts.apply import NOT_READY, _tar_stream, control_etcd
 from etcdops.remote.hosts.resources import (
     ETCD_OWNER,
     Change,
@@ -224,7 +224,7 @@ def test_start_implies_readiness_only_for_a_notify_unit(
     [
         (
             "restart",
-            ended(1, "not ready after 30 s\n"),
+            ended(NOT_READY, "not ready after 30 s\n"),
             "etcd did not come back: not ready after 30 s",
         ),
         (

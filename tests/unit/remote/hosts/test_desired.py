@@ -687,6 +687,14 @@ def test_restart_reason_names_what_changed(
     assert desired.restart_reason(want(asked, started(config(), **known))) == why
 
 
+def test_ignored_flag_does_not_hide_another_change() -> None:
+    facts = started(config(settings={"log-level": "debug", "snapshot-count": 1}))
+    reason = desired.restart_reason(
+        want(config(), facts), ignored_flags=["snapshot-count"]
+    )
+    assert reason == "log-level"
+
+
 def test_removed_setting_requires_a_restart() -> None:
     facts = started(config(settings={"log-level": "debug"}))
     assert desired.restart_reason(want(config(), facts)) == "log-level"

@@ -118,11 +118,14 @@ def test_damaged_certificate_is_reported_in_the_members_row() -> None:
         listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
     )
     cut = asked(view("etcd01"), *collect.PROBES, report=report)
-    row = verdict._status_row(
-        config().member("etcd01"), HostResults({"etcd01": cut}), 0, NOW
-    )
+    views = HostResults({"etcd01": cut})
+    row = verdict._status_row(config().member("etcd01"), views, 0, NOW)
     assert row["errors"] == ["its certificate is damaged; `inv distribute`"]
     assert "certificate_days_left" not in row
+    (reason,) = verdict.damaged_certificates(views, [row])
+    assert reason.host == "etcd01"
+    readable = row | {"certificate_days_left": 30}
+    assert not list(verdict.damaged_certificates(views, [readable]))
 
 
 def test_unreachable_host_has_a_row() -> None:

@@ -222,9 +222,12 @@ def test_other_pending_changes_are_refused(
     for check in ("unworkable_settings", "find_lockouts"):
         monkeypatch.setattr(rolling_upgrade.client_access, check, lambda *_: [])
     whose = iter(facts)
-    monkeypatch.setattr(
-        rolling_upgrade.desired, "restart_reason", lambda want: due.get(next(whose), "")
-    )
+
+    def restart_reason(want, ignored_flags):
+        flag = due.get(next(whose), "")
+        return "" if flag in ignored_flags else flag
+
+    monkeypatch.setattr(rolling_upgrade.desired, "restart_reason", restart_reason)
     assert [
         f"{reason.host}: {reason.message}"
         for reason in rolling(NEXT)._other_changes(facts)
