@@ -39,6 +39,8 @@ from tests.lab.members import address
 from tests.lab.notifications import Listener
 from tests.lab.operators_host import OPERATOR, install_program, send
 from tests.phrases import phrase
+from tests.stores.conftest import BUCKET, KEY, SECRET, S3Server, credentials, faulty, s3  # noqa: F401
+from tests.stores.faulty_s3 import FaultyS3, Glacier
 from tests.unit import keystore
 from tests.unit.machines import commit, git
 
@@ -339,6 +341,33 @@ def test_interrupted_rotation_has_stored_its_cas(
     new_key = (ours.directory / "pki/next/ca-key.pem").read_bytes()
     run_all(theirs, "rotate-ca --yes")
     assert (theirs.directory / "pki/ca-key.pem").read_bytes() == new_key
+
+
+def test_upkeep_fails_and_notifies_while_the_records_are_in_glacier(
+    project: NewProject,
+    safe: Path,
+    listener: Listener,
+    s3: S3Server,  # noqa: F811
+    faulty: FaultyS3,  # noqa: F811
+) -> None:
+    """A lifecycle rule archives the records by age, although every sync needs them."""
+    backup = stored_in(safe)
+    del backup["dir"]
+    backup["s3"] = {"bucket": BUCKET, "endpoint": faulty.section().endpoint}
+    server = project(
+        members=members(HOST), backup=backup, notify={"url": f"{listener.url}/{{job}}"}
+    )
+    server.env |= {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
+    run_all(server, "deploy", "backup", "upkeep")
+    glacier = Glacier({f"folder/{path.name}" for path in s3.bucket.glob("folder/*")})
+    faulty.faults = [glacier]
+
+    server.inv("upkeep").failed(5, "sync", "restore-object")
+    (failure,) = [body for path, body in listener.calls if path == "/upkeep/fail"]
+    assert "restore-object" in failure
+
+    glacier.restored |= glacier.keys
+    server.inv("upkeep").ok()
 
 
 def test_archiver_never_encrypts_for_a_removed_key(
