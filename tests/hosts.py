@@ -398,6 +398,8 @@ class Project:
             "HOME": str(self.hosts.home),
             "LANG": "C.UTF-8",
             "ETCDOPS_CONFIG": str(self.directory / "config.yaml"),
+            # Without credentials, boto3 would query the cloud's metadata service.
+            "AWS_EC2_METADATA_DISABLED": "true",
             **self.env,
         }
 

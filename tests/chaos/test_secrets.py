@@ -40,7 +40,6 @@ def test_no_task_shows_a_secret(
         "ETCDOPS_SUDO_PASSWORD": SUDO_PASSWORD,
         "AWS_ACCESS_KEY_ID": KEY,
         "AWS_SECRET_ACCESS_KEY": OF_STORE,
-        "AWS_EC2_METADATA_DISABLED": "true",
     }
     said: list[Done] = []
     run = new.inv

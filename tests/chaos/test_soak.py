@@ -178,7 +178,6 @@ def soak(
         )
         cluster.env = {
             "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "aws"),
-            "AWS_EC2_METADATA_DISABLED": "true",
         }
         soak = Soak(cluster, faulty, ArchiverProcess(cluster, s3.bucket))
         soak.rotate_credentials()

@@ -86,7 +86,6 @@ class Trouble:
         self.cluster.env |= {
             "AWS_ACCESS_KEY_ID": KEY,
             "AWS_SECRET_ACCESS_KEY": SECRET,
-            "AWS_EC2_METADATA_DISABLED": "true",
         }
         self.configure(backup={"s3": server.section().model_dump(exclude_unset=True)})
         return server

@@ -65,7 +65,6 @@ def test_cluster_is_restored_from_the_mirror_of_a_moved_store(
     cluster.env |= {
         "AWS_ACCESS_KEY_ID": KEY,
         "AWS_SECRET_ACCESS_KEY": SECRET,
-        "AWS_EC2_METADATA_DISABLED": "true",
     }
     endpoint = s3.section().endpoint
     cluster.inv("deploy").ok()

@@ -80,7 +80,6 @@ def test_backup_to_a_file_does_not_need_the_bucket(cluster, tmp_path):
     cluster.env = {
         "AWS_ACCESS_KEY_ID": KEY,
         "AWS_SECRET_ACCESS_KEY": SECRET,
-        "AWS_EC2_METADATA_DISABLED": "true",
     }
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

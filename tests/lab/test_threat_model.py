@@ -49,7 +49,6 @@ def machine(hosts: Hosts, minio: Minio, user: str, **backup: Any) -> Project:
     project.env |= {
         "AWS_ACCESS_KEY_ID": user,
         "AWS_SECRET_ACCESS_KEY": SECRET,
-        "AWS_EC2_METADATA_DISABLED": "true",
     }
     return project
 
