@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+
 from tests.hosts import Hosts, Project
 
 SENDS = (
@@ -22,6 +24,17 @@ def reached(cluster: Project, names: list[str]) -> str:
 
     cluster.hosts.eventually(look)
     return waiting[0]
+
+
+def kill_at_restart(project: Project, name: str, *task: str) -> None:
+    """Kill a task as it restarts the member ``name``, and let that restart finish."""
+    held = project.hosts.hold(name, "timeout", when=AT_RESTART)
+    run = project.start(*task)
+    held.reached(180)  # an upgrade starts with a backup
+    run.signal(signal.SIGKILL)
+    run.end()
+    let_go(project.hosts, "timeout")
+    project.hosts.eventually(lambda: project.inv("health").code == 0)
 
 
 def let_go(hosts: Hosts, program: str) -> None:

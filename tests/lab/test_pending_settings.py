@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import signal
-
 import pytest
 
 from tests.hosts import NAMES, PATCH, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
-from tests.lab.held_commands import AT_RESTART
+from tests.lab.held_commands import kill_at_restart
 from tests.lab.members import address
 from tests.lab.releases import archives
 from tests.lab.restarts import leader
@@ -71,14 +69,7 @@ def test_resumed_upgrade_accepts_only_harmless_settings(
     ours.inv("deploy").ok()
     upgrade = ("upgrade", f"--to={PATCH}", "--no-canary")
     _, second = sorted(set(NAMES) - {leader(ours)})
-    held = hosts.hold(second, "timeout", when=AT_RESTART)
-    run = ours.start(*upgrade)
-    held.reached(180)
-    run.signal(signal.SIGKILL)
-    run.end()
-    held.release()
-    hosts.sh(second, "rm -f /usr/local/sbin/timeout")
-    hosts.eventually(lambda: ours.inv("health").code == 0)
+    kill_at_restart(ours, second, *upgrade)
 
     for settings, kind in (
         (UNWORKABLE, "config-rejected"),

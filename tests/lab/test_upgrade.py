@@ -13,7 +13,7 @@ import pytest
 
 from tests.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project, members
 from tests.lab.conftest import LongLived, NewProject
-from tests.lab.held_commands import AT_RESTART
+from tests.lab.held_commands import AT_RESTART, kill_at_restart
 from tests.lab.releases import BREAK, MEND, RUNS, archives, goes, on, written
 from tests.lab.restarts import PROCESS, leader, left
 from tests.lab.writer import Writer
@@ -206,15 +206,8 @@ def test_upgrade_resumes_after_a_lost_member_is_replaced(
     new = project(version=OLD, release=archives(hosts, OLD, VERSION))
     new.inv("deploy").ok()
     first, second = sorted(set(NAMES) - {leader(new)})
-    held = hosts.hold(second, "timeout", when=AT_RESTART)
     with Writer(new) as writer:
-        run = new.start("upgrade", f"--to={VERSION}")
-        held.reached(180)
-        run.signal(signal.SIGKILL)
-        run.end()
-        held.release()
-        hosts.sh(second, "rm -f /usr/local/sbin/timeout")
-        hosts.eventually(lambda: new.inv("health").code == 0)
+        kill_at_restart(new, second, "upgrade", f"--to={VERSION}")
         upgraded = {name for name, path in hosts.each(RUNS).items() if VERSION in path}
         assert upgraded and upgraded != set(NAMES)
         # Leave one member of each release.
