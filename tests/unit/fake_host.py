@@ -39,8 +39,8 @@ from tests.unit import build
 # Local programs that a command may call. They operate only on files.
 REAL = """
     awk base64 basename cat chmod cp cut date dd dirname du env find flock grep gzip
-    head id install ln ls mkdir mkfifo mktemp mv od readlink rm rmdir sed sh sha256sum
-    sleep sort stat tac tail tar timeout touch tr truncate uname wc
+    head id install ln ls mkdir mkfifo mktemp mv od printf readlink rm rmdir sed sh
+    sha256sum sleep sort stat tac tail tar timeout touch tr true truncate uname wc
 """
 DO_NOTHING = ("chown", "getent", "journalctl", "logger", "sync", "useradd")
 PROGRAMS = Path(__file__).parent / "fake_programs"
@@ -55,12 +55,12 @@ FOLDERS = (
     "/var/lib/etcd",
     "/var/tmp",
 )
-# Matches the start of a host path: a known top-level directory, the / in `tar -C /`, or
-# the / in "/$name".
+# Matches the start of a host path: a known top-level directory, the / in `tar -C /` and
+# `find / -xdev`, or the / in "/$name".
 PATH_BEGINS = re.compile(
     r"(?<![\w})*./])"
     r"(?=/(?:boot|etc|home|mnt|opt|proc|root|run|srv|sys|tmp|usr/local|var)\b)"
-    r'|(?<=-C )(?=/ )|(?<= ")(?=/\$)'
+    r'|(?<=-C )(?=/ )|(?<= )(?=/ -xdev)|(?<= ")(?=/\$)'
 )
 NOBODY = 65534
 # Linux PIDs never exceed 2**22, so `kill` cannot hit a real process with these.
