@@ -163,7 +163,7 @@ def wal_sequences(hosts: Hosts) -> dict[str, list[int]]:
     """Return the sequence numbers of each member's WAL files, which start at 0."""
     return {
         name: [int(file.partition("-")[0], 16) for file in files.split()]
-        for name, files in hosts.each(f"cd {MEMBER_DIR}/wal && ls *.wal").items()
+        for name, files in hosts.each(f"cd {MEMBER_DIR}/wal && echo *.wal").items()
     }
 
 
