@@ -182,11 +182,11 @@ class Rotation:
             facts, lambda fact: preflight.host.read_only_dirs(fact, written)
         )
         preflight.refuse(preflight.restart_safety.unsafe_restart(facts, run.names))
-        if self.files.stage != "retire":
-            preflight.refuse(_rejected_after_reissue(run, facts))
         self.expired = self._is_expired(facts)
         if self.expired:
-            return
+            return  # the remaining checks need valid CAs
+        if self.files.stage != "retire":
+            preflight.refuse(_rejected_after_reissue(run, facts))
         deploy.require_matching_pki_dir(host_changes.desired_states(run, facts))
         if not any(fact.is_running for fact in facts.values()):
             # A stopped cluster is allowed. A two-member cluster has to be stopped

@@ -16,7 +16,7 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, NoForwarding, Refused
+from etcdops.errors import HostError, NoForwarding, OpsError, Refused
 from etcdops.host_results import HostResults
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA, CertPair, LeafRequest
@@ -329,6 +329,13 @@ def test_rotation_needs_a_healthy_stopped_or_expired_cluster(
     facts = three(lambda name: serving(name, **known))
     task = rotation("leaves", OLD, [*facts.values()], ended=ended)
     assert refusals(task, facts) == kinds
+
+
+def test_expired_cas_need_not_be_usable_to_be_replaced() -> None:
+    facts = three(lambda name: serving(name, view=hanging()))
+    task = rotation("", OLD, [*facts.values()], ended=True)
+    task.run.keystore.member_files = Mock(side_effect=OpsError("the CA expired"))
+    assert refusals(task, facts) == []
 
 
 def test_refusal_of_an_unhealthy_cluster_mentions_expired_certificates() -> None:
