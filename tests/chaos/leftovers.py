@@ -63,8 +63,9 @@ def _in_cluster(project: Project) -> list[str]:
     Keys with a lease are ignored, because a snapshot can restore those of a canary.
     """
     name = host_at(project.config["members"][0]["address"])
+    # With --keys-only, etcd 3.7 omits the leases.
     pairs = json.loads(
-        project.etcdctl(name, "get --prefix /etcdops/ --keys-only --write-out=json")
+        project.etcdctl(name, "get --prefix /etcdops/ --write-out=json")
     ).get("kvs", ())
     return [
         f"key {base64.b64decode(pair['key']).decode()}"

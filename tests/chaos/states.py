@@ -183,6 +183,9 @@ class Portrait:
         """
         lines = {"config.yaml": self.config}
         for name, (mode, content) in self.pki.items():
+            # A repeated replace-member also revokes what the interrupted run issued.
+            if re.fullmatch(r"pki/revoked/[^/]+/serials", name):
+                continue
             lines[TIME.sub("TIME", name)] = (
                 f"{mode}"
                 f" {'as before' if before.pki.get(name, ('', ''))[1] == content else 'new'}"
