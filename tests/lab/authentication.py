@@ -18,8 +18,8 @@ def every_task(project: Project) -> None:
         said = project.inv(task).ok().stderr.splitlines()
         # Tasks that take the lock first print a heading with the config file.
         others = [line for line in said if not re.match("==> .*config.yaml", line)]
-        # Only check-data prints a line of its own, with its verdict.
-        assert len(others) <= (1 if task == "check-data" else 0), (task, others)
+        # check-data adds its verdict, and space a hint.
+        assert len(others) <= (task in ("check-data", "space")), (task, others)
     states = {
         row["check"]: row["state"]
         for row in project.inv("doctor", "--json").json()["checks"]

@@ -172,13 +172,13 @@ def test_kubernetes_is_ready_after_restore_and_ca_rotation(
             for file, place in re.findall(r"(\S+\.pem) +to (\S+)", recipe):
                 hosts.put(name, place, (directory / file).read_text(), 0o600)
 
-        def is_refused() -> str:
-            refused = ours.start("rotate-ca", "--yes").end(300).failed(3)
+        def is_refused(code: int = 3) -> str:
+            refused = ours.start("rotate-ca", "--yes").end(300).failed(code)
             assert ours.refusal_kinds()["api-server-not-ready"] == [name]
             cluster.wait_until_ready()
             return refused.stderr
 
-        is_refused()
+        is_refused(1)  # not 3, because stage 1 has restarted the member
         give_new_files()
         (restart,) = re.findall(r"inv (ssh \S+ kill \d+)", is_refused())
         ours.inv(*restart.split()).ok()
