@@ -352,6 +352,8 @@ def test_copy_of_an_old_ca_has_its_key_once_it_has_its_certificate(
         for stem in CA_STEMS:
             if f"old/{stem}.pem" in files(store):
                 assert f"old/{stem}-key.pem" in files(store)
+        if "old/ca.pem" in files(store):  # alone, it looks like a user-supplied CA
+            assert "old/peer-ca.pem" in files(store)
         if not was_killed:
             break
     assert not was_killed

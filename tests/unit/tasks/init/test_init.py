@@ -9,6 +9,7 @@ import pytest
 from etcdops.config.load import load_config
 from etcdops.errors import Refused, UsageError
 from etcdops.tasks.init.new_config import EXAMPLE_ADDRESSES, suggested_name, write_new
+from tests.unit.keystore import killed
 
 
 @pytest.mark.parametrize(
@@ -35,6 +36,13 @@ def test_invalid_address_is_reported_and_nothing_is_written(tmp_path: Path) -> N
     with pytest.raises(UsageError, match=r"^--hosts: 'b\"ad' is neither an IP address"):
         write_new(tmp_path / "config.yaml", '192.0.2.1,b"ad')
     assert list(tmp_path.iterdir()) == []
+
+
+def test_init_killed_between_its_two_files_can_be_repeated(tmp_path: Path) -> None:
+    path = tmp_path / "config.yaml"
+    assert killed(2, lambda: write_new(path, "192.0.2.1"), "replace")
+    write_new(path, "192.0.2.1")
+    assert (tmp_path / "inv").exists()
 
 
 def test_existing_file_is_not_overwritten(tmp_path: Path) -> None:
