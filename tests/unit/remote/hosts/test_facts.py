@@ -10,6 +10,7 @@ import base64
 import json
 import subprocess
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -62,7 +63,11 @@ fe80000000000000505400fffe123456 02 40 20 80     eth0
 """
 
 
-FACTS = host_scripts.FACTS.with_variables(
+# These tests run the script on this machine, whose disks other-etcd.sh would search.
+FACTS = replace(
+    host_scripts.FACTS,
+    scripts=tuple(name for name in host_scripts.FACTS.scripts if name != "other-etcd"),
+).with_variables(
     LISTEN="127.0.0.1:2379", FOLDER="/var/lib/etcd", LOG="", QUERIES="", WAIT=1
 )
 
