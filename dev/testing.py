@@ -139,7 +139,7 @@ def _test_part(run: Run, text: str) -> int:
 
 def _test_scenarios(run: Run) -> int:
     """Run every slow test function with one case, which the commit selects."""
-    run.ui.step("Test every slow scenario: about 2.5 hours on two cores")
+    run.ui.step("Test every slow scenario: under three hours on two cores")
     return _test_slow(run, f"--rotation={_commit()}")
 
 
