@@ -184,7 +184,7 @@ class Portrait:
         lines = {"config.yaml": self.config}
         for name, (mode, content) in self.pki.items():
             # A repeated replace-member also revokes what the interrupted run issued.
-            if re.fullmatch(r"pki/revoked/[^/]+/serials", name):
+            if re.fullmatch(r"pki/revoked/etcd\d+-[^/]+/serials", name):
                 continue
             lines[TIME.sub("TIME", name)] = (
                 f"{mode}"

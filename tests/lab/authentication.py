@@ -19,7 +19,8 @@ def every_task(project: Project) -> None:
         # Tasks that take the lock first print a heading with the config file.
         others = [line for line in said if not re.match("==> .*config.yaml", line)]
         # check-data adds its verdict, and space a hint.
-        assert len(others) <= (task in ("check-data", "space")), (task, others)
+        allowed = 1 if task in ("check-data", "space") else 0
+        assert len(others) <= allowed, (task, others)
     states = {
         row["check"]: row["state"]
         for row in project.inv("doctor", "--json").json()["checks"]
