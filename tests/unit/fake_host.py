@@ -18,7 +18,6 @@ import contextlib
 import itertools
 import os
 import re
-import shlex
 import shutil
 import signal
 import subprocess
@@ -62,7 +61,11 @@ PATH_BEGINS = re.compile(
     r"(?=/(?:boot|etc|home|mnt|opt|proc|root|run|srv|sys|tmp|usr/local|var)\b)"
     r'|(?<=-C )(?=/ )|(?<= )(?=/ -xdev)|(?<= ")(?=/\$)'
 )
+CLEAN_ENVIRONMENT = sudo.command_line(sudo.ENVIRONMENT)
 NOBODY = 65534
+# Arguments for setpriv. With ``user=``, Popen would use fork instead of vfork, which is
+# slow in a process as large as a pytest worker.
+AS_NOBODY = (f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--")
 # Linux PIDs never exceed 2**22, so `kill` cannot hit a real process with these.
 FIRST_PID = 5_000_000
 
@@ -150,14 +153,14 @@ class FakeHost:
     def _without_root(self, text: str) -> str:
         return text.replace(str(self._root), "")
 
-    def _spawn(self, argv: Sequence[str]) -> subprocess.Popen[bytes]:
-        user: dict[str, Any] = {}
+    def _spawn(self, line: str) -> subprocess.Popen[bytes]:
+        argv = [_installed("sh"), "-c", self._with_root(line)]
         if os.geteuid() == 0:
-            user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
+            argv = [_installed("setpriv"), *AS_NOBODY, *argv]
             _give_to_nobody(self._folder)
         directory = self._folder
         return subprocess.Popen(
-            [self._with_root(word) for word in argv],
+            argv,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -171,7 +174,6 @@ class FakeHost:
                 "FAKE": str(directory),
             },
             start_new_session=True,
-            **user,
         )
 
 
@@ -196,8 +198,10 @@ class FakeLink:
         stall_timeout: float | None = None,
     ) -> CommandResult:
         start = time.monotonic()
-        _exec, *words = shlex.split(os.fsdecode(command).removeprefix(sudo.CSH_GUARD))
-        process = self._host._spawn(words[len(sudo.ENVIRONMENT) :])
+        # Remove `env -i`, which would replace the PATH that confines the command.
+        before, found, rest = os.fsdecode(command).partition(CLEAN_ENVIRONMENT)
+        assert found, command
+        process = self._host._spawn(f"{before}exec{rest}")
         self._processes.append(process)
         chunks = [stdin] if isinstance(stdin, bytes) else stdin
         in_background(partial(_feed, process.stdin, chunks))
