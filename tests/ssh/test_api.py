@@ -38,7 +38,7 @@ def test_connection_uses_the_configured_user_key_and_jump_host(ground, configure
     target, gateway = ground.sshd(), ground.sshd()
     configure(target.port, gateway=f"127.0.0.1:{gateway.port}")
     with connections(Context())["m1"] as host:
-        assert type(host) is fabric.Connection
+        assert isinstance(host, fabric.Connection)
         assert host.run("echo hello", hide=True, in_stream=False).stdout == "hello\n"
     assert "Accepted publickey for toor" in target.log
     assert "direct-tcpip" in gateway.log

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-import shlex
+import re
 import shutil
 import signal
 import socket
@@ -17,16 +17,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from paramiko import ProxyCommandFailure
 
 from etcdops.config.settings import Member, SshSection
-from etcdops.errors import HostError, Unreachable, UsageError
+from etcdops.errors import ConnectionLost, HostError, Unreachable, UsageError
 from etcdops.remote.ssh import Fleet
-from etcdops.remote.ssh.ssh_config import (
-    describe_proxy_failure,
-    ignore_ctrl_c,
-    proxy_command,
-)
+from etcdops.remote.ssh.proxy_command import proxy_command
 from tests.macos import remove_what_is_missing
 
 if TYPE_CHECKING:
@@ -683,23 +678,31 @@ def test_gateway_none_overrides_ssh_config(
         assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
-def test_proxy_command_is_used_and_survives_terminal_signals(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None], tmp_path: Path
-) -> None:
+@pytest.fixture
+def pipe(tmp_path: Path) -> str:
+    """A proxy command like nc, which writes its PID to ``tmp_path / "pid"``."""
     script = tmp_path / "pipe.py"
     script.write_text(
         "import socket, sys, threading, os\n"
         f"open({str(tmp_path / 'pid')!r}, 'w').write(str(os.getpid()))\n"
+        "sys.stderr.write('debug: more than a pipe can hold\\n' * 10_000)\n"
         "sock = socket.create_connection((sys.argv[1], int(sys.argv[2])))\n"
         "def up():\n"
         "    while data := os.read(0, 65536): sock.sendall(data)\n"
         "threading.Thread(target=up, daemon=True).start()\n"
         "while data := sock.recv(65536): os.write(1, data)\n"
     )
-    user_config(
-        f"Host *\n Port {sshd.port}\n ProxyCommand {sys.executable} {script} %h %p"
-        f" 2>{tmp_path}/log\n"
-    )
+    return f"{sys.executable} {script} %h %p"
+
+
+def test_proxy_command_is_used_and_survives_terminal_signals(
+    ground: Ground,
+    sshd: Sshd,
+    user_config: Callable[[str], None],
+    tmp_path: Path,
+    pipe: str,
+) -> None:
+    user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {pipe} 2>{tmp_path}/log\n")
     with ground.fleet(sshd.port) as fleet:
         assert fleet["m1"].run("wc -c", stdin=b"x" * 100_000).stdout == "100000\n"
         assert (tmp_path / "log").exists()  # it runs in a shell, as with ssh
@@ -709,6 +712,18 @@ def test_proxy_command_is_used_and_survives_terminal_signals(
         assert fleet["m1"].run("wc -c", stdin=b"x" * 100_000).stdout == "100000\n"
 
 
+def test_proxy_command_that_dies_ends_the_running_command(
+    ground, sshd, user_config, tmp_path, pipe
+):
+    user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {pipe}\n")
+    with ground.fleet(sshd.port) as fleet:
+        fleet["m1"].run("true")
+        proxy = int((tmp_path / "pid").read_text())
+        threading.Timer(0.2, os.kill, (proxy, signal.SIGKILL)).start()
+        with pytest.raises(ConnectionLost):
+            fleet["m1"].run("sleep 5")
+
+
 def test_shell_metacharacters_in_proxy_tokens_are_rejected() -> None:
     good = {"h": "db1.example.net", "n": "db1", "r": "me", "p": "22"}
     assert proxy_command("/nowhere/nc %h %p", good) == "/nowhere/nc db1.example.net 22"
@@ -716,30 +731,19 @@ def test_shell_metacharacters_in_proxy_tokens_are_rejected() -> None:
         proxy_command("nc %h %p", {**good, "r": "a;b"})
 
 
-def test_proxy_command_in_the_home_directory_ignores_ctrl_c(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("HOME", str(tmp_path))
-    (tmp_path / "proxy.sh").touch(0o755)
-    assert all(
-        ignore_ctrl_c(command) != command
-        for command in ("~/proxy.sh %h", "$HOME/proxy.sh %h")
-    )
-
-
-def test_failed_proxy_command_is_reported(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
-) -> None:
-    user_config(f"Host *\n Port {sshd.port}\n ProxyCommand /nowhere/nc %h %p\n")
-    assert refused(ground.fleet(sshd.port)).message.endswith(
-        "No such file or directory"
-    )
-    failure = ProxyCommandFailure(
-        " ".join(shlex.split(ignore_ctrl_c("cat -"))), "Broken pipe"
-    )
-    assert describe_proxy_failure(failure) == str(
-        ProxyCommandFailure("cat -", "Broken pipe")
-    )
+@pytest.mark.parametrize(
+    ("command", "ending"),
+    [
+        ("/nowhere/nc %h %p", "/nowhere/nc: (not found|No such file or directory)"),
+        ("false", "ProxyCommand closed the connection"),
+        # It exits after it has read the client's banner, so no write fails.
+        ("sh -c 'read line; echo token expired >&2'", "connection: token expired"),
+    ],
+    ids=["missing", "silent", "after-the-banner"],
+)
+def test_failed_proxy_command_is_reported(ground, sshd, user_config, command, ending):
+    user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {command}\n")
+    assert re.search(f"{ending}$", refused(ground.fleet(sshd.port)).message)
 
 
 def test_a_jump_host_that_fails_is_named_and_tried_once(

@@ -33,14 +33,8 @@ from etcdops.remote.ssh.connection import SshConnection, close
 from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_hosts_name
 from etcdops.remote.ssh.login import KeyAuthStrategy, agent_socket
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
-from etcdops.remote.ssh.ssh_config import (
-    UserConfig,
-    describe_proxy_failure,
-    expand,
-    expand_path,
-    proxy_command,
-    tokens,
-)
+from etcdops.remote.ssh.proxy_command import ProxyConnection, proxy_command
+from etcdops.remote.ssh.ssh_config import UserConfig, expand, expand_path, tokens
 from etcdops.remote.ssh.transport import BannerTransport, QuickAckSocket
 
 KEEPALIVE = 15  # idle seconds before a keepalive is sent
@@ -146,7 +140,7 @@ class Connector:
         )
         # connect_kwargs is only a placeholder until _prepare replaces it. If it were
         # empty, Fabric would use a dictionary that all connections share.
-        connection = Connection(
+        connection = ProxyConnection(
             address.host,
             user=address.user or None,
             port=address.port or None,
@@ -427,7 +421,7 @@ def _reason(
                 "check the address, and firewalls behind the jump host",
             )
         case paramiko.ProxyCommandFailure():
-            return describe_proxy_failure(error), "check ProxyCommand in ~/.ssh/config"
+            return error.error, "check ProxyCommand in ~/.ssh/config"
         case EOFError() | paramiko.SSHException():
             reason = str(error).rstrip(".") or "the host closed the connection"
             no_handshake = "banner" in reason or "No existing session" in reason

@@ -2,8 +2,7 @@
 
 The settings come from ``ssh -G`` if possible, and otherwise from paramiko's parser.
 paramiko ignores ``Include``, which is the first directive in Debian's ssh_config, so
-this module expands includes itself. It also expands ``%`` tokens and builds the
-ProxyCommand.
+this module expands includes itself. It also expands ``%`` tokens.
 """
 
 from __future__ import annotations
@@ -13,14 +12,13 @@ import hashlib
 import os
 import re
 import shlex
-import shutil
 import socket
 from collections.abc import Iterator, Mapping
 from functools import cache, cached_property
 from pathlib import Path
 
 from fabric.connection import Connection
-from paramiko import ProxyCommandFailure, SSHConfig
+from paramiko import SSHConfig
 from paramiko.config import ConfigParseError
 
 from etcdops.errors import UsageError
@@ -31,11 +29,6 @@ _MAX_INCLUDE_DEPTH = 16  # as in OpenSSH
 # These settings are dropped, because we do not use them and Fabric fails on some of
 # their values (a socket path, "none").
 _IGNORED_KEYWORDS = {"forwardagent", "connecttimeout"}
-
-# Ctrl-C signals every foreground process, so it would kill the proxy and break the
-# connection in the middle of a change. Running the proxy in its own session would also
-# prevent that, but it could then not prompt for a passphrase.
-_IGNORE_CTRL_C = "trap '' INT HUP; exec "
 
 
 class UserConfig(SSHConfig):
@@ -190,36 +183,3 @@ def expand(value: str, tokens: Mapping[str, str]) -> str:
 def expand_path(value: str, tokens: Mapping[str, str]) -> Path:
     """Expand tokens, a leading ``~`` and variables such as ``${HOME}`` in a path."""
     return Path(os.path.expandvars(expand(value, tokens))).expanduser()
-
-
-def proxy_command(value: str, tokens: Mapping[str, str]) -> str:
-    """Return the command for a ProxyCommand setting, with its tokens expanded.
-
-    The command ignores Ctrl-C and terminal hangups.
-    """
-    for name in "hnr":
-        if re.search(r"""[\s'"`$\\;&<>|(){}]""", tokens[name]):
-            raise UsageError(
-                f"{tokens[name]}: contains a shell metacharacter, which is unsafe in"
-                " ProxyCommand",
-                hint="check the host's name and the user in config.yaml",
-            )
-    return ignore_ctrl_c(expand(value, tokens))
-
-
-def ignore_ctrl_c(command: str) -> str:
-    """Wrap ``command`` in a shell that ignores SIGINT and SIGHUP.
-
-    If the program does not exist, return the command unchanged, so that the resulting
-    error names the program.
-    """
-    program = os.path.expandvars(shlex.split(command)[0])
-    if shutil.which(Path(program).expanduser()) is None:
-        return command
-    return shlex.join(("sh", "-c", f"{_IGNORE_CTRL_C}{command}"))
-
-
-def describe_proxy_failure(error: ProxyCommandFailure) -> str:
-    """Describe ``error`` with the command as configured, without our shell wrapper."""
-    command = error.command.removeprefix(f"sh -c {_IGNORE_CTRL_C}")
-    return str(ProxyCommandFailure(command, error.error))
