@@ -177,7 +177,7 @@ def test_unreachable_server_hint_names_the_config_section(ground: Ground) -> Non
     sshd = ground.sshd(SUBSYSTEM)
     sshd.stop()
     error = refused(store_on(ground, sshd).manifests)
-    assert error.message == f"127.0.0.1:{sshd.port}: connection refused"
+    assert str(error) == f"127.0.0.1: port {sshd.port}: connection refused"
     assert error.hint.count("backup.sftp") == 1
 
 

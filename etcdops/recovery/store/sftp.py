@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -165,7 +166,11 @@ class SftpStore(Store):
             hint = "check the host, port, user and path in backup.sftp or --from"
             if error.hint:
                 hint = f"{error.hint}; {hint}"
-            raise type(error)(error.message, hint=hint, host=section.host) from None
+            # The error is printed after its host, so shorten "HOST:22" to "port 22".
+            message = re.sub(
+                rf"^{re.escape(section.host)}:(?=\d)", "port ", error.message
+            )
+            raise type(error)(message, hint=hint, host=section.host) from None
 
     def _write_part(self, name: str, chunks: Iterable[bytes], expected: str) -> None:
         """Write NAME.part, and check that its SHA-256 is ``expected``."""
