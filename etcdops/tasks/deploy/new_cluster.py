@@ -21,9 +21,7 @@ def confirm_empty_cluster(run: Run) -> None:
     try:
         catalog = Repository(run).catalog()
     except OpsError as error:
-        run.ui.warn(
-            f"{creates}, but could not check the store for backups: {error.message}"
-        )
+        run.ui.warn(f"{creates}, but could not check the store for backups: {error}")
         _confirm_at_terminal(run)
         return
     where = catalog.listing.where

@@ -102,7 +102,7 @@ def recover_later_writes(
     except OpsError as error:
         ui.warn(
             f"could not use {' or '.join(sources) or 'the store'}, which may have"
-            f" later writes: {error.message}; to restore from the store later, losing"
+            f" later writes: {error}; to restore from the store later, losing"
             f" all writes made after this recovery: {restore_command_for(Latest(id_))}"
         )
         return None
