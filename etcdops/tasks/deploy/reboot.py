@@ -37,7 +37,7 @@ from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, within
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import CommandKilled, Host
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.echo import HiddenArgument
 
@@ -225,7 +225,8 @@ def _run_before_command(run: Run, name: str, command: str) -> None:
 def _trigger_reboot(host: Host) -> str:
     """Request a reboot, and return the boot ID from before it."""
     boot = host.run(READ_BOOT_ID).stdout.strip()
-    with suppress(ConnectionLost):  # the host may go down before it responds
+    # The shutdown may kill the command or the connection before the host responds.
+    with suppress(CommandKilled, ConnectionLost):
         host.run(REBOOT)
     return boot
 

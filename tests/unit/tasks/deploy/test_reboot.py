@@ -16,7 +16,7 @@ from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.runs.interrupts import Interrupted
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
-from etcdops.remote.ssh import CommandResult
+from etcdops.remote.ssh import CommandKilled, CommandResult
 from etcdops.tasks.deploy import reboot
 from etcdops.tasks.deploy.reboot import pending_hosts
 from etcdops.tasks.deploy.start_stop_restart import restart
@@ -55,8 +55,9 @@ def test_marker_of_an_older_release_is_ignored() -> None:
     assert pending_hosts({"a": older, "b": "old"}, facts) == []
 
 
+@pytest.mark.parametrize("shutdown_error", [ConnectionLost, CommandKilled])
 def test_wait_compares_with_the_boot_id_just_before_the_reboot(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, shutdown_error: type[Exception]
 ) -> None:
     boots = iter(["second", "second", "second", "third"])
     looks: list[str] = []
@@ -64,7 +65,7 @@ def test_wait_compares_with_the_boot_id_just_before_the_reboot(
     def answer(script: str) -> CommandResult:
         looks.append(script)
         if script == reboot.REBOOT:
-            raise ConnectionLost("it has gone down before it answered")
+            raise shutdown_error("it has gone down before it answered")
         return CommandResult(0, f"{next(boots)}\n", "", 0.0)
 
     run = Run(Path("config.yaml"))
