@@ -120,5 +120,8 @@ def test_cluster_works_with_dns_names_and_custom_ports(
     assert "https://etcd02.example.lan:12380" in ours.inv("members").ok().stdout
     every_task_works(ours)
     ours.inv("replace-member", "etcd02", "--yes").ok()
-    ours.inv("move-member", "etcd01", "--address=198.18.40.101").ok()
+    # A member with a DNS name listens on every address, but this one no longer will.
+    move = ("move-member", "etcd01", "--address=198.18.40.101")
+    ours.inv(*move).failed(3, "0.0.0.0")
+    ours.inv(*move, "--yes").ok()
     assert ours.inv("deploy", "--json").ok().json()["changes"] == []
