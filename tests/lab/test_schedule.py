@@ -352,6 +352,17 @@ def test_schedule_fails_if_the_first_backup_fails(
     assert len(backups(hosts)) == 1
 
 
+@pytest.mark.slow
+def test_schedule_names_a_host_whose_service_cannot_start(scheduled, hosts):
+    """The script does not run, so it cannot log a reason."""
+    hosts.each(
+        f"mkdir -p {Path(DROP_IN).parent}; journalctl --rotate --vacuum-size=1;"
+        f" printf '[Service]\\nExecStartPre=/bin/false\\n' >{DROP_IN};"
+        " systemctl daemon-reload"
+    )
+    scheduled.inv("snapshot.schedule").failed(1, f"{NAMES[0]}: ", "(exit-code)")
+
+
 def turn(hosts: Hosts, number: int) -> str:
     """Return the member whose turn it is after ``number`` periods."""
     advance_periods(hosts, number)

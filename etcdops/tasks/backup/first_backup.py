@@ -20,7 +20,8 @@ START = r"""
 systemctl start etcdops-backup.service 2>/dev/null && exit
 timeout 5 journalctl --sync # on a busy host the journal is written late
 journalctl --unit=etcdops-backup.service --output=cat --lines=20 |
-    sed -n 's/^backup failed: //p' | tail -n 1
+    sed -n 's/^backup failed: //p' | tail -n 1 | grep . ||
+    echo "the service failed ($(systemctl show --value -p Result etcdops-backup))"
 """
 CHANGE = (
     "systemctl start etcdops-backup  (the first backup, if it is this member's turn)"
