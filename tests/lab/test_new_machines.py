@@ -13,6 +13,7 @@ from tests.hosts import NAMES, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.members import listed, reread
 from tests.lab.writer import Writer
+from tests.phrases import phrase
 
 # The lab's address for each new host on the page.
 ADDRESSES = {f"10.0.0.1{number}": network.address(number) for number in (4, 5, 6)}
@@ -38,13 +39,16 @@ def blocks_in_manual() -> list[list[str]]:
     return [re.findall(r"\./inv (.*)", block) for block in blocks]
 
 
-def run_all(project: Project, commands: list[str]) -> None:
+def run_all(project: Project, commands: list[str]) -> str:
+    """Run the commands, and return their stderr."""
+    stderr = ""
     for command in commands:
         words = [ADDRESSES.get(word, word) for word in command.split()]
-        project.inv(*words, "--yes").ok()
+        stderr += project.inv(*words, "--yes").ok().stderr
+    return stderr
 
 
-def test_documented_steps_move_the_cluster_without_a_failed_write(
+def test_documented_steps_move_the_cluster_while_a_client_writes(
     project: NewProject, hosts: Hosts
 ) -> None:
     """The client keeps its certificate, and changes its endpoints once."""
@@ -62,9 +66,11 @@ def test_documented_steps_move_the_cluster_without_a_failed_write(
             run_all(ours, add_new_hosts)
             writer.switch_to(list(ADDRESSES.values()))
             writer.goes_on()
-            run_all(ours, remove_old_hosts)
+            assert writer.failures == []
+            stderr = run_all(ours, remove_old_hosts)
             writer.goes_on()
-        assert writer.failures == []
+        # etcd drops a write that it receives while it transfers leadership.
+        assert len(writer.failures) <= stderr.count(phrase("Transfer leadership to "))
         assert writer.lost() == {}
 
         reread(ours)
