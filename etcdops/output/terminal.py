@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import locale
 import os
 import re
 import sys
@@ -38,7 +39,7 @@ class TerminalInfo:
     @classmethod
     def of(cls, stream: TextIO | None) -> TerminalInfo:
         encoding = getattr(stream, "encoding", None) or "utf-8"
-        has_unicode = encoding.lower().startswith("utf") and not _is_c_locale()
+        has_unicode = encoding.lower().startswith("utf") and not _is_legacy_locale()
         if not (stream and stream.isatty()):
             return cls(has_unicode=has_unicode)
         term = os.environ.get("TERM", "")
@@ -54,11 +55,19 @@ class TerminalInfo:
         return text
 
 
-def _is_c_locale() -> bool:
-    """Return whether the user chose the C locale, in which Python writes UTF-8."""
-    # Python may have overwritten LC_CTYPE, but its UTF-8 mode shows whether it did.
-    name = os.environ.get("LC_ALL") or os.environ.get("LANG")
-    return bool(sys.flags.utf8_mode) and name in ("C", "POSIX")
+def _is_legacy_locale() -> bool:
+    """Return whether the user chose the C locale, or an encoding such as Latin-1.
+
+    The stream's encoding does not show this if Python is in UTF-8 mode, which is the
+    default in the C locale, and in every locale since Python 3.15.
+    """
+    ctype = os.environ.get("LC_CTYPE")
+    if ctype == "C.UTF-8" and sys.flags.utf8_mode:
+        ctype = None  # Python sets this value itself in the C locale
+    if (os.environ.get("LC_ALL") or ctype or os.environ.get("LANG")) in ("C", "POSIX"):
+        return True
+    # ASCII here means that the locale is not installed, as is common over SSH.
+    return locale.getencoding() not in ("UTF-8", "ANSI_X3.4-1968", "US-ASCII")
 
 
 def _columns(terminal: TextIO) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from io import BytesIO, TextIOWrapper
 from pathlib import Path
 
 import pytest
@@ -154,7 +155,8 @@ def test_narrow_listing_marks_the_backups_of_another_cluster(
     ("locale", "has_unicode"),
     [
         ({"LANG": "C.UTF-8"}, True),
-        ({"LANG": "C", "LC_CTYPE": "C.UTF-8"}, True),
+        ({"LANG": "C", "LC_CTYPE": "C.utf8"}, True),
+        ({"LC_ALL": "not_INSTALLED.UTF-8"}, True),
         ({"LANG": "C"}, False),
         ({"LANG": "C.UTF-8", "LC_ALL": "POSIX"}, False),
     ],
@@ -172,3 +174,9 @@ def test_the_c_locale_gets_ascii(locale: dict[str, str], has_unicode: bool) -> N
         timeout=60,
     )
     assert output == f"{has_unicode}\n"
+
+
+def test_latin_1_locale_gets_ascii_although_python_writes_utf_8(monkeypatch):
+    monkeypatch.setenv("LC_ALL", "de_DE")
+    monkeypatch.setattr("locale.getencoding", lambda: "ISO-8859-1")
+    assert not TerminalInfo.of(TextIOWrapper(BytesIO(), "utf-8")).has_unicode
