@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -128,7 +128,7 @@ def parse_config(text: str, path: Path) -> Config:
         if not problems:
             return config
     except ConfigError as error:
-        problems += error.problems
+        problems = [*problems, *error.problems]
     raise ConfigError(path, _with_syntax_hints(text, problems))
 
 
@@ -170,8 +170,12 @@ def check_backup_section(values: Values, path: Path) -> BackupSection:
         raise ConfigError(path, problems) from None
 
 
-def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
-    """Return the values, with their line numbers, and any nonfatal parse errors."""
+@lru_cache(maxsize=32)  # a run reads the same few texts many times, and parsing is slow
+def _parse(text: str, path: Path) -> tuple[Values, Sequence[Problem]]:
+    """Return the values, with their line numbers, and any nonfatal parse errors.
+
+    Callers share the result, so they must not modify it.
+    """
     yaml = new_reader()
     yaml.Constructor = _Constructor
     try:
@@ -269,7 +273,7 @@ _Constructor.add_constructor(
 )
 
 
-def _with_syntax_hints(text: str, problems: list[Problem]) -> list[Problem]:
+def _with_syntax_hints(text: str, problems: Sequence[Problem]) -> list[Problem]:
     """Replace the errors that a typo caused with one hint for the mistyped line."""
     lines = text.split("\n")
     hints_by_line = {

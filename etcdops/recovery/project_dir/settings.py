@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from pathlib import Path
 
 from etcdops import file_encoding
@@ -82,7 +81,6 @@ def is_per_machine(key: Key) -> bool:
     return any(is_within(".".join(key[1:]), section) for section in PER_MACHINE)
 
 
-@lru_cache  # a sync reads the same few texts many times, and parsing YAML is slow
 def _parse(content: bytes, path: Path) -> Mapping[Key, str]:
     values = parse_values(file_encoding.decode(content), path) if content else {}
     return dict(_flatten(values))
