@@ -21,7 +21,7 @@ import pytest
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import ConnectionLost, HostError, Unreachable, UsageError
 from etcdops.remote.ssh import Fleet
-from etcdops.remote.ssh.proxy_command import proxy_command
+from etcdops.remote.ssh.proxy_command import ProxyProcess, proxy_command
 from tests.macos import remove_what_is_missing
 
 if TYPE_CHECKING:
@@ -738,12 +738,23 @@ def test_shell_metacharacters_in_proxy_tokens_are_rejected() -> None:
         ("false", "ProxyCommand closed the connection"),
         # It exits after it has read the client's banner, so no write fails.
         ("sh -c 'read line; echo token expired >&2'", "connection: token expired"),
+        ("sh -c 'exec >&-; sleep 0.1; echo denied >&2'", "connection: denied"),
     ],
-    ids=["missing", "silent", "after-the-banner"],
+    ids=["missing", "silent", "after-the-banner", "late-reason"],
 )
 def test_failed_proxy_command_is_reported(ground, sshd, user_config, command, ending):
     user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {command}\n")
     assert re.search(f"{ending}$", refused(ground.fleet(sshd.port)).message)
+
+
+def test_closed_proxy_command_keeps_no_files_open():
+    """A task may reconnect hundreds of times while it waits for a reboot."""
+    before = len(list(Path("/dev/fd").iterdir()))
+    proxies = [ProxyProcess("cat") for _ in range(20)]
+    for proxy in proxies:
+        proxy.close()
+    assert len(list(Path("/dev/fd").iterdir())) < before + len(proxies)
+    assert proxies[0].recv(1) == b""
 
 
 def test_a_jump_host_that_fails_is_named_and_tried_once(

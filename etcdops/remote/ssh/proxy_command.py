@@ -13,6 +13,7 @@ import select
 import subprocess
 import tempfile
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from fabric.connection import Connection
@@ -26,6 +27,7 @@ from etcdops.remote.ssh.ssh_config import expand
 # connection in the middle of a change. Running the proxy in its own session would also
 # prevent that, but it could then not prompt for a passphrase.
 _IGNORE_CTRL_C = "trap '' INT HUP; exec "
+EXIT_TIMEOUT = 1.0  # seconds
 
 
 def proxy_command(value: str, tokens: Mapping[str, str]) -> str:
@@ -76,20 +78,32 @@ class ProxyProcess:
 
     def recv(self, size: int) -> bytes:
         assert self._process.stdout
-        if not select.select([self._process.stdout], [], [], self._timeout)[0]:
-            raise TimeoutError
-        if data := self._process.stdout.read(size):
-            return data
-        raise self._failure()
+        try:
+            if not select.select([self._process.stdout], [], [], self._timeout)[0]:
+                raise TimeoutError
+            if data := self._process.stdout.read(size):
+                return data
+            raise self._failure()
+        except ValueError:  # another thread has closed the files
+            return b""
 
     def close(self) -> None:
+        assert self._process.stdin and self._process.stdout
         self._process.terminate()
+        for file in (self._process.stdin, self._process.stdout, self._stderr):
+            file.close()
+        self._wait_for_exit()
 
     @property
     def _closed(self) -> bool:  # paramiko reads this attribute of a socket
         return self._process.returncode is not None
 
+    def _wait_for_exit(self) -> None:
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(EXIT_TIMEOUT)
+
     def _failure(self) -> ProxyCommandFailure:
+        self._wait_for_exit()  # it may print the reason after closing its output
         file = self._stderr.fileno()
         stderr = os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
         reason = f"ProxyCommand closed the connection{output_suffix(stderr)}"
