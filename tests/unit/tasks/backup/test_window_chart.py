@@ -156,6 +156,7 @@ def test_narrow_listing_marks_the_backups_of_another_cluster(
     [
         ({"LANG": "C.UTF-8"}, True),
         ({"LANG": "C", "LC_CTYPE": "C.utf8"}, True),
+        ({"LANG": "C", "LC_CTYPE": "C.UTF-8", "PYTHONUTF8": "0"}, True),
         ({"LC_ALL": "not_INSTALLED.UTF-8"}, True),
         ({"LANG": "C"}, False),
         ({"LANG": "C.UTF-8", "LC_ALL": "POSIX"}, False),
