@@ -29,7 +29,7 @@ MIN_TEXT_WIDTH = 32  # sentences are hard to read in a narrower column
 # column is never omitted.
 SECONDARY = (
     *("name", "age", "keys", "size", "revision", "revisions", "hash"),
-    *("version", "lag", "cert", "term", "endpoint", "client URLs", "peer URLs"),
+    *("db", "version", "lag", "cert", "term", "endpoint", "client URLs", "peer URLs"),
     *("who", "took", "started (UTC)", "slow", "via"),
     *("timeline", "history", "etcd", "member", "encrypted"),
     *("in use", "quota", "free on disk", "valid until", "days left", "release", "kind"),

@@ -154,6 +154,16 @@ def test_members_keeps_ids_and_long_names_rather_than_ipv6_urls() -> None:
     assert header_of(shown(columns, [row], 80)) == ["id", "name", "state"]
 
 
+def test_status_shows_an_unreachable_host_on_one_line():
+    error = "198.51.100.103:22: no answer within 10 s"
+    rows = [
+        ["etcd01", "leader", "yes", "3.6.18", "24 KiB (0 %)", "2", "0", "364 d", ""],
+        ["etcd03", "unreachable", "no", "", "", "", "", "", error],
+    ]
+    unreachable, _ = shown(columns_of("status.status"), rows, 80)[3:-1]
+    assert unreachable.endswith(error)
+
+
 def test_history_omits_the_start_time_and_the_end_of_a_long_command() -> None:
     run = ["20261226T045831Z-1a2b", "2026-12-26 04:58:31", "anna@laptop", "9.1 s", "0"]
     rows = [[*run, f"inv restore {NAME} --yes"], [*run, "inv backup"]]
