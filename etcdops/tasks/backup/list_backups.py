@@ -91,8 +91,8 @@ def list_(run: Run) -> None:
     }
 
     def show_earliest_time() -> None:
-        if not window:
-            run.ui.line(describe_earliest_time(back_to))
+        if not window and (manifests or back_to):
+            run.ui.result(describe_earliest_time(back_to))
 
     run.emit(plain_document(document), show_earliest_time)
 
