@@ -38,6 +38,7 @@ INSTALLED = (
     " is-active etcdops-backup.timer"
 )
 DROP_IN = f"/run/systemd/system/{UNIT}.d/turn.conf"
+MOUNT_SMALL_DISK = f"mount -t tmpfs -o size=8M,mode=700,uid=$(id -u etcd),gid=$(id -g etcd) tmpfs {DIR}"
 NOTHING_TO_DO = phrase("nothing to do")
 
 
@@ -316,11 +317,7 @@ def test_full_disk_fails_the_backup_and_status_reports_it(
 ) -> None:
     name = NAMES[1]
     give_turn_to(hosts, name)
-    hosts.sh(
-        name,
-        "mount -t tmpfs -o size=8M,mode=700,uid=$(id -u etcd),gid=$(id -g etcd) tmpfs"
-        f" {DIR}",
-    )
+    hosts.sh(name, MOUNT_SMALL_DISK)
     results, made = run(hosts)
     assert (made, results[name]) == (set(), "exit-code")
     assert f"backup failed: no room in {DIR}: 8." in said(hosts, name)
@@ -342,10 +339,7 @@ def test_full_disk_fails_the_backup_and_status_reports_it(
 def test_schedule_fails_if_the_first_backup_fails(
     scheduled: Project, hosts: Hosts
 ) -> None:
-    hosts.each(
-        "mount -t tmpfs -o size=8M,mode=700,uid=$(id -u etcd),gid=$(id -g etcd) tmpfs"
-        f" {DIR}"
-    )
+    hosts.each(MOUNT_SMALL_DISK)
     scheduled.inv("snapshot.schedule").failed(1, f"no room in {DIR}")
     hosts.each(f"umount {DIR}")
     scheduled.inv("snapshot.schedule").ok()
@@ -354,9 +348,11 @@ def test_schedule_fails_if_the_first_backup_fails(
 
 @pytest.mark.slow
 def test_schedule_names_a_host_whose_service_cannot_start(scheduled, hosts):
-    """The script does not run, so it cannot log a reason."""
+    """The script cannot log a reason, and the journal has one from an earlier run."""
+    hosts.each(MOUNT_SMALL_DISK)
+    scheduled.inv("snapshot.schedule").failed(1, f"no room in {DIR}")
     hosts.each(
-        f"mkdir -p {Path(DROP_IN).parent}; journalctl --rotate --vacuum-size=1;"
+        f"umount {DIR}; mkdir -p {Path(DROP_IN).parent};"
         f" printf '[Service]\\nExecStartPre=/bin/false\\n' >{DROP_IN};"
         " systemctl daemon-reload"
     )

@@ -17,9 +17,10 @@ from etcdops.remote.runs.steps import Step
 
 # Run the backup service to completion, and print the reason if it fails.
 START = r"""
+started=$(date +%s.%N)
 systemctl start etcdops-backup.service 2>/dev/null && exit
 timeout 5 journalctl --sync # on a busy host the journal is written late
-journalctl --unit=etcdops-backup.service --output=cat --lines=20 |
+journalctl --unit=etcdops-backup.service --output=cat --since="@$started" |
     sed -n 's/^backup failed: //p' | tail -n 1 | grep . ||
     echo "the service failed ($(systemctl show --value -p Result etcdops-backup))"
 """
