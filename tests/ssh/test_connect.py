@@ -176,6 +176,12 @@ def test_absence_of_any_key_is_reported(ground: Ground, sshd: Sshd) -> None:
     assert error.message == f"login as root refused, {reason}"
 
 
+def test_public_key_in_place_of_the_private_key_is_named(ground, sshd):
+    ssh = no_key(ground, key=f"{ground.key}.pub")
+    error = refused(Fleet(one(sshd), ssh, Path, ask=None))
+    assert f"tried {ground.key}.pub (is a public key);" in error.message
+
+
 def test_too_many_agent_keys_get_a_max_auth_tries_hint(
     ground: Ground, agent: Callable[[Path], None]
 ) -> None:

@@ -128,6 +128,7 @@ class KeyAuthStrategy:
         ]
         for path in files:
             if path.suffix == ".pub":
+                tried.append(f"{_shorten_path(path)} (is a public key)")
                 continue  # a public key only selects one of the agent's keys
             if not path.exists():
                 if self._configured:
