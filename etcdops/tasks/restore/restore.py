@@ -678,12 +678,21 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
             "authentication is enabled in this snapshot, so these users will be"
             f" restored with the passwords they had then: {users}"
         )
-    elif old.statuses and auth_state.is_known_to_be_on(run):
+    _show_running_cluster(repository, old, snapshot)
+    if not info.auth_enabled and old.statuses and auth_state.is_known_to_be_on(run):
         run.ui.warn(
             "authentication is enabled now but disabled in this snapshot; after the"
             " restore, every client will have full access until you run"
             " `inv auth-enable`"
         )
+
+
+def _show_running_cluster(
+    repository: Repository, old: OldCluster, snapshot: Snapshot
+) -> None:
+    """Show the current cluster's clients, and what it will lose."""
+    run = repository.run
+    manifest = snapshot.manifest
     if not old.statuses:
         run.ui.line("no member is responding")
         return
@@ -699,7 +708,7 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
     connected = "no clients on other hosts"
     if clients:
         connected = f"{count(len(clients), 'client host')} connected"
-    newer = old.revision - info.revision
+    newer = old.revision - snapshot.info.revision
     lost = ""
     if newer > 0:
         lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"
