@@ -92,13 +92,15 @@ class _Explainer:
             # Invoke splits a value such as -foo into single-letter flags.
             if task_name == "put" and not word.startswith("--"):
                 return f"unknown flag '{word}'", preprocess_argv.DASH_HINT
-            if task_name in preprocess_argv.KEY_TASKS:
+            takes_keys = task_name in preprocess_argv.KEY_TASKS
+            if takes_keys:
                 hint = preprocess_argv.DASH_HINT
             # Of the global flags, suggest only --config and --help after a task.
             flags = [*context.flags, "--config", "--help"]
             known = flags if task_name else self._program.initial_context.flags
             if matches := did_you_mean.similar_flags(word, known):
-                hint = f"did you mean {', '.join(matches)}? {hint}"
+                question = f"did you mean {', '.join(matches)}?"
+                hint = f"{question} {hint}" if takes_keys else question
             suggestion = did_you_mean.hint_for_flag(
                 task_name, word, self._value_of(word)
             )

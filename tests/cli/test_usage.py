@@ -110,6 +110,7 @@ def test_misspelled_task_or_flag_gets_a_suggestion(
     assert done.returncode == 2
     before, _, rest = done.stderr.partition("; did you mean ")
     assert rest.partition("?")[0] == meant
+    assert "--help" not in rest  # it would look like the suggested command
     assert words[-1] in before
 
 

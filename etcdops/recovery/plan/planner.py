@@ -252,7 +252,7 @@ def _timeline_with(catalog: Catalog, target: PointTarget) -> Timeline:
         raise _missing_dir_refusal(catalog)
     if not catalog.periods:
         raise PlanRefused(
-            f"{catalog.listing.where}: has no backup of '{catalog.cluster}', and"
+            f"{catalog.listing.where} has no backup of '{catalog.cluster}', and"
             f" {_no_wal_reason(catalog)}",
             hint="`inv status`",
             kind="no-later-backup",
@@ -471,7 +471,7 @@ def _missing_dir_refusal(catalog: Catalog) -> PlanRefused:
 def _no_backup_refusal(catalog: Catalog, timeline: Timeline) -> PlanRefused:
     if catalog.listing.is_missing:
         return _missing_dir_refusal(catalog)
-    message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
+    message = f"{catalog.listing.where} has no backup of '{catalog.cluster}'"
     hint = "to take one: `inv backup`; if the store should have backups, mount its disk"
     others = _other_timelines_hint(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})

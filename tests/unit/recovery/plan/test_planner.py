@@ -194,7 +194,7 @@ class TestLatest:
         why = refusal(catalog([], backups), Latest())
         assert words(why) == (
             "no-backup",
-            f"store: has no backup of 'prod'{more}",
+            f"store has no backup of 'prod'{more}",
             hint,
         )
 
@@ -254,7 +254,7 @@ class TestAfterARestore:
         assert why.hint == f"{SAFE_AGAIN}; {furthest.format(30)}; {OTHER_BACKUPS_HINT}"
         assert words(refusal(forked(25, unreadable=["bad"]), Latest())) == (
             "no-backup",
-            "store: has no backup of 'prod' that can be used: bad",
+            "store has no backup of 'prod' that can be used: bad",
             f"replace that file with an intact copy; {furthest.format(40)};"
             f" {OTHER_BACKUPS_HINT}",
         )
@@ -368,7 +368,7 @@ class TestRevisionsAndTimes:
         maybe = "the WAL may be on a, b, which did not respond"
         assert words(refusal(store, AtRevision(5))) == (
             "no-later-backup",
-            f"store: has no backup of 'prod', and {maybe}",
+            f"store has no backup of 'prod', and {maybe}",
             "`inv status`",
         )
         timeline = Timeline(ID)
