@@ -310,6 +310,19 @@ def test_restore_applies_the_auth_state_of_the_snapshot(secure: Project) -> None
 
 
 @pytest.mark.slow
+def test_restore_warns_after_its_summary_that_it_disables_auth(secure):
+    secure.inv("auth-disable", "--yes").ok()
+    secure.inv("backup").ok()
+    secure.inv("auth-enable", "--yes").ok()
+    stderr = secure.inv("restore", "latest", "--yes").ok().stderr
+    assert "inv auth-enable" in stderr.partition(phrase("the running cluster: "))[2]
+    assert not is_on(secure)
+    secure.inv("auth-enable", "--yes").ok()
+    assert is_on(secure)
+    secure.adopt()
+
+
+@pytest.mark.slow
 def test_restore_reverts_a_password_change(secure: Project) -> None:
     """The running cluster requires the new password, and the restored one the old."""
     user = ("etcdctl", "--", "user")
