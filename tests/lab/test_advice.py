@@ -52,10 +52,10 @@ MORE = {
         ("etcd01", "etcd02"), DAMAGE, ["start", "recover"], starts=False
     ),
     "the data of one is gone": Situation(
-        ("etcd03",), f"mv {DATA} /root/lost", ["replace-member etcd03"]
+        ("etcd03",), f"rm -r {DATA}", ["replace-member etcd03"]
     ),
     "the data of two is gone": Situation(
-        ("etcd01", "etcd03"), f"mv {DATA} /root/lost", ["recover"]
+        ("etcd01", "etcd03"), f"rm -r {DATA}", ["recover"]
     ),
     "a host was installed anew": Situation(
         ("etcd02",),
@@ -82,7 +82,7 @@ def test_advice_leads_to_a_healthy_cluster(
     cluster: Project, hosts: Hosts, situation: Situation
 ) -> None:
     cluster.inv("put", "/before", "it").ok()
-    hosts.each("systemctl stop etcd; rm -rf /root/lost", situation.where)
+    hosts.each("systemctl stop etcd", situation.where)
     hosts.each(situation.happen, situation.where)
     if situation.starts:
         hosts.each("systemctl start --no-block etcd", situation.where)
