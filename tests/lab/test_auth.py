@@ -35,23 +35,19 @@ exec /usr/local/bin/etcdctl "$@"
 """
 
 
-@pytest.fixture(scope="module")
-def places(tmp_path_factory: pytest.TempPathFactory) -> dict[bool, Path]:
-    """Return a project directory for each value of ``tls``."""
-    return {tls: tmp_path_factory.mktemp(f"auth-{tls}") for tls in (True, False)}
+SHARED: dict[bool, Project] = {}  # by the value of ``tls``
 
 
-SHARED: dict[str, Project] = {}
-
-
-def shared(hosts: Hosts, directory: Path, tls: bool) -> Project:
+def shared(
+    hosts: Hosts, tmp_path_factory: pytest.TempPathFactory, tls: bool
+) -> Project:
     """Return this module's authenticated cluster, deploying it if necessary."""
-    known = SHARED.get(str(directory))
+    known = SHARED.get(tls)
     hosts.cluster = None  # the usual shared cluster has no authentication
     if known is None or not known.as_deployed():
         known = Project(
             hosts,
-            directory,
+            tmp_path_factory.mktemp("auth"),  # a new cluster needs an empty store
             tls=tls,
             auth={"user": "" if tls else "root"},
             backup={"dir": "store"},
@@ -61,7 +57,7 @@ def shared(hosts: Hosts, directory: Path, tls: bool) -> Project:
         known.inv("auth-enable", "--yes").ok()
         kept.fill(known, "first") if tls else known.inv("put", "/kept/first", "1").ok()
         known.adopt()
-        SHARED[str(directory)] = known
+        SHARED[tls] = known
     return known
 
 
@@ -74,15 +70,15 @@ def open_(cluster: Project) -> Iterator[Project]:
 
 
 @pytest.fixture
-def secure(hosts: Hosts, places: dict[bool, Path]) -> Project:
+def secure(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
     """Return a cluster with TLS, where the CN of a certificate selects the user."""
-    return shared(hosts, places[True], tls=True)
+    return shared(hosts, tmp_path_factory, tls=True)
 
 
 @pytest.fixture
-def plain(hosts: Hosts, places: dict[bool, Path]) -> Project:
+def plain(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
     """Return a cluster without TLS, where root logs in with a password."""
-    return shared(hosts, places[False], tls=False)
+    return shared(hosts, tmp_path_factory, tls=False)
 
 
 def prompt(user: str) -> str:
@@ -267,13 +263,13 @@ def test_auth_is_disabled_and_reenabled_by_password(plain: Project) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("tls", [False, True], ids=["password", "certificate"])
 def test_member_joins_and_leaves(
-    hosts: Hosts, places: dict[bool, Path], tls: bool
+    hosts: Hosts, tmp_path_factory: pytest.TempPathFactory, tls: bool
 ) -> None:
     """A learner cannot verify a password, so it does not report its own status.
 
     The order of the cases lets each reuse the cluster of the adjacent tests.
     """
-    joins_and_leaves(shared(hosts, places[tls], tls), hosts)
+    joins_and_leaves(shared(hosts, tmp_path_factory, tls), hosts)
 
 
 # Login with a certificate

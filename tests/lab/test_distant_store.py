@@ -17,10 +17,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 ROUND_TRIP_MS = 80
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def aged(
     hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[AgedCluster]:
+    """Yield a cluster for one test only, because a restore replaces its timeline."""
     with production(hosts, tmp_path_factory.mktemp("distant")) as project:
         with delayed(ROUND_TRIP_MS):
             project.start("deploy").end(300).ok()
