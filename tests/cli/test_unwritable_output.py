@@ -96,8 +96,9 @@ def run(
         with open(told, "rb") as begun:
             assert begun.readline() == b"begun\n"
         if read is not None:
-            assert b"Begin" in os.read(read, 100)
-            os.close(read)
+            # On a busy machine, the spinner appears before the first step.
+            with open(read, "rb") as reader:
+                assert b"Begin" in reader.readline()
         process.communicate(b"\n", timeout=30)
         return process.returncode
     finally:
