@@ -84,8 +84,10 @@ class ProxyProcess:
             if data := self._process.stdout.read(size):
                 return data
             raise self._failure()
-        except ValueError:  # another thread has closed the files
-            return b""
+        except ValueError:
+            if self._process.stdout.closed:  # by another thread
+                return b""
+            raise
 
     def close(self) -> None:
         assert self._process.stdin and self._process.stdout
@@ -99,6 +101,7 @@ class ProxyProcess:
         return self._process.returncode is not None
 
     def _wait_for_exit(self) -> None:
+        # A proxy that keeps running must not block the task.
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(EXIT_TIMEOUT)
 
