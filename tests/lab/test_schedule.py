@@ -52,7 +52,10 @@ def advance_periods(hosts: Hosts, number: int) -> None:
         )
         for key in ("EVERY", "OFFSET")
     )
-    line = f"Environment=ETCDOPS_OFFSET={offset - number * every}"
+    override_service(hosts, f"Environment=ETCDOPS_OFFSET={offset - number * every}")
+
+
+def override_service(hosts: Hosts, line: str) -> None:
     directory = Path(DROP_IN).parent
     hosts.each(
         f"mkdir -p {directory} && printf '[Service]\\n{line}\\n' >{DROP_IN} && systemctl"
@@ -351,11 +354,8 @@ def test_schedule_names_a_host_whose_service_cannot_start(scheduled, hosts):
     """The script cannot log a reason, and the journal has one from an earlier run."""
     hosts.each(MOUNT_SMALL_DISK)
     scheduled.inv("snapshot.schedule").failed(1, f"no room in {DIR}")
-    hosts.each(
-        f"umount {DIR}; mkdir -p {Path(DROP_IN).parent};"
-        f" printf '[Service]\\nExecStartPre=/bin/false\\n' >{DROP_IN};"
-        " systemctl daemon-reload"
-    )
+    hosts.each(f"umount {DIR}")
+    override_service(hosts, "ExecStartPre=/bin/false")
     scheduled.inv("snapshot.schedule").failed(1, f"{NAMES[0]}: ", "(exit-code)")
 
 
