@@ -49,6 +49,11 @@ def lay_out(
     return lines or [first.rstrip()]
 
 
+def unwrapped(text: str) -> str:
+    """Format a message for a terminal, on a single line."""
+    return "".join(_unbreakable_words(text))
+
+
 def _blocks(text: str) -> Iterator[tuple[str, str]]:
     """Yield ``(prose, '')`` for consecutive prose clauses, or ``(label, command)``.
 

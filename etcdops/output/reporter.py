@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TextIO
 
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Reason
 from etcdops.output import message, table
 from etcdops.output.circular_hints import FALLBACK_HINT, remove_circular_hints
 from etcdops.output.markup import for_display
@@ -132,8 +132,14 @@ class Reporter:
     def json(self, value: Any) -> None:
         self._print(json.dumps(value, indent=2), sys.stdout)
 
-    def table(self, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-        lines = table.lay_out(columns, rows, TerminalInfo.of(sys.stdout))
+    def table(
+        self,
+        columns: Sequence[str],
+        rows: Sequence[Sequence[str]],
+        *,
+        printed_later: Sequence[Reason] = (),
+    ) -> None:
+        lines = table.lay_out(columns, rows, TerminalInfo.of(sys.stdout), printed_later)
         self._print("\n".join(lines), sys.stdout)
 
     def ask(self, question: str) -> str | None:

@@ -6,24 +6,26 @@ name that the user needs to copy. If even the essential columns are too wide, th
 terminal wraps the row.
 
 Columns get special treatment based on their names. An advice column contains messages
-with command markup. A verdict column contains a status word such as "ok" or "failed",
-which determines the cell's color and the row's position.
+with command markup; a message that does not fit moves below the table. A verdict column
+contains a status word such as "ok" or "failed", which determines the cell's color and
+the row's position.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from etcdops.errors import Reason, reason_lines
 from etcdops.output import message
-from etcdops.output.markup import for_display
+from etcdops.output.markup import SEPARATOR, clauses, for_display
 from etcdops.output.terminal import Style, TerminalInfo, width_of
 from etcdops.output.text import one_line
 
 Row = Sequence[str]
 GAP = "  "
 ELLIPSIS = "..."
-OVERFLOW_INDENT = 3  # indent of the text that moves below a row
+SEE_BELOW = "see below"
 MIN_TEXT_WIDTH = 32  # sentences are hard to read in a narrower column
 # The names of the columns that a terminal may omit, most useful first. A table's first
 # column is never omitted.
@@ -55,14 +57,7 @@ VERDICTS = {
 class Cell:
     column: str
     text: str
-
-    @property
-    def is_advice(self) -> bool:
-        return self.column in ADVICE
-
-    @property
-    def shown(self) -> str:
-        return for_display(self.text) if self.is_advice else self.text
+    shown: str  # without markup
 
     @property
     def is_verdict(self) -> bool:
@@ -73,18 +68,29 @@ class Cell:
         return VERDICTS[self.text] if self.is_verdict else Style.PLAIN
 
 
-def lay_out(columns: Row, rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
-    """Return the lines of a table, with a blank line before and after it."""
+def lay_out(
+    columns: Row,
+    rows: Sequence[Row],
+    terminal: TerminalInfo,
+    printed_later: Sequence[Reason] = (),
+) -> list[str]:
+    """Return the lines of a table, with a blank line before and after it.
+
+    Args:
+        printed_later: The task's final warnings and errors. Advice that moves out of
+            the table is omitted if they will repeat it.
+    """
     cells = [
         [_cell(*pair, terminal) for pair in zip(columns, row, strict=True)]
         for row in rows
     ]
-    widths = [
-        max(map(width_of, [column, *(row[index].shown for row in cells)]))
-        for index, column in enumerate(columns)
-    ]
     if terminal.width:
-        return ["", *_terminal_lines(columns, cells, widths, terminal), ""]
+        cells, moved = _move_long_advice(columns, cells, terminal.width)
+        lines = ["", *_terminal_lines(columns, cells, terminal), ""]
+        for note in reason_lines(_without_repetition(moved, printed_later)):
+            lines += message.lay_out(note, terminal)
+        return lines
+    widths = _widths(columns, cells)
     header = _join_cells(columns, widths)
     body = [_join_cells([cell.shown for cell in row], widths) for row in cells]
     empty = " " * len(header)
@@ -109,17 +115,63 @@ def without_header(rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
 
 
 def _cell(column: str, text: str, terminal: TerminalInfo) -> Cell:
-    if terminal.width and column in COUNT_COLUMNS and text.isdecimal():
-        text = f"{int(text):,}"
-    return Cell(column, one_line(text))
+    shown = text = one_line(text)
+    if column in ADVICE:
+        shown = message.unwrapped(text) if terminal.width else for_display(text)
+    elif terminal.width and column in COUNT_COLUMNS and text.isdecimal():
+        shown = f"{int(text):,}"
+    return Cell(column, text, shown)
+
+
+def _widths(columns: Row, rows: Sequence[Sequence[Cell]]) -> list[int]:
+    return [
+        max(map(width_of, [column, *(row[index].shown for row in rows)]))
+        for index, column in enumerate(columns)
+    ]
+
+
+def _move_long_advice(
+    columns: Row, rows: Sequence[Sequence[Cell]], width: int
+) -> tuple[list[list[Cell]], list[Reason]]:
+    """Remove the advice that does not fit beside the essential columns.
+
+    Return the new rows, and the removed advice with its row's name as the host.
+    """
+    widths = _widths(columns, rows)
+    *essential, _ = _fitting_columns(columns, widths, available=0)
+    room = width - len(" ") - sum(widths[index] + len(GAP) for index in essential)
+    new_rows = []
+    moved = []
+    for *cells, last in rows:
+        if last.column in ADVICE and width_of(last.shown) > max(room, len(SEE_BELOW)):
+            name = next(cell.text for cell in cells if not cell.is_verdict)
+            moved.append(Reason(last.text, host=name))
+            last = replace(last, shown=SEE_BELOW)
+        new_rows.append([*cells, last])
+    return new_rows, moved
+
+
+def _without_repetition(
+    reasons: Sequence[Reason], printed_later: Sequence[Reason]
+) -> Iterator[Reason]:
+    """Omit the clauses that are printed later for the same host or for the cluster."""
+    for reason in reasons:
+        repeated = {
+            clause
+            for later in printed_later
+            if later.host in {reason.host, ""}
+            for clause in clauses(one_line(later.message))
+        }
+        if new := [
+            clause for clause in clauses(reason.message) if clause not in repeated
+        ]:
+            yield replace(reason, message=SEPARATOR.join(map(str, new)))
 
 
 def _terminal_lines(
-    columns: Row,
-    rows: Sequence[Sequence[Cell]],
-    widths: Sequence[int],
-    terminal: TerminalInfo,
+    columns: Row, rows: Sequence[Sequence[Cell]], terminal: TerminalInfo
 ) -> Iterator[str]:
+    widths = _widths(columns, rows)
     shown = _fitting_columns(columns, widths, terminal.width)
     widths = [widths[index] for index in shown]
     header = _join_cells([columns[index] for index in shown], widths)
@@ -128,7 +180,7 @@ def _terminal_lines(
         _rule(min(width_of(header), terminal.width), terminal), Style.MINOR
     )
     for row in sorted(rows, key=_rank):
-        yield from _row_lines([row[index] for index in shown], widths, terminal)
+        yield _row_line([row[index] for index in shown], widths, terminal)
 
 
 def _fitting_columns(columns: Row, widths: Sequence[int], available: int) -> list[int]:
@@ -155,21 +207,14 @@ def _rank(row: Sequence[Cell]) -> int:
     return min(ranks, default=len(order))
 
 
-def _row_lines(
+def _row_line(
     row: Sequence[Cell], widths: Sequence[int], terminal: TerminalInfo
-) -> list[str]:
-    """Return one line, or several if the row ends with advice that does not fit."""
-    *texts, text = (terminal.paint(cell.text, cell.style) for cell in row)
+) -> str:
+    *texts, text = (terminal.paint(cell.shown, cell.style) for cell in row)
     start = _join_cells([*texts, ""], [*widths[:-1], 0])
-    room = terminal.width - width_of(start)
     if row[-1].column in SUMMARIES:
-        text = _shortened(text, room)
-    if not (row[-1].is_advice and text):
-        return [(start + text).rstrip()]
-    if room >= min(widths[-1], MIN_TEXT_WIDTH):
-        return message.lay_out(text, terminal, start, width_of(start))
-    indent = " " * OVERFLOW_INDENT
-    return [start.rstrip(), *message.lay_out(text, terminal, indent, OVERFLOW_INDENT)]
+        text = _shortened(text, terminal.width - width_of(start))
+    return (start + text).rstrip()
 
 
 def _shortened(text: str, width: int) -> str:

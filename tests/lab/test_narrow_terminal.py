@@ -12,14 +12,17 @@ from tests.hosts import NAMES, Project
 from tests.lab import kept
 from tests.lab.archiver import ArchiverProcess, deployed, stored_files
 from tests.lab.conftest import NewProject
+from tests.phrases import phrase
 from tests.terminal import visible_lines
 
 WIDTH = 80
 
 
-def screen(cluster: Project, *words: str, **variables: str) -> list[str]:
+def screen(cluster: Project, *words: str, code: int = 0, **variables: str) -> list[str]:
     cluster.env = {"COLUMNS": str(WIDTH), "TERM": "xterm", **variables}
-    lines = visible_lines(cluster.terminal(*words, answers={}).ok().stdout)
+    done = cluster.terminal(*words, answers={})
+    assert done.code == code, done
+    lines = visible_lines(done.stdout)
     cluster.env = {}
     print(f"$ inv {' '.join(words)}", *lines, sep="\n")
     return lines
@@ -83,3 +86,17 @@ def test_tables_and_recovery_window_fit_after_a_gap_and_a_restore(
         rows = table_rows(screen(cluster, task))
         assert len(rows) == len(cluster.inv(task, "--json").ok().json())
     assert "peer URLs" in cluster.inv("members").ok().stdout
+
+
+@pytest.mark.slow
+def test_long_cause_is_printed_once_and_outside_the_table(project: NewProject) -> None:
+    cluster = project().deployed()
+    cluster.hosts.sh("etcd03", "systemctl stop etcd; rm -r /var/lib/etcd/*/member")
+    cause = phrase("its data directory is empty or not mounted, so etcd cannot start")
+    for task in ("status", "health", "doctor"):
+        lines = screen(cluster, task, code=5)
+        text = " ".join(" ".join(lines).split())
+        assert text.count(cause) == text.count("inv replace-member etcd03") == 1
+        if task != "doctor":
+            assert len(table_rows(lines)) == len(NAMES)
+            assert cause in cluster.inv(task).stdout

@@ -108,7 +108,7 @@ def _why_service_is_down(
         return reason
     if service.lost_data:
         replace_data = _replace_data_hint(name, views, start)
-        hint = f"mount its disk; if the data is lost: {replace_data}"
+        hint = f"mount the disk; if the data is lost: {replace_data}"
     elif service.lost_log:
         hint = _replace_data_hint(name, views, start)
     elif service.is_new and (recovery_hint := lost_majority_hint(views)):

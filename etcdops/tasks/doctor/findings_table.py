@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -12,6 +13,8 @@ from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.output import count
 from etcdops.output.footnotes import Footnotes
 from etcdops.output.markup import plain_document
+from etcdops.output.terminal import TerminalInfo
+from etcdops.output.text import one_line
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor.inspection import Inspection
@@ -125,10 +128,24 @@ def _show(
             for result in listed
             for cell in footnotes.cells(result.reasons(state, final_hints))
         ]
-        if rows:
-            run.ui.table(COLUMNS, rows)
+        _print_rows(run, rows)
     for footnote in footnotes:
         run.ui.result(footnote)
+
+
+def _print_rows(run: Run, rows: Sequence[Sequence[str]]) -> None:
+    """Print a table, except that a terminal gets each finding as a message.
+
+    Findings are whole sentences, which rarely fit in a row.
+    """
+    states_as_messages = LEVELS if TerminalInfo.of(sys.stdout).width else ()
+    if table := [
+        (state, *rest) for state, *rest in rows if state not in states_as_messages
+    ]:
+        run.ui.table(COLUMNS, table)
+    for state, check, reason in rows:
+        if state in states_as_messages:
+            run.ui.result(f"{state}: {check}: {one_line(reason)}")
 
 
 @dataclass(frozen=True)

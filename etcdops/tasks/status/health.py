@@ -54,7 +54,10 @@ def health(run: Run) -> None:
         verdict = YES_NO[healthy]
         cells.append((member.name, member.address, verdict, took, statement(error)))
     columns = ("member", "endpoint", "healthy", "took", "reason")
-    run.emit(plain_document(rows), lambda: run.ui.table(columns, cells))
+    later = final_reasons(views, reasons)
+    run.emit(
+        plain_document(rows), lambda: run.ui.table(columns, cells, printed_later=later)
+    )
     warn_about_other_members(run, views, reasons)
     raise_errors(views, reasons)
 
@@ -71,14 +74,29 @@ def with_applicable_hint(reason: Reason, views: Views) -> Reason:
     return replace(reason, hint=runtime_support.adapt_hint(reason.hint, kind))
 
 
+def final_reasons(views: Views, reasons: Sequence[Reason]) -> Sequence[Reason]:
+    """Return what ``warn_about_other_members`` and ``raise_errors`` print."""
+    if not views.errors:
+        return reasons
+    failures = [
+        Reason(error.message, host=name) for name, error in views.errors.items()
+    ]
+    return [*_advice_for_other_members(views, reasons), *failures]
+
+
+def _advice_for_other_members(views: Views, reasons: Sequence[Reason]) -> list[Reason]:
+    return [
+        reason for reason in reasons if reason.hint and reason.host not in views.errors
+    ]
+
+
 def warn_about_other_members(run: Run, views: Views, reasons: Sequence[Reason]) -> None:
     """If a host failed, print the advice for the cluster and the other members.
 
     The task's error then covers only the failed hosts.
     """
     if views.errors:
-        others = [reason for reason in reasons if reason.host not in views.errors]
-        for line in reason_lines(reason for reason in others if reason.hint):
+        for line in reason_lines(_advice_for_other_members(views, reasons)):
             run.ui.warn(line)
 
 

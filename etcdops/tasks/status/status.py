@@ -37,7 +37,12 @@ from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.collect import Situation, collect_situation
-from etcdops.tasks.status.health import YES_NO, raise_errors, warn_about_other_members
+from etcdops.tasks.status.health import (
+    YES_NO,
+    final_reasons,
+    raise_errors,
+    warn_about_other_members,
+)
 from etcdops.tasks.status.verdict import Verdict, damaged_certificates, evaluate
 
 NO_BACKUP = "no backup yet"
@@ -117,7 +122,14 @@ def _show(
     last = "store not read" if situation.store_error else _last_backup(store, scheduled)
     summary_line = headline(document, situation.views, last)
     run.ui.result(summary_line, Style.BAD if verdict.reasons else Style.GOOD)
-    run.ui.table(COLUMNS, [_status_cells(row, limit) for row in verdict.rows])
+    run.ui.table(
+        COLUMNS,
+        [_status_cells(row, limit) for row in verdict.rows],
+        printed_later=[
+            *damaged_certificates(situation.views, verdict.rows),
+            *final_reasons(situation.views, verdict.reasons),
+        ],
+    )
     backup = situation.config.backup
     # A local store without a copy of this directory is of no use on another machine.
     is_store_portable = backup.s3 or backup.sftp or backup.include_folder

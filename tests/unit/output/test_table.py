@@ -10,16 +10,14 @@ from pathlib import Path
 import pytest
 
 from etcdops import program_name
+from etcdops.errors import Reason
 from etcdops.output import table
-from etcdops.output.markup import plain
 from etcdops.output.terminal import TerminalInfo, width_of
 from etcdops.paths import ROOT
 from tests.terminal import visible_lines
 
 NAME = "etcd-cluster-20261226T045831Z-r1798261075501609-0702"
-COMMAND = "inv replace-member etcd03 --with=192.0.2.14"
-ADVICE = f"its data is damaged, and etcd does not start with it; `{COMMAND}`; then wait"
-
+CAUSE = "its data is damaged (invalid checksum), and etcd does not start with it"
 
 FLAGS = {"by": "namespace"}  # flag values that are used as column names
 
@@ -85,7 +83,7 @@ LONG_CELLS = {
     **dict.fromkeys(("id", "revision", "timeline"), "1798261075501609"),
     **dict.fromkeys(("prefix", "begins with", "who"), "/商店/订单/"),
     **dict.fromkeys(table.SUMMARIES, f"inv restore {NAME} --yes"),
-    **dict.fromkeys(table.ADVICE, "stopped"),
+    **dict.fromkeys(table.ADVICE, CAUSE),
 }
 
 
@@ -94,8 +92,8 @@ def test_every_table_fits_80_columns_with_one_line_per_row(columns: list[str]) -
     row = [LONG_CELLS.get(column, "12.3 MiB") for column in columns]
     lines = shown(columns, [row], 80)
     assert max(map(width_of, lines)) <= 80, lines
-    (line,) = lines[3:-1]
-    assert set(line.split()) <= {*" ".join(row).split(), table.ELLIPSIS}
+    (line,) = lines[3 : lines.index("", 3)]
+    assert set(line.split()) <= {*" ".join(row).split(), table.ELLIPSIS, "see", "below"}
     assert set(header_of(lines)) >= {columns[0], *set(columns) - set(table.SECONDARY)}
 
 
@@ -110,14 +108,46 @@ def test_a_pipe_and_a_wide_terminal_get_every_cell(
     assert lines[3].split() == " ".join(row).split()
 
 
-@pytest.mark.parametrize("width", [40, 60, 80])
-def test_long_advice_wraps_but_its_command_does_not(width: int) -> None:
-    lines = shown(
-        columns_of("status.health"), [[MEMBER, IPV6, "no", "", ADVICE]], width
-    )
-    assert header_of(lines) == ["member", "healthy", "reason"]
-    assert COMMAND in map(str.strip, lines)
-    assert set(plain(ADVICE).replace(";", "").split()) <= set(" ".join(lines).split())
+def test_long_advice_is_printed_once_below_the_table():
+    rows = [["a", "no", CAUSE], ["b", "no", "stopped"], ["c", "no", CAUSE]]
+    assert shown(["member", "healthy", "reason"], rows, 41)[3:] == [
+        " a       no       see below",
+        " b       no       stopped",
+        " c       no       see below",
+        "",
+        "a, c: its data is damaged (invalid",
+        "  checksum), and etcd does not start with",
+        "  it",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("later", "below"),
+    [
+        ([Reason(CAUSE, host="other")], [f"disk: {CAUSE};", r"  no\tleader"]),
+        ([Reason(CAUSE, "a hint", "disk")], [r"disk: no\tleader"]),
+        ([Reason(f"no\tleader; {CAUSE}")], []),
+    ],
+)
+def test_advice_that_is_printed_later_is_not_repeated(later, below):
+    rows = [["unseen", "disk", f"{CAUSE}; no\tleader"]]
+    lines = table.lay_out(["state", "check", "reason"], rows, TerminalInfo(80), later)
+    assert lines[5:] == below
+
+
+@pytest.mark.parametrize("width", [5, 40, 77, 78, 79])
+def test_advice_appears_in_full_exactly_once(width):
+    lines = shown(["name", "reason"], [["a", CAUSE], ["b", ""]], width)
+    assert lines[3:5] == [f" a     {CAUSE if width >= 78 else 'see below'}", " b"]
+    assert " ".join(" ".join(lines).split()).count(CAUSE) == 1
+
+
+def test_moved_advice_leaves_room_for_secondary_columns():
+    rows = [["etcd01", "3.6.18", 2 * CAUSE], ["etcd02", "3.6.18", "10412 keys differ"]]
+    assert shown(["member", "version", "errors"], rows, 80)[3:5] == [
+        " etcd01  3.6.18   see below",
+        " etcd02  3.6.18   10,412 keys differ",
+    ]
 
 
 def test_special_column_names_match_the_real_tables() -> None:

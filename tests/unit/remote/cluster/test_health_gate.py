@@ -551,7 +551,7 @@ NEW = silent(is_new=True)
 
 
 def test_remedy_for_missing_data_depends_on_the_other_members() -> None:
-    disk = f"{EMPTY}; mount its disk; if the data is lost: "
+    disk = f"{EMPTY}; mount the disk; if the data is lost: "
     assert why("etcd02", views(etcd02=GONE)) == f"{disk}`inv replace-member etcd02`"
     assert (
         why("etcd02", views(etcd02=GONE, etcd01=DAMAGED, etcd03=NO_QUORUM))
@@ -578,7 +578,7 @@ def test_remedy_for_missing_data_depends_on_the_other_members() -> None:
 
 def test_reinstalled_host_counts_as_having_lost_its_data() -> None:
     lost = (
-        f"{EMPTY}; mount its disk; if the data is lost: `inv recover`; any writes that"
+        f"{EMPTY}; mount the disk; if the data is lost: `inv recover`; any writes that"
         " only the lost members had are gone"
     )
     both = views(etcd01=NO_QUORUM, etcd02=GONE, etcd03=NEW)

@@ -11,6 +11,7 @@ import pytest
 
 from etcdops.errors import HostError, OpsError
 from etcdops.host_results import HostResults
+from etcdops.output.terminal import TerminalInfo
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import findings_table
 from etcdops.tasks.doctor.findings_table import RuleResult
@@ -54,6 +55,19 @@ def test_problems_follow_the_other_results_and_advice_comes_last(
         "[2] run: inv start",
     ]
     assert error.message == "1 error and 1 warning: service, release"
+
+
+def test_terminal_gets_findings_as_messages(monkeypatch, capsys):
+    monkeypatch.setattr(TerminalInfo, "of", lambda _: TerminalInfo(80))
+    report(monkeypatch)
+    assert capsys.readouterr().out.splitlines()[3:9] == [
+        " ok     clock  in sync",
+        "",
+        "note: version: old [1]",
+        "error: service: etcd01: stopped [2]",
+        "warning: release: bug [1]",
+        "[1] to fix it:",
+    ]
 
 
 def test_hint_of_a_failed_host_is_left_to_the_final_error(
