@@ -81,18 +81,10 @@ def as_root(shell: str, directory: Path) -> str:
 
 
 def keygen(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
-    command = [
-        "ssh-keygen",
-        "-q",
-        "-t",
-        kind,
-        "-N",
-        passphrase,
-        "-C",
-        path.name,
-        "-f",
-        str(path),
-    ]
+    command = ["ssh-keygen", "-q", "-t", kind, "-N", passphrase, "-C", path.name]
+    # The default RSA key size and number of KDF rounds take seconds.
+    size = ["-b", "2048"] if kind == "rsa" else []
+    command += [*size, "-a", "1", "-f", str(path)]
     subprocess.run(command, check=True, stdin=subprocess.DEVNULL)
     return path
 

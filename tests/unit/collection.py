@@ -10,7 +10,7 @@ from etcdops.paths import ROOT
 
 def collect(*arguments: str) -> set[str]:
     """Return the IDs of the tests that pytest would run with these arguments."""
-    options = ["--collect-only", "-q", "-p", "no:cacheprovider"]
+    options = ["--collect-only", "-q", "--assert=plain", "-p", "no:cacheprovider"]
     argv = [sys.executable, "-m", "pytest", *options, *arguments]
     done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
