@@ -13,8 +13,8 @@ from etcdops.cli.task import Run, exit_on_failure, task
     words=True,
     help={
         "tier": (
-            "lint, unit, ssh, stores, cli, guide, infra, lab, slow, chaos, vagrant,"
-            " selinux or arm64"
+            "lint, unit, ssh, stores, cli, exhaustive, guide, infra, lab, slow, chaos,"
+            " vagrant, selinux or arm64"
         ),
         "part": (
             "One part of the slow tests: 2/21, or commit (derived from the commit ID)"

@@ -53,20 +53,25 @@ SEEDS = ("ETCDOPS_SEED", "ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
 
 @dataclass(frozen=True)
 class Selection:
-    """A set of tests: either the slow or the regular tests of some tiers."""
+    """A set of tests: either the slow or the regular tests of some tiers.
+
+    Attributes:
+        marks: Further conditions, in the syntax of ``pytest -m``.
+    """
 
     tiers: Sequence[str]
     is_slow: bool = False
+    marks: Sequence[str] = ()
 
     @classmethod
     def of_tier(cls, tier: str) -> Selection:
         """Return the selection for a tier; raise ``UsageError`` if it is unknown."""
-        known = (*WITHOUT_HOSTS, *WITH_HOSTS)
+        known = (*WITHOUT_HOSTS, "exhaustive", *WITH_HOSTS)
         if tier not in known:
             raise UsageError(
                 f"there is no tier '{tier}'", hint=f"tiers: {', '.join(known)}, slow"
             )
-        return SLOW if tier == "chaos" else cls([tier])
+        return {"chaos": SLOW, "exhaustive": EXHAUSTIVE}.get(tier, cls([tier]))
 
     def arguments(
         self, skipped_tests: Sequence[SkippedTests], extra_args: Sequence[str]
@@ -75,7 +80,7 @@ class Selection:
         conditions = [f"not {tests.mark}" for tests in skipped_tests]
         if _selects_tests(extra_args):
             return [*_marks([IS_SLOW] if self.is_slow else []), *extra_args]
-        conditions.append(IS_SLOW if self.is_slow else f"not {IS_SLOW}")
+        conditions += [*self.marks, IS_SLOW if self.is_slow else f"not {IS_SLOW}"]
         directories = [f"tests/{tier}" for tier in self.tiers]
         is_long = len(self.tiers) > 1 or self.tiers[0] in ("unit", "lab")
         workers = PARALLEL_OPTIONS if is_long else ()
@@ -88,6 +93,8 @@ class Selection:
 
 
 SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
+EXHAUSTIVE = Selection(WITHOUT_HOSTS, marks=["exhaustive"])
+DEFAULT = Selection(QUICK, marks=["not exhaustive"])
 
 
 def _selects_tests(extra_args: Sequence[str]) -> bool:
@@ -115,12 +122,13 @@ def test(run: Run, tier: str, part: str) -> int:
         return _pytest_with_retry(run, _prepare(run, Selection.of_tier(tier)))
     if tier:
         return _pytest(run, _prepare(run, Selection.of_tier(tier)))
-    if run.words:
+    if run.words:  # -k must also find the exhaustive tests
         return _pytest(run, _prepare(run, Selection(QUICK)))
     run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two cores")
-    code = _pytest(run, _prepare(run, Selection(QUICK)))
-    run.ui.step("More tests, on real hosts")
-    run.ui.line("every task, and the most important faults: inv test --tier=lab")
+    code = _pytest(run, _prepare(run, DEFAULT))
+    run.ui.step("More tests")
+    run.ui.line("the CPU-intensive tests without hosts: inv test --tier=exhaustive")
+    run.ui.line("every task on real hosts, and the main faults: inv test --tier=lab")
     run.ui.line("every slow scenario, with one case each: inv test --tier=slow")
     run.ui.line(f"all their cases, in {PARTS} parts: inv test --part=1/{PARTS}")
     run.ui.line("the machines of the Vagrantfile: inv test --tier=vagrant")

@@ -63,6 +63,7 @@ def show(environment: dict[str, str]) -> Show:
     return show
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_help_of_every_task_fits_without_breaking_a_word(
     show: Show, program: str

@@ -91,6 +91,7 @@ def run(words: list[str], monkeypatch: pytest.MonkeyPatch) -> int:
     return int(ended.value.code or 0)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("task", "name", "others"), arguments().values(), ids=arguments().keys()
 )
@@ -155,6 +156,7 @@ def with_value(
     return changed
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("path", list(fields()), ids=".".join)
 def test_hostile_config_value_fails_cleanly(
     path: tuple[str, ...],

@@ -152,6 +152,7 @@ def test_task_has_a_summary_and_help_for_every_flag(fresh: Any, name: str) -> No
         )
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("words", HELP, ids=" ".join)
 def test_help_shows_help_and_runs_nothing(
     line: Line, words: tuple[str, ...], capsys: pytest.CaptureFixture[str]
@@ -198,6 +199,7 @@ def test_positional_and_flag_forms_are_equivalent(line: Line, name: str) -> None
     assert [value for value in given if value in str(seen[0])] == given
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("name", NEEDY)
 @pytest.mark.parametrize(
     "word", ["--help", "-h", "-x", "--force", "-x1", "--", "--dry-run"]
@@ -219,6 +221,7 @@ def test_help_does_not_need_the_required_arguments(line: Line, name: str) -> Non
         assert line.calls == []
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("name", BARE)
 @pytest.mark.parametrize("word", ["-x", "--help", "--", "-", "a=b", "", "deploy"])
 def test_a_flag_takes_any_value(line: Line, name: str, word: str) -> None:

@@ -17,15 +17,18 @@ CHECKS = {
     "ruff-check": ["ruff", "check", "--quiet", "--output-format=concise", "."],
     "ruff-format": ["ruff", "format", "--check", "."],
     "mypy": ["mypy"],
-    "mypy-macos": [  # finds Python functions that macOS does not have
-        *(
-            "mypy",
-            "--platform=darwin",
-            "--cache-dir=.mypy_cache/darwin",
-            "--no-warn-unused-ignores",
-        ),
-        *("--follow-imports=silent", "etcdops"),
-    ],
+    "mypy-macos": pytest.param(  # finds Python functions that macOS does not have
+        [
+            *(
+                "mypy",
+                "--platform=darwin",
+                "--cache-dir=.mypy_cache/darwin",
+                "--no-warn-unused-ignores",
+            ),
+            *("--follow-imports=silent", "etcdops"),
+        ],
+        marks=pytest.mark.exhaustive,
+    ),
     "import-linter": ["lint-imports", "--no-cache"],
     # The lock file is installed without dependency resolution.
     "complete-lock": ["python", "-m", "pip", "check"],

@@ -164,15 +164,15 @@ def age(tmp_path: Path) -> AgeSection:
     params=[
         "folder",
         "s3",
-        "s3-prefix",
+        pytest.param("s3-prefix", marks=pytest.mark.exhaustive),
         pytest.param("sftp", marks=pytest.mark.sshd),
-        pytest.param("sftp-only", marks=pytest.mark.sshd),
+        pytest.param("sftp-only", marks=[pytest.mark.sshd, pytest.mark.exhaustive]),
         "age-folder",
-        "age-s3",
-        pytest.param("age-sftp", marks=pytest.mark.sshd),
+        pytest.param("age-s3", marks=pytest.mark.exhaustive),
+        pytest.param("age-sftp", marks=[pytest.mark.sshd, pytest.mark.exhaustive]),
         "gzip-folder",
         "gzip-age-s3",
-        pytest.param("gzip-sftp", marks=pytest.mark.sshd),
+        pytest.param("gzip-sftp", marks=[pytest.mark.sshd, pytest.mark.exhaustive]),
     ]
 )
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:

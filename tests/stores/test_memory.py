@@ -41,6 +41,7 @@ print(next(line for line in Path("/proc/self/status").read_text().splitlines() i
 """
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "kind",
     [

@@ -81,16 +81,30 @@ def test_default_run_reports_its_duration_and_the_other_tiers(
     assert testing.test(run, "", "") == 0
     tiers = ("lint", "unit", "ssh", "stores", "cli", "guide", "infra")
     directories = [f"tests/{tier}" for tier in tiers]
-    assert fake.calls == [[*directories, "-m", NOT_SLOW, *PARALLEL_OPTIONS]]
+    marks = f"not exhaustive and {NOT_SLOW}"
+    assert fake.calls == [[*directories, "-m", marks, *PARALLEL_OPTIONS]]
     first, *others = capsys.readouterr().err.splitlines()
     assert "minutes" in first
-    for flag in ("--tier=lab", f"--part=1/{PARTS}", "--tier=vagrant"):
+    for flag in (
+        "--tier=exhaustive",
+        "--tier=lab",
+        f"--part=1/{PARTS}",
+        "--tier=vagrant",
+    ):
         assert any(line.endswith(f"inv test {flag}") for line in others)
 
 
 @pytest.mark.parametrize(
     ("tier", "words", "arguments"),
     [
+        (
+            "exhaustive",
+            [],
+            [
+                *(f"tests/{tier}" for tier in testing.WITHOUT_HOSTS),
+                *("-m", f"exhaustive and {NOT_SLOW}", *PARALLEL_OPTIONS),
+            ],
+        ),
         ("vagrant", [], ["tests/vagrant", "-m", NOT_SLOW]),
         (
             "unit",
@@ -167,7 +181,7 @@ def test_skipped_tests_are_reported_to_a_non_root_user(
 ) -> None:
     fake.machine = USER
     testing.test(run, "", "")
-    assert f"not hosts and not root and {NOT_SLOW}" in fake.calls[0]
+    assert f"not hosts and not root and not exhaustive and {NOT_SLOW}" in fake.calls[0]
     said = capsys.readouterr().err
     assert "skipping the tests on real hosts, because they need root\n" in said
 

@@ -183,6 +183,7 @@ def test_each_stage_trusts_and_issues_with_the_right_cas(
     ]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "make",
     [own, KINDS["brought, key elsewhere"]],

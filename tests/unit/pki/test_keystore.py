@@ -983,6 +983,7 @@ def test_file_in_place_of_the_pki_directory_is_reported(tmp_path: Path) -> None:
 # Crashes, disk failures and concurrent runs
 
 
+@pytest.mark.exhaustive
 def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
     def make(store: Keystore) -> None:
         make_ca(store, NOW)

@@ -304,6 +304,7 @@ class Model:
 
 
 # Each seed takes several seconds, so set ETCDOPS_MODEL_SEEDS to run more than one.
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "offset", range(int(os.environ.get("ETCDOPS_MODEL_SEEDS", "1")))
 )

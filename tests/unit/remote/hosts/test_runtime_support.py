@@ -114,6 +114,7 @@ def test_refusal_names_the_kind_of_member_for_every_task() -> None:
             runtime_support.require(task, runtime.parse(parse_conf(record)), "etcd02")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.linux
 @pytest.mark.parametrize(("task", "kind"), list(end_to_end_cases()))
 def test_unsupported_task_is_refused_before_changing_a_host(

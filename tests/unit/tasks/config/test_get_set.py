@@ -500,6 +500,7 @@ def test_a_section_lists_all_its_keys_for_a_plain_value(
     assert [len(command) for command in said.commands] == [2] * len(own)
 
 
+@pytest.mark.exhaustive
 def test_every_suggestion_without_a_placeholder_is_accepted(user: User) -> None:
     """Suggestions are collected by setting every key and section, also misspelled."""
     text = BASE + SFTP
