@@ -17,7 +17,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
             " vagrant, selinux or arm64"
         ),
         "part": (
-            "One part of the slow tests: 2/21, or commit (derived from the commit ID)"
+            "One part of the slow tests: 2/32, or commit (derived from the commit ID)"
         ),
     },
 )

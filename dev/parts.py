@@ -19,8 +19,8 @@ from etcdops.paths import ROOT
 # {"tests/lab/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # With this many parts, each takes less than ``MAX_PART_SECONDS``.
-PARTS = 21
-MAX_PART_SECONDS = 12 * 60
+PARTS = 32
+MAX_PART_SECONDS = 8 * 60
 # Each worker has its own hosts, and a test on real hosts spends half its time waiting.
 # Four workers would overload two cores, causing etcd election timeouts.
 WORKERS = 3
