@@ -355,7 +355,7 @@ def test_check_output_fits_80_columns(fresh: Project, hosts: Hosts) -> None:
         hosts.firewall("etcd02", "")
     lines = visible_lines(shown)
     assert max(map(len, lines)) <= 80, shown
-    assert [
-        rule for rule in CHECK_RULES if not any(rule in line.split() for line in lines)
-    ] == []
+    words = {word.removesuffix(":") for line in lines for word in line.split()}
+    assert words >= set(CHECK_RULES)
+    assert any(line.startswith("error: reach: ") for line in lines), shown
     assert all(name in shown for name in NAMES[:1])

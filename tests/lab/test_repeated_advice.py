@@ -50,4 +50,4 @@ def test_advice_for_all_hosts_is_printed_once_and_last(
     advised = commands(lines)
     assert len(advised) == len(set(advised))
     assert advised[-1] == "start"
-    assert any(line.startswith(" error ") for line in lines[-SCREEN_LINES:])
+    assert any(line.startswith("error: service: ") for line in lines[-SCREEN_LINES:])
