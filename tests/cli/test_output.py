@@ -91,6 +91,7 @@ def test_version_flag_prints_name_and_version(inv: Inv) -> None:
 
 
 @pytest.mark.parametrize("words", HOSTS)
+@pytest.mark.exhaustive
 def test_unreachable_hosts_exit_with_4_and_share_one_hint(
     inv: Inv, config: Path, words: str
 ) -> None:

@@ -82,6 +82,7 @@ def test_list_shows_every_task(standard):
     assert "upkeep" in {task["name"] for task in tree["tasks"]}
 
 
+@pytest.mark.exhaustive
 def test_help_explains_every_task_without_running_it(run_each):
     results = run_each([[name, "--help"] for name in NAMES])
     for name, (code, output) in zip(NAMES, results, strict=True):

@@ -182,6 +182,7 @@ def test_backups_taken_in_the_same_second_are_both_kept(
         ).read_bytes()
 
 
+@pytest.mark.exhaustive
 def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
     def interrupt(name: str, done: int, total: int) -> None:
         # boto3 reports progress from another thread.

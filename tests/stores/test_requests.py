@@ -132,6 +132,7 @@ def read_directory_records(run: Run) -> None:
 @pytest.mark.parametrize(
     "work", [list_store, read_directory_records, read_wal, check, bundle, prune]
 )
+@pytest.mark.exhaustive
 def test_files_do_not_cost_a_round_trip_each(link: Link, work: Callable) -> None:
     work(link.run)
     assert link.round_trips <= (2 if work is check else 1) * MAX_ROUND_TRIPS

@@ -122,6 +122,7 @@ def kernel_holds() -> int:
 
 
 @pytest.mark.linux
+@pytest.mark.exhaustive
 def test_server_crash_during_a_transfer_leaves_no_partial_file(
     s3: S3Server, tmp_path: Path
 ) -> None:
@@ -182,6 +183,7 @@ def test_corrupted_upload_is_detected(
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["Amazon ETag", "other ETag"])
+@pytest.mark.exhaustive
 def test_a_snapshot_with_the_expected_etag_is_not_read_back(
     s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, known: bool
 ) -> None:
@@ -208,6 +210,7 @@ def test_a_snapshot_with_the_expected_etag_is_not_read_back(
 @pytest.mark.parametrize(
     "answer", [BACKBLAZE, CLOUDFLARE], ids=["Backblaze B2", "Cloudflare R2"]
 )
+@pytest.mark.exhaustive
 def test_server_that_accepts_only_md5_checksums_is_supported(
     s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: Refusal
 ) -> None:

@@ -215,6 +215,7 @@ def test_full_disk_on_the_server_leaves_no_partial_file(
     store.close()
 
 
+@pytest.mark.exhaustive
 def test_broken_connection_leaves_no_partial_backup(
     ground: Ground, tmp_path: Path, hang_up: Callable[[Sshd], None]
 ) -> None:
