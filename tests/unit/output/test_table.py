@@ -12,6 +12,7 @@ import pytest
 from etcdops import program_name
 from etcdops.errors import Reason
 from etcdops.output import table
+from etcdops.output.markup import plain
 from etcdops.output.terminal import TerminalInfo, width_of
 from etcdops.paths import ROOT
 from tests.terminal import visible_lines
@@ -140,6 +141,16 @@ def test_advice_appears_in_full_exactly_once(width):
     lines = shown(["name", "reason"], [["a", CAUSE], ["b", ""]], width)
     assert lines[3:5] == [f" a     {CAUSE if width >= 78 else 'see below'}", " b"]
     assert " ".join(" ".join(lines).split()).count(CAUSE) == 1
+
+
+@pytest.mark.parametrize("width", [40, 60, 80])
+def test_moved_advice_wraps_but_its_command_does_not(width):
+    command = "inv replace-member etcd03 --with=192.0.2.14"
+    advice = f"{CAUSE}; `{command}`; then wait"
+    row = [MEMBER, IPV6, "no", "", advice]
+    lines = shown(columns_of("status.health"), [row], width)
+    assert command in map(str.strip, lines)
+    assert set(plain(advice).replace(";", "").split()) <= set(" ".join(lines).split())
 
 
 def test_moved_advice_leaves_room_for_secondary_columns():
