@@ -23,6 +23,7 @@ from etcdops.tasks.lab import image, network
 from etcdops.tasks.lab.cgroup import ControlGroup
 from etcdops.tasks.lab.lab import Lab, config_text
 from etcdops.tasks.lab.nspawn import Nspawn
+from etcdops.tasks.lab.process import run
 from tests.hosts import prepare
 from tests.namespaces import Namespaces
 from tests.phrases import phrase
@@ -175,6 +176,18 @@ def test_hosts_reach_only_each_other(site: Site) -> None:
         "host0",
     ]
     assert "default" not in site.ask(ONE, "ip -4 route; ip -6 route")
+
+
+@pytest.mark.slow
+def test_stopping_a_host_keeps_the_other_hosts_arp_entries_valid(site: Site) -> None:
+    def bridge_mac() -> str:
+        return run(["ip", "-brief", "link", "show", network.BRIDGE]).split()[2]
+
+    before = bridge_mac()
+    for name in (ONE, TWO):
+        site.lab.off(name)
+        assert bridge_mac() == before
+        site.lab.on(name)
 
 
 def test_second_up_leaves_running_hosts_alone(site: Site) -> None:

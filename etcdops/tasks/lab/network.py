@@ -17,6 +17,9 @@ from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 
 BRIDGE = "etcdops0"
+# By default, a bridge takes the lowest MAC address of its ports. Stopping a host could
+# then cut the others off from this machine until their ARP entries expire.
+BRIDGE_MAC = "02:e7:cd:00:40:01"
 IPV4 = "198.18.40"
 IPV6 = "fd00:e7cd:40:"
 NETWORKS = (f"{IPV4}.0/24", f"{IPV6}:/64")
@@ -72,7 +75,7 @@ def up() -> None:
     for network in NETWORKS if has_ipv6() else NETWORKS[:1]:
         _ip(f"route replace unreachable {network} metric {_FALLBACK_METRIC}")
     if BRIDGE not in interfaces:
-        _ip(f"link add {BRIDGE} type bridge")
+        _ip(f"link add {BRIDGE} address {BRIDGE_MAC} type bridge")
     _ip(f"address replace {IPV4}.1/24 dev {BRIDGE}")
     if has_ipv6():
         _ip(f"address replace {IPV6}:1/64 dev {BRIDGE} nodad")
