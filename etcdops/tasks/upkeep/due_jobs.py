@@ -15,7 +15,7 @@ from functools import partial
 from itertools import chain, pairwise
 
 from etcdops.config.settings import Config, KeepSection
-from etcdops.errors import Reason, Refused, Unhealthy, join_reasons
+from etcdops.errors import NeedsAttention, Reason, Refused, Unhealthy, join_reasons
 from etcdops.formats.etcd.quorum_and_leader import (
     cluster_id_of,
     cluster_ids_of,
@@ -488,14 +488,12 @@ class Job:
 
     Attributes:
         due: Returns why the job is due, or ''.
-        do: Runs the job.
-        left: What the operator has to do afterward, if anything.
+        do: Runs the job. Raises ``NeedsAttention`` if it leaves work for the operator.
     """
 
     name: str
     due: Callable[[UpkeepState], str]
     do: Callable[[Run, UpkeepState], object]
-    left: str = ""
 
 
 def _renew_certificates(run: Run, state: UpkeepState) -> None:
@@ -513,6 +511,13 @@ def _delete_old_data(run: Run, state: UpkeepState) -> None:
     run.sync.require_current()
     for name in expired_data_names(state):
         set_aside.drop(replace(run, yes=True), name)
+
+
+def _request_drill(run: Run, state: UpkeepState) -> None:
+    raise NeedsAttention(
+        "the age secret key is not on this machine",
+        hint="on the machine that has it, run `inv snapshot.verify latest --drill`",
+    )
 
 
 CLUSTER_JOBS = (
@@ -547,12 +552,6 @@ STORE_JOBS = (
         partial(drill_due, job="drill"),
         lambda run, state: verify(run, "latest", state.cluster_id, with_drill=True),
     ),
-    Job(
-        "drill-key",
-        partial(drill_due, job="drill-key"),
-        lambda run, state: None,
-        "the age secret key is not on this machine; on the machine that has it, run"
-        " `inv snapshot.verify latest --drill`",
-    ),
+    Job("drill-key", partial(drill_due, job="drill-key"), _request_drill),
 )
 JOBS = (*CLUSTER_JOBS, *STORE_JOBS)

@@ -20,12 +20,14 @@ from etcdops.errors import (
     Unhealthy,
     exit_code,
     join_reasons,
+    reason_lines,
 )
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import error_lines
-from etcdops.output.footnotes import Footnotes
 from etcdops.output.markup import plain_document, recommended_tasks
+from etcdops.output.table import SEE_BELOW
+from etcdops.output.text import error_texts
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import (
@@ -66,6 +68,7 @@ class JobResult:
         why: Why the job was due; empty if its check failed.
         result: Either "done" or "failed".
         left: The error, or what the operator still has to do.
+        error: The error or warning to print at the end of the run.
     """
 
     job: str
@@ -79,6 +82,23 @@ class JobResult:
     def document(self) -> dict[str, object]:
         """The job's entry in the output of --json."""
         return {key: value for key, value in vars(self).items() if key != "error"}
+
+    @property
+    def row(self) -> tuple[str, str, str]:
+        """The job's row in the table of results."""
+        if self.error:
+            return self.job, self.result, SEE_BELOW
+        # A failed sync prints its own warning.
+        return self.job, self.result, self.why or "see the warning"
+
+    @property
+    def reasons(self) -> list[Reason]:
+        """The lines of ``error``, with the job's name in place of a host."""
+        if not self.error:
+            return []
+        if self.error.reasons:
+            return [Reason(text, host=self.job) for text in error_texts(self.error)]
+        return [Reason(str(self.error), self.error.hint, self.job)]
 
 
 def upkeep(run: Run) -> None:
@@ -148,15 +168,13 @@ def _run_store_jobs(
         result = _run_if_due(run, job, state)
         if not result:
             continue
-        current = read_state(Repository(run), backups_on_hosts=False)
-        is_restoring = _is_restoring(run, state, current)
-        if result.why == ROUTINE:
-            is_reported = bool(result.exit_code)
-        else:  # the restore may be why it failed
-            is_reported = not (is_restoring and result.result == "failed")
-        if is_reported:
+        if result.why != ROUTINE or result.exit_code:
             results.append(result)
-        if is_restoring:
+        current = read_state(Repository(run), backups_on_hosts=False)
+        if _is_restoring(run, state, current):
+            if result.why != ROUTINE and result.result == "failed":
+                # The restore may be the cause, so this does not fail the run.
+                _print_problems(run, [results.pop()])
             break
         state = current
     return state
@@ -226,7 +244,8 @@ def _wait_for_lock(run: Run) -> Repository:
 def _recorded(run: Run) -> Iterator[list[JobResult]]:
     """Send start and end notifications around the block, and record its outcome.
 
-    Yield a list, to which the block appends its job results.
+    Yield a list, to which the block appends its job results. Their errors are printed
+    after the block, even if it ends early.
     """
     started = datetime.now(UTC)
     results = list[JobResult]()
@@ -236,7 +255,21 @@ def _recorded(run: Run) -> Iterator[list[JobResult]]:
     except BaseException as error:
         _finish_record(run, started, results, error)
         raise
-    _finish_record(run, started, results, None)
+    else:
+        _finish_record(run, started, results, None)
+    finally:
+        _print_problems(run, results)
+
+
+def _print_problems(run: Run, results: Sequence[JobResult]) -> None:
+    """Print the jobs' warnings and errors, merging those that several jobs share."""
+    reasons: dict[str, list[Reason]] = {"done": [], "failed": []}
+    for result in results:
+        reasons[result.result] += result.reasons
+    for line in reason_lines(reasons["done"]):
+        run.ui.warn(line)
+    for line in reason_lines(reasons["failed"]):
+        run.ui.error(OpsError(line))
 
 
 def _finish_record(
@@ -306,18 +339,15 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         run.ui.step(f"{job.name}: {why}")
         with redirect_stdout(sys.stderr):
             job.do(run, state)
-        code = Unhealthy.exit_code if job.left else 0  # triggers a notification
-        return JobResult(job.name, why, "done", job.left, code)
+        return JobResult(job.name, why, "done", "")
     except LockLost:
         raise
     except NeedsAttention as warning:
         left = Reason(warning.message, warning.hint).text
-        run.ui.warn(left)
-        return JobResult(job.name, why, "done", left, warning.exit_code)
+        return JobResult(job.name, why, "done", left, warning.exit_code, warning)
     except (OpsError, OSError) as caught:
         # An OSError is local, such as a file owned by root or a full disk.
         error = caught if isinstance(caught, OpsError) else OpsError(str(caught))
-        run.ui.error(error)
         # Exit code 3 means that nothing was changed, but other jobs may have run.
         code = Unhealthy.exit_code if isinstance(error, Refused) else error.exit_code
         left = "; ".join(error_lines(error))
@@ -356,14 +386,9 @@ def _report(
             run.ui.line(backup_line(schedule))
         run.ui.line(describe_earliest_time(back_to))
         if results:
-            footnotes = Footnotes()
-            rows = [
-                (result.job, result.result, footnotes.cell(result.left or result.why))
-                for result in results
-            ]
-            run.ui.table(("job", "result", "reason"), rows)
-            for footnote in footnotes:
-                run.ui.result(footnote)
+            run.ui.table(
+                ("job", "result", "reason"), [result.row for result in results]
+            )
         elif health:
             run.ui.result("nothing to do")
 
@@ -377,8 +402,7 @@ def _report(
         raise Unhealthy(join_reasons(risk.reason for risk in risks))
     if left := [result for result in results if result.exit_code]:
         error = OpsError(
-            f"jobs that need attention: {', '.join(result.job for result in left)}",
-            hint="see the table for details",
+            f"jobs that need attention: {', '.join(result.job for result in left)}"
         )
         error.exit_code = left[0].exit_code
         raise error

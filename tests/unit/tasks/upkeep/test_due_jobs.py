@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import paths
-from etcdops.errors import OpsError, Reason, Unhealthy
+from etcdops.errors import NeedsAttention, OpsError, Reason, Unhealthy
 from etcdops.host_results import HostResults
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
@@ -172,11 +172,10 @@ def test_unreadable_store_is_reported_by_only_one_job() -> None:
 
 def test_missing_secret_key_asks_for_a_manual_test_restore() -> None:
     state = look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={})
-    assert [
-        "inv snapshot.verify latest --drill" in job.left
-        for job in JOBS
-        if job.due(state) not in ("", ROUTINE)
-    ] == [True]
+    (job,) = [job for job in JOBS if job.due(state) not in ("", ROUTINE)]
+    with pytest.raises(NeedsAttention) as warning:
+        job.do(None, state)
+    assert "inv snapshot.verify latest --drill" in warning.value.hint
 
 
 def test_backups_from_the_same_second_are_collected_only_once(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -9,7 +10,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import Locked, OpsError, Refused, Unhealthy, UsageError
+from etcdops.errors import (
+    HostsFailed,
+    Locked,
+    NeedsAttention,
+    OpsError,
+    Refused,
+    Unhealthy,
+    UsageError,
+)
 from etcdops.output import Reporter
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
@@ -149,6 +158,31 @@ def written(monkeypatch: pytest.MonkeyPatch) -> list[UpkeepRecord]:
     return records
 
 
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_problems_are_printed_once_at_the_end(written, capsys, is_interrupted) -> None:
+    errors = {
+        "defrag": HostsFailed([OpsError("no answer", host=host) for host in "ab"]),
+        "backup": OpsError("the store is full", hint="free some space"),
+        "log": OpsError("the store is full", hint="free some space"),
+        "scrub": OpsError("could not write", hint="free some space"),
+        "drill": NeedsAttention("the key is missing", hint="fetch it"),
+    }
+    run = Mock(config=config(), now=lambda: NOW, ui=Reporter())
+    with suppress(KeyboardInterrupt), upkeep._recorded(run) as results:
+        for name, error in errors.items():
+            job = Job(name, lambda state: "due", Mock(side_effect=error))
+            results.append(upkeep._run_if_due(run, job, look()))
+        if is_interrupted:
+            raise KeyboardInterrupt
+    assert capsys.readouterr().err.splitlines() == [
+        *(f"==> {name}: due" for name in errors),
+        "warning: drill: the key is missing; fetch it",
+        "error: defrag: a, b: no answer",
+        "error: backup, log: the store is full; scrub: could not write; free some space",
+    ]
+    assert {result.row[-1] for result in results} == {"see below"}
+
+
 def test_failed_space_job_is_recorded_as_attempted(written: list[UpkeepRecord]) -> None:
     run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
     with upkeep._recorded(run) as results:
@@ -259,3 +293,13 @@ def test_only_jobs_that_do_not_change_the_cluster_run_without_the_lock() -> None
     locked = {job.name for job in upkeep.CLUSTER_JOBS}
     assert {"certificates", "space", "defrag", "old-data"} <= locked
     assert not locked & {"collect", "backup", "log", "scrub", "prune", "drill"}
+
+
+def test_failed_store_job_is_kept_if_the_next_inspection_fails(monkeypatch) -> None:
+    job = Job("backup", lambda state: "due", Mock(side_effect=OpsError("it is full")))
+    monkeypatch.setattr(upkeep, "STORE_JOBS", [job])
+    monkeypatch.setattr(upkeep, "read_state", Mock(side_effect=KeyboardInterrupt))
+    results = []
+    with pytest.raises(KeyboardInterrupt):
+        upkeep._run_store_jobs(Mock(), look(), results)
+    assert [result.left for result in results] == ["error: it is full"]
