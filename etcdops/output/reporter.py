@@ -137,7 +137,7 @@ class Reporter:
         columns: Sequence[str],
         rows: Sequence[Sequence[str]],
         *,
-        printed_later: Sequence[Reason] = (),
+        printed_later: Sequence[Reason | OpsError] = (),
     ) -> None:
         lines = table.lay_out(columns, rows, TerminalInfo.of(sys.stdout), printed_later)
         self._print("\n".join(lines), sys.stdout)

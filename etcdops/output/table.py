@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from etcdops.errors import Reason, reason_lines
+from etcdops.errors import OpsError, Reason, reason_lines
 from etcdops.output import message
 from etcdops.output.markup import SEPARATOR, clauses, for_display
 from etcdops.output.terminal import Style, TerminalInfo, width_of
@@ -72,7 +72,7 @@ def lay_out(
     columns: Row,
     rows: Sequence[Row],
     terminal: TerminalInfo,
-    printed_later: Sequence[Reason] = (),
+    printed_later: Sequence[Reason | OpsError] = (),
 ) -> list[str]:
     """Return the lines of a table, with a blank line before and after it.
 
@@ -152,7 +152,7 @@ def _move_long_advice(
 
 
 def _without_repetition(
-    reasons: Sequence[Reason], printed_later: Sequence[Reason]
+    reasons: Sequence[Reason], printed_later: Sequence[Reason | OpsError]
 ) -> Iterator[Reason]:
     """Omit the clauses that are printed later for the same host or for the cluster."""
     for reason in reasons:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdops.errors import Reason, Unhealthy
+from etcdops.errors import Unhealthy
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData, compare
@@ -47,10 +47,8 @@ def check_data(run: Run) -> None:
         "minority": list(result.bad),
         "members": rows,
     }
-    failures = [
-        Reason(error.message, host=name) for name, error in results.errors.items()
-    ]
-    later = [] if result.bad else failures  # a difference is raised instead of them
+    # A difference is raised instead of the hosts' errors.
+    later = [] if result.bad else list(results.errors.values())
     run.emit(document, lambda: run.ui.table(columns, cells, printed_later=later))
     if result.bad:
         raise Unhealthy(result.reason, hint=compare_data.DIFFERS_HINT)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from etcdops.errors import Reason, Unhealthy, join_reasons, reason_lines
+from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons, reason_lines
 from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.cluster_health import member_list_differences
 from etcdops.formats.etcd.etcdctl_output import View
@@ -74,14 +74,13 @@ def with_applicable_hint(reason: Reason, views: Views) -> Reason:
     return replace(reason, hint=runtime_support.adapt_hint(reason.hint, kind))
 
 
-def final_reasons(views: Views, reasons: Sequence[Reason]) -> Sequence[Reason]:
+def final_reasons(
+    views: Views, reasons: Sequence[Reason]
+) -> Sequence[Reason | OpsError]:
     """Return what ``warn_about_other_members`` and ``raise_errors`` print."""
     if not views.errors:
         return reasons
-    failures = [
-        Reason(error.message, host=name) for name, error in views.errors.items()
-    ]
-    return [*_advice_for_other_members(views, reasons), *failures]
+    return [*_advice_for_other_members(views, reasons), *views.errors.values()]
 
 
 def _advice_for_other_members(views: Views, reasons: Sequence[Reason]) -> list[Reason]:
