@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from etcdops.errors import NeedsAttention, Reason, Unhealthy
+from etcdops.errors import NeedsAttention, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.output import count
 from etcdops.output.footnotes import Footnotes
@@ -86,10 +86,9 @@ def report(
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
-    final_hints = {error.hint for error in cluster.hosts.errors.values()}
     run.emit(
         plain_document(document),
-        lambda: _show(run, results, final_hints, show_all=show_all),
+        lambda: _show(run, results, cluster.hosts.errors.values(), show_all=show_all),
     )
     cluster.hosts.raise_errors()
     if problems:
@@ -103,15 +102,18 @@ def report(
 def _show(
     run: Run,
     results: Sequence[RuleResult],
-    final_hints: Collection[str],
+    final_errors: Collection[OpsError],
     *,
     show_all: bool,
 ) -> None:
     """Print the errors and warnings after the other results, and then the advice.
 
-    In that order, what matters most stays on the screen. ``final_hints`` are omitted,
-    because the task's error will print them.
+    In that order, what matters most stays on the screen. The task ends by printing
+    ``final_errors``, so their hints are omitted, and on a terminal their messages too.
     """
+    final_hints = {error.hint for error in final_errors}
+    is_terminal = TerminalInfo.of(sys.stdout).width
+    final_messages = {str(error) for error in final_errors if is_terminal}
     counted = [] if show_all else [result for result in results if result.is_quiet]
     if counted:
         passed = sum(result.state == "ok" for result in counted)
@@ -126,7 +128,11 @@ def _show(
             (state, result.rule, cell)
             for state in states
             for result in listed
-            for cell in footnotes.cells(result.reasons(state, final_hints))
+            for cell in footnotes.cells(
+                reason
+                for reason in result.reasons(state, final_hints)
+                if str(reason) not in final_messages
+            )
         ]
         _print_rows(run, rows)
     for footnote in footnotes:
