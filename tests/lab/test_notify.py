@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts import NAMES, Hosts, Project
+from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.notifications import Listener, add_program
 from tests.lab.scheduled_backups import schedule_only
 from tests.phrases import phrase
@@ -157,3 +158,28 @@ def test_upkeep_reports_success_and_failure(
     listener.silent = True
     done = notifying.inv("upkeep").ok()
     assert len(re.findall(r"(?m)^warning: .*notify\.url", done.stderr)) == 2, done
+
+
+@pytest.mark.slow
+def test_archiver_retries_an_alert_that_timed_out(
+    notifying: Project, hosts: Hosts, listener: Listener, tmp_path: Path
+) -> None:
+    store, mail = tmp_path / "store", tmp_path / "mail"
+    notifying.config["backup"] = {"dir": str(store), "continuous": CONTINUOUS}
+    notifying.config["notify"]["command"] = f"cat >>'{mail}'"
+    notifying.write()
+
+    def alerts() -> list[str]:
+        return [text for call, text in listener.calls if "/log/fail" in call]
+
+    with ArchiverProcess(notifying, store) as archiver:
+        archiver.catches_up()
+        listener.silent = True
+        hosts.each("systemctl stop etcd")
+        hosts.eventually(mail.exists, 120)  # the command runs after the request
+        archiver.says(phrase("could not reach notify.url"))
+        listener.silent = False
+        hosts.eventually(lambda: len(alerts()) > 1, 120)
+        hosts.each("systemctl start --no-block etcd")
+        archiver.catches_up()
+    assert alerts() == [mail.read_text()] * 2

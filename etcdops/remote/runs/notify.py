@@ -32,16 +32,17 @@ def title(run: Run, what: str = "upkeep") -> str:
     return f"{what} of the etcd cluster {run.config.cluster.name} on {platform.node()}"
 
 
-def notify(run: Run, event: Event, text: str = "", *, job: Job = "upkeep") -> None:
+def notify(run: Run, event: Event, text: str = "", *, job: Job = "upkeep") -> str:
     """Report ``event`` to notify.url, and on failure also run notify.command.
 
-    If a notification cannot be delivered, the run continues with a warning.
+    If a notification cannot be delivered, the run continues with a warning. Return why
+    the request to notify.url failed, or ''.
     """
-    failures = [call_url(run, event, text, job=job)]
-    if event == "fail":
-        failures.append(run_command(run, text))
-    for failure in filter(None, failures):
+    url_failure = call_url(run, event, text, job=job)
+    command_failure = run_command(run, text) if event == "fail" else ""
+    for failure in filter(None, (url_failure, command_failure)):
         run.ui.warn(failure)
+    return url_failure
 
 
 def call_url(run: Run, event: Event, text: str, *, job: Job = "upkeep") -> str:

@@ -5,17 +5,49 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from typing import Literal
 
 from etcdops.errors import Locked, OpsError
 from etcdops.output.text import error_texts
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.remote.runs.archiver_record import ArchiverRecord
-from etcdops.remote.runs.notify import notify, title
+from etcdops.remote.runs.notify import call_url, notify, title
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh.background import in_background
 
 SUCCESS_INTERVAL = 60.0  # seconds between success notifications
+RETRY_INTERVAL = 30.0  # seconds between attempts to deliver an alert
+
+Problem = Literal["outage", "maintenance", "stale", "gap"]
+
+
+class Alert:
+    """A failure notification, which is sent in the background when it is created.
+
+    The fault that it reports may also prevent its delivery. Only notify.url is retried,
+    because a notify.command that failed may nevertheless have sent its message.
+    """
+
+    def __init__(self, run: Run, text: str) -> None:
+        self._run = run
+        self._text = f"{title(run, 'the continuous backup')}\n{text}"
+        self._attempted = time.monotonic()
+        self._failure = in_background(
+            lambda: notify(run, "fail", self._text, job="log")
+        )
+
+    def retry_if_undelivered(self) -> None:
+        if (
+            not self._failure.done()
+            or time.monotonic() < self._attempted + RETRY_INTERVAL
+        ):
+            return
+        if self._failure.exception() or self._failure.result():
+            self._attempted = time.monotonic()
+            self._failure = in_background(
+                lambda: call_url(self._run, "fail", self._text, job="log")
+            )
 
 
 class Notifications:
@@ -31,7 +63,8 @@ class Notifications:
         self._last_good = time.monotonic()
         self._next_success = 0.0
         self._printed: str | None = None  # the last error, or '' after a success
-        self._has_notified = False
+        # The latest alert for each unresolved problem. A gap counts as permanent.
+        self._alerts: dict[Problem, Alert] = {}
         self._maintenance_failures = 0  # consecutive
         self._may_delete = True
         self._stale = ""  # why the project directory is stale, as last reported
@@ -39,7 +72,8 @@ class Notifications:
     def stored(self, state: str) -> None:
         """Report a success; ``state`` describes how far the archive reaches."""
         self._last_good = time.monotonic()
-        self._has_notified = False
+        self._alerts.pop("outage", None)
+        self._retry_alerts()
         self._record("")
         if self._printed != "":
             self._printed = ""
@@ -56,11 +90,11 @@ class Notifications:
             self._printed = text
             self._run.ui.error(error)
         if (
-            not self._has_notified
+            "outage" not in self._alerts
             and time.monotonic() - self._last_good > self._failure_delay
         ):
-            self._has_notified = True
-            self._notify_failure(text)
+            self._alerts["outage"] = Alert(self._run, text)
+        self._retry_alerts()
         # status detects a running restore by itself, and this record would outlast it.
         if not isinstance(error, Locked):
             self._record(text)
@@ -74,6 +108,7 @@ class Notifications:
         """
         if not error or isinstance(error, DeletionRefused):
             self._maintenance_failures = 0
+            self._alerts.pop("maintenance", None)
             if error and self._may_delete:
                 self._run.ui.warn(f"the WAL is archived, but {_one_line(error)}")
             self._may_delete = not error
@@ -85,7 +120,7 @@ class Notifications:
         )
         self._run.ui.warn(text)
         if self._maintenance_failures == 2:
-            self._notify_failure(text)
+            self._alerts["maintenance"] = Alert(self._run, text)
 
     def synced(self, sync: SyncState) -> None:
         """Report a stale project directory immediately, as it needs the operator."""
@@ -93,25 +128,27 @@ class Notifications:
         if sync.stale:
             state = "not archived" if sync.has_removed_recipient else "still archived"
             text = f"the WAL is {state}, and nothing is deleted: {sync.stale.text}"
-        if text and text != self._stale:
+        if not text:
+            self._alerts.pop("stale", None)
+        elif text != self._stale:
             self._run.ui.warn(text)
-            self._notify_failure(text)
+            self._alerts["stale"] = Alert(self._run, text)
         self._stale = text
 
     def gap(self, text: str) -> None:
         self._run.ui.warn(text)
-        self._notify_failure(text)
+        self._alerts["gap"] = Alert(self._run, text)
 
     def _record(self, error: str) -> None:
         last = ArchiverRecord(
-            ended=datetime.now(UTC), error=error, has_lasted=self._has_notified
+            ended=datetime.now(UTC), error=error, has_lasted="outage" in self._alerts
         )
         with suppress(OpsError, OSError):  # must not interrupt archiving
             last.write(self._run.config)
 
-    def _notify_failure(self, text: str) -> None:
-        message = f"{title(self._run, 'the continuous backup')}\n{text}"
-        in_background(lambda: notify(self._run, "fail", message, job="log"))
+    def _retry_alerts(self) -> None:
+        for alert in self._alerts.values():
+            alert.retry_if_undelivered()
 
 
 def _one_line(error: OpsError) -> str:

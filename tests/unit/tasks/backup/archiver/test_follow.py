@@ -7,13 +7,17 @@ from contextlib import nullcontext, suppress
 from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import Locked, OpsError, Unhealthy, UsageError
+from etcdops.errors import Locked, OpsError, Reason, Unhealthy, UsageError
 from etcdops.recovery.store.store import DeletionRefused
+from etcdops.remote.runs import notify
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.sync_state import SyncState
+from etcdops.remote.ssh.background import in_background
 from etcdops.tasks.backup.archiver import follow, notifications
 from etcdops.tasks.upkeep.due_jobs import archiver_due, archiving_due
 from tests.unit import build
@@ -40,7 +44,7 @@ def test_loop_stops_after_a_signal_whose_exception_was_swallowed(
     run.config = config(tmp_path, continuous={"keep": "7d"})
     loop = follow.FollowLoop(run, run.config.backup.continuous)
     assert loop._pause(0)
-    with run.interrupts, suppress(KeyboardInterrupt):
+    with suppress(KeyboardInterrupt), run.interrupts:
         signal.raise_signal(signal.SIGTERM)
     with pytest.raises(KeyboardInterrupt):
         loop._pause(0)
@@ -50,12 +54,25 @@ def test_loop_stops_after_a_signal_whose_exception_was_swallowed(
 def world(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> SimpleNamespace:
-    """A run's ``notifications`` and the sent events ``told``."""
-    world = SimpleNamespace(told=[])
-    monkeypatch.setattr(notifications, "in_background", lambda work: work())
-    monkeypatch.setattr(
-        notifications, "notify", lambda _, event, text, job: world.told.append(event)
-    )
+    """A run's ``notifications``, the sent events ``told``, and the ``command`` mock.
+
+    Requests to notify.url fail while ``failure`` is set.
+    """
+    world = SimpleNamespace(told=[], failure="", command=Mock(return_value=""))
+
+    def call_url(run, event, text, job):
+        world.told.append(event)
+        return world.failure
+
+    def finished(work):
+        future = in_background(work)
+        future.result(30)
+        return future
+
+    monkeypatch.setattr(notifications, "in_background", finished)
+    monkeypatch.setattr(notifications, "call_url", call_url)
+    monkeypatch.setattr(notify, "call_url", call_url)
+    monkeypatch.setattr(notify, "run_command", world.command)
     run = Run(tmp_path / "config.yaml")
     run.config = config(tmp_path)
     world.notifications = notifications.Notifications(run, timedelta(seconds=60))
@@ -75,6 +92,50 @@ def test_lasting_failure_is_notified_once(
     world.notifications.stored("revision 6")
     assert world.told == ["success", "fail", "success"]
     assert capsys.readouterr().err.count("the store is away") == 1
+
+
+def test_alert_is_retried_until_it_is_delivered(world, capsys, clock) -> None:
+    for seconds, failure, attempts in (
+        (61, "HTTP 503", 1),
+        (29, "HTTP 503", 1),
+        (1, "HTTP 503", 2),
+        (29, "", 2),
+        (1, "", 3),
+        (300, "", 3),
+    ):
+        clock.now += seconds
+        world.failure = failure
+        world.notifications.failed(OpsError("the store is away"))
+        assert world.told == ["fail"] * attempts
+    assert world.command.call_count == 1
+    assert capsys.readouterr().err.count("HTTP 503") == 1
+
+
+def test_alerts_are_retried_only_while_their_problem_lasts(world, clock) -> None:
+    def retries() -> int:
+        world.told.clear()
+        clock.now += notifications.RETRY_INTERVAL
+        world.notifications.stored("revision 2")
+        return world.told.count("fail")
+
+    world.failure = "HTTP 503"
+    clock.now += 61
+    world.notifications.failed(OpsError("the store is away"))
+    assert retries() == 0
+
+    for _ in range(2):
+        world.notifications.maintenance_finished(OpsError("no"))
+    assert retries() == 1
+    world.notifications.maintenance_finished(None)
+    assert retries() == 0
+
+    world.notifications.synced(SyncState(stale=Reason("it has missed a change")))
+    assert retries() == 1
+    world.notifications.synced(SyncState())
+    assert retries() == 0
+
+    world.notifications.gap("revisions 3 to 9 are missing")
+    assert retries() == 1
 
 
 def test_running_restore_is_not_recorded_as_a_failure(world, tmp_path) -> None:
