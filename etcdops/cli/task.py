@@ -171,8 +171,11 @@ def task(
         def body(context: Context, *args: Any, **kwargs: Any) -> None:
             complete_environment()
             # Imported here to keep --list and completion fast.
-            from etcdops.remote.runs.run import Run
-            from etcdops.remote.ssh import echo
+            from etcdops.remote.runs.interrupts import Interrupts
+
+            with Interrupts():  # a slow import can otherwise swallow Ctrl-C
+                from etcdops.remote.runs.run import Run
+                from etcdops.remote.ssh import echo
 
             gc.freeze()
             gc.set_threshold(GC_THRESHOLD)

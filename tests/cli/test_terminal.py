@@ -42,6 +42,55 @@ def test_spinner_is_shown_until_ctrl_c(
     assert [line for line in lines if " s  " in line] == []
 
 
+def test_doctor_prints_each_hosts_error_once(
+    start: Start, terminal: Terminal, config: Path
+) -> None:
+    process = start("doctor", config=config, **streams(terminal))
+    terminal.wait_for("3 hosts failed")
+    assert process.wait(30) == 4
+    assert " ".join(visible_lines(terminal.received)).count("127.0.0.3") == 1
+
+
+CTRL_C_IN_A_FINALIZER = """
+import signal, sys
+
+class Garbage:
+    def __del__(self):
+        signal.raise_signal(signal.SIGINT)
+
+def on_event(event, arguments):
+    if event == "import" and arguments[0] == {module!r}:
+        Garbage()
+
+sys.addaudithook(on_event)
+"""
+
+
+@pytest.mark.parametrize(
+    ("task", "module"),
+    [
+        ("doctor", "etcdops.tasks.doctor.doctor"),
+        ("reboot --yes", "etcdops.tasks.deploy.reboot"),
+        ("reboot --yes", "etcdops.remote.runs.run"),
+    ],
+)
+def test_ctrl_c_that_python_discards_during_an_import_stops_the_task(
+    start: Start,
+    environment: dict[str, str],
+    config: Path,
+    tmp_path: Path,
+    task: str,
+    module: str,
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(
+        CTRL_C_IN_A_FINALIZER.format(module=module)
+    )
+    environment["PYTHONPATH"] = str(tmp_path)
+    process = start(*task.split(), config=config)
+    _, stderr = process.communicate(timeout=30)
+    assert process.returncode == 130, stderr
+
+
 @pytest.mark.parametrize(
     ("variables", "has_colours"),
     [({}, True), ({"NO_COLOR": "1"}, False), ({"TERM": "dumb"}, False)],

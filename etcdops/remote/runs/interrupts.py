@@ -48,6 +48,7 @@ class Interrupts:
         self._defer_depth = 0
         self._stop_requested = False
         self._stopped = False
+        self._has_raised = False  # the first Ctrl-C raised KeyboardInterrupt
         self._previous_handlers: dict[signal.Signals, object] = {}
 
     def __enter__(self) -> Self:
@@ -60,9 +61,27 @@ class Interrupts:
                     )
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _type: object, error: BaseException | None, _tb: object) -> None:
         for signum, handler in self._previous_handlers.items():
             signal.signal(signum, handler)  # type: ignore[arg-type]
+        # Python 3.11 wraps an exception in __set_name__, which imports often call.
+        if isinstance(error, RuntimeError) and isinstance(
+            error.__cause__, KeyboardInterrupt
+        ):
+            raise KeyboardInterrupt from error
+        self.raise_if_swallowed()
+
+    def raise_if_swallowed(self) -> None:
+        """Raise ``KeyboardInterrupt`` again if the run has continued despite Ctrl-C.
+
+        Python discards exceptions in finalizers and in weakref callbacks, one of which
+        runs after every import. Code that is handling an exception is not interrupted,
+        so that it can clean up.
+        """
+        if threading.current_thread() is not threading.main_thread():
+            return
+        if self._has_raised and not sys.exception() and not self._defer_depth:
+            raise KeyboardInterrupt
 
     def stop_if_interrupted(self) -> None:
         """Mark a safe point, and raise ``Interrupted`` if a stop was requested.
@@ -133,6 +152,14 @@ class Interrupts:
         finally:
             self._is_prompting = False
 
+    @contextlib.contextmanager
+    def until_interrupted(self) -> Iterator[None]:
+        """Treat Ctrl-C as the normal way to end the block, and continue after it."""
+        try:
+            yield
+        except KeyboardInterrupt:
+            self._has_raised = False
+
     def explain(self, error: BaseException, command: str) -> tuple[str, str]:
         """Return the error message and the hint for an interrupted run."""
         if not self.planned:
@@ -160,6 +187,7 @@ class Interrupts:
             self._stopped = True
             raise KeyboardInterrupt
         if self._is_prompting or not (self.planned or self._defer_depth):
+            self._has_raised = True
             raise KeyboardInterrupt
         self._stop_requested = True
         # A closed stderr must not abort the run in the middle of a change.

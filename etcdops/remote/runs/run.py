@@ -126,6 +126,7 @@ class Run:
 
     @property
     def fleet(self) -> Fleet:
+        self.interrupts.raise_if_swallowed()
         return self._fleet or self.connect()
 
     def connect(self) -> Fleet:
@@ -149,6 +150,7 @@ class Run:
             task=self.task,
         )
         self._fleets.append(fleet)
+        self.interrupts.raise_if_swallowed()  # loading config.yaml imports modules
         if operation and not shared:
             # A run that reconnects after Ctrl-C already holds the lock, and may have
             # edited config.yaml itself.

@@ -7,7 +7,6 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from getpass import getpass
 from itertools import pairwise
 from typing import BinaryIO
@@ -81,7 +80,7 @@ def watch(run: Run, prefix: str) -> int:
     show = _writer(sys.stdout.buffer)
     if sys.stdout.isatty():
         show = _escaping_writer(show)
-    with suppress(KeyboardInterrupt):  # the normal way to stop watching
+    with run.interrupts.until_interrupted():
         return _relay(run, argv, keepalive_input(), script, show)
     return 0
 

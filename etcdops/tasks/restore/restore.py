@@ -410,7 +410,8 @@ def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
             snapshot, _ = save_survivors(member_run, [name], backups, runtime)
             return snapshot
         finally:
-            restart_survivors(member_run, OldCluster(member_facts))
+            with run.interrupts.defer(f"etcd was being restarted on {name}"):
+                restart_survivors(member_run, OldCluster(member_facts))
     run.ui.step(f"Save the data of {name}")
     path = backups.work / f"{name}.db"
     views = views_of(old.facts)

@@ -88,8 +88,7 @@ def logs(
         start = f"@{time.timestamp():.0f}"
     if follow:
         range_flag = f"--since={start}" if since else f"--lines={lines}"
-        # Ctrl-C is the normal way to stop following.
-        with suppress(KeyboardInterrupt), spinner.paused():
+        with run.interrupts.until_interrupted(), spinner.paused():
             run.fleet.all(partial(_follow, run, range_flag, errors), names)
         return
     exclude_pattern = "\n".join(HARMLESS) if errors else MATCH_EMPTY

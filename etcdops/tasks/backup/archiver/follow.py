@@ -48,8 +48,7 @@ def follow(run: Run) -> None:
             hint="`inv config backup.continuous.keep DURATION`",
         )
     start = StartupState.now()
-    # Ctrl-C is the normal way to stop.
-    with suppress(KeyboardInterrupt), spinner.paused():
+    with run.interrupts.until_interrupted(), spinner.paused():
         while settings := run.config.backup.continuous:
             _warn_without_age(run)
             FollowLoop(run, settings).run_until_config_changes(start)

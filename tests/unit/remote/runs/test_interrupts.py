@@ -5,24 +5,27 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import Refused
+from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.host_results import HostResults
 from etcdops.remote.runs.interrupts import Interrupted, Interrupts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import restore
 from etcdops.tasks.restore.old_cluster import OldCluster
-from tests.unit.build import NAMES, cut_short, three, with_restores
+from tests.unit.build import NAMES, cut_short, serving, three, with_restores
 from tests.unit.fleet import Answering
 
 
 @pytest.fixture
 def interrupts(capfd: pytest.CaptureFixture[str]) -> Iterator[Interrupts]:
-    with Interrupts() as made:
+    # A test that catches KeyboardInterrupt swallows it, so it is raised again on exit.
+    with suppress(KeyboardInterrupt), Interrupts() as made:
         yield made
 
 
@@ -39,6 +42,48 @@ def test_ctrl_c_stops_immediately_before_the_plan_is_recorded(
         "interrupted",
         "run the same command again to continue",
     )
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_ctrl_c_in_a_finalizer_still_interrupts_the_run() -> None:
+    class Garbage:
+        def __del__(self) -> None:
+            ctrl_c()
+
+    with pytest.raises(KeyboardInterrupt), Interrupts():
+        Garbage()
+
+
+def test_ctrl_c_while_a_class_is_created_is_not_a_crash() -> None:
+    class Field:
+        def __set_name__(self, owner, name) -> None:
+            ctrl_c()
+
+    with pytest.raises(KeyboardInterrupt), Interrupts():
+        type("Model", (), {"field": Field()})
+
+
+def test_cleanup_after_ctrl_c_finishes_and_reports_its_error() -> None:
+    def task() -> None:
+        with Interrupts() as interrupts:
+            try:
+                ctrl_c()
+            finally:
+                interrupts.raise_if_swallowed()
+                raise OpsError("could not delete the temporary file")
+
+    with pytest.raises((OpsError, KeyboardInterrupt), match="could not delete"):
+        task()
+
+
+def test_run_continues_after_a_block_that_ctrl_c_is_meant_to_end(interrupts) -> None:
+    with interrupts.until_interrupted():
+        ctrl_c()
+        pytest.fail("the block did not end")
+    try:
+        interrupts.raise_if_swallowed()
+    except KeyboardInterrupt:
+        pytest.fail("the run was stopped")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
@@ -263,3 +308,26 @@ def test_restore_undo_names_members_that_are_still_stopped(
     assert (
         caught.value.hint == f"etcd is not running on {', '.join(NAMES)}: `inv start`"
     )
+
+
+def test_restore_restarts_a_member_that_it_stopped_despite_ctrl_c(
+    interrupts: Interrupts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restarted = []
+
+    def save(*_):
+        ctrl_c()
+        return "snapshot", None
+
+    def restart(*_):
+        with suppress(Interrupted):
+            interrupts.stop_if_interrupted()  # as before every round of commands
+            restarted.append("etcd02")
+
+    monkeypatch.setattr(restore, "save_survivors", save)
+    monkeypatch.setattr(restore, "restart_survivors", restart)
+    interrupts.planned = True
+    backups = Mock(run=Mock(interrupts=interrupts, names=NAMES))
+    old = Mock(statuses={}, facts=three(serving))
+    restore._snapshot_member(backups, old, "etcd02")
+    assert restarted == ["etcd02"]
