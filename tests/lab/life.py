@@ -158,7 +158,8 @@ def inv(project: Project, *words: str) -> list[str]:
     """Run a task, and return the lines that it prints."""
     if words[0] in ON_OPERATORS_HOST:
         return project.hosts.sh(OPERATOR, f"{INV} {shlex.join(words)}").splitlines()
-    return project.inv(*words).ok().lines
+    # A downgrade by two minor versions restarts every member twice.
+    return project.start(*words).end(600).ok().lines
 
 
 def new_project(hosts: Hosts, directory: Path) -> Project:
