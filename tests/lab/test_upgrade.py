@@ -114,6 +114,33 @@ def test_impossible_upgrade_is_refused_before_any_restart(
     cluster.healthy()
 
 
+# Simulate systemd retrying a failed etcd at the moment when its release is switched.
+MV_THEN_START = """#!/bin/sh
+/usr/bin/mv "$@" || exit
+case "$*" in *" /opt/etcd/current")
+    systemctl is-active --quiet etcd || { systemctl restart etcd && : >/run/retried; }
+esac
+"""
+
+
+@pytest.mark.slow
+def test_rollback_restarts_a_member_that_started_with_the_new_settings(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = of_3_5(project, hosts, OLD)
+    for name in NAMES:
+        hosts.put(name, "/usr/local/sbin/mv", MV_THEN_START)
+    try:
+        one_member_gets_the_old_release_again(new, hosts, OLD, VERSION)
+    finally:
+        hosts.each("rm /usr/local/sbin/mv")
+    assert any(hosts.each("rm -fv /run/retried").values())
+    settings = "tr '\\0' '\\n' </proc/$(systemctl show -P MainPID etcd)/environ"
+    assert set(hosts.each(f"{settings} | grep BATCH_LIMIT").values()) == {
+        "ETCD_EXPERIMENTAL_COMPACTION_BATCH_LIMIT=500"
+    }
+
+
 def one_member_gets_the_old_release_again(
     project: Project, hosts: Hosts, old: str, new: str
 ) -> None:

@@ -422,9 +422,11 @@ class RollingUpgrade:
     def _revert(self, name: str) -> None:
         """Roll one member back to its old release and configuration."""
         run = self.old
+        # Check this first: while the files are being replaced, systemd may start the
+        # old release with the new settings.
+        was_never_restarted = self._can_commit(name, self.step.start)
         self._install_on(name, run)
-        # A member that still commits with the old release was never restarted.
-        if not self._can_commit(name, self.step.start):
+        if not was_never_restarted:
             restart_and_wait(run, name)
         version_pin.remove(run)
 
