@@ -39,6 +39,7 @@ def rotate_certs(run: Run) -> None:
     plan = _plan(run, facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
     run.announce(ClientImpact.INTERRUPTION)
+    deploy.confirm_overwrites(run, plan)
     deploy.record_plan(run, plan)
     if run.dry_run:
         return

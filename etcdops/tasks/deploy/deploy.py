@@ -92,8 +92,13 @@ def deploy(
     plan = replace(
         plan, timers=timer_steps, not_compared=[*skipped_comparisons(run, facts)]
     )
+    rolling_restart.require_third_member(run, views_of(facts), [*plan.restart])
+    confirm_overwrites(run, plan)
+    client_access.confirm_restrictions(run, plan.configured)
+    announce_restarts(run, plan)
     record_plan(run, plan)
     if run.dry_run:
+        check_config_and_release(run, plan)
         warn_of_config(run, facts)
         return False
     change_hosts(run, plan)
@@ -466,22 +471,23 @@ def issue_certificates(
     return replace(sending, certificates=plan.certificates, firewall=plan.firewall)
 
 
-def record_plan(run: Run, plan: DeployPlan) -> None:
-    """Report the plan's warnings, then record the plan, or print it in a dry run.
-
-    A dry run also checks for failures that a real run would hit later: a restart in a
-    two-member cluster, a configuration that etcd rejects, or a release that cannot be
-    downloaded.
-    """
-    rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
+def confirm_overwrites(run: Run, plan: DeployPlan) -> None:
+    """Warn about the manual changes that will be lost, and ask if clients need them."""
     host_changes.warn_of_drift(run, plan.reconfigured, plan.by_hand)
     host_changes.confirm_lockout(run, plan.by_hand)
-    client_access.confirm_restrictions(run, plan.configured)
+
+
+def announce_restarts(run: Run, plan: DeployPlan) -> None:
+    """Warn about the restarts' effects on applications, or refuse them."""
     if plan.restart:
         closes = closed_client_ports(run.config, plan.facts)
         run.announce(
             ClientImpact.RESTARTS, *([ClientImpact.CLOSED_PORT] if closes else [])
         )
+
+
+def record_plan(run: Run, plan: DeployPlan) -> None:
+    """Report what the plan omits, then record it, or print it in a dry run."""
     if hosts := plan.with_newer_certificates:
         run.ui.warn(
             f"keeping the certificates on {', '.join(hosts)}: they are newer than"
@@ -492,9 +498,15 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
         run.ui.warn(f"not compared with the hosts: {what}")
     document = {"not_compared": plan.not_compared} if plan.not_compared else {}
     run.record_plan(plan.lines(), document)
-    if run.dry_run:
-        _test_config(run, plan)
-        host_changes.fetch_archives(run, plan.facts, plan.changes)
+
+
+def check_config_and_release(run: Run, plan: DeployPlan) -> None:
+    """Fail a dry run if etcd rejects the configuration or the release is unavailable.
+
+    A real run finds both problems in ``change_hosts``.
+    """
+    _test_config(run, plan)
+    host_changes.fetch_archives(run, plan.facts, plan.changes)
 
 
 def closed_client_ports(config: Config, facts: Facts) -> list[str]:
@@ -707,8 +719,11 @@ def change_files(
                 plan,
                 changes=trust_changes.without_trust_changes(plan.changes, withheld),
             )
+    confirm_overwrites(run, plan)
+    client_access.confirm_restrictions(run, plan.configured)
     record_plan(run, plan)
     if run.dry_run:
+        check_config_and_release(run, plan)
         return ""
     change_hosts(run, plan, guide_steps.files_by_directory(plan.changes))
     if withheld:
