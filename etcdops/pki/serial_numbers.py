@@ -22,11 +22,16 @@ def next_serial(replaced: Iterable[int]) -> int:
     return (high_bits << RANDOM_BITS) + secrets.randbits(RANDOM_BITS)
 
 
+def has_mark(serial: int) -> bool:
+    """Return whether etcdops 0.2.0 or later generated this serial number."""
+    return serial >> (GENERATION_BITS + RANDOM_BITS) == MARK
+
+
 def generation_of(serial: int) -> int:
     """Return the generation encoded in a serial number.
 
     It is 0 for a first certificate, and for one issued by etcdops 0.1.0 or another
     tool.
     """
-    mark, generation = divmod(serial >> RANDOM_BITS, 1 << GENERATION_BITS)
-    return generation if mark == MARK else 0
+    generation = (serial >> RANDOM_BITS) % (1 << GENERATION_BITS)
+    return generation if has_mark(serial) else 0

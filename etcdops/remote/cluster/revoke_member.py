@@ -6,7 +6,8 @@ aside, so that a new member with the same name gets new keys. As long as that di
 has certificates, their revocation is still pending.
 
 Operators may have several copies of pki.dir, so a host can have certificates that this
-copy did not issue.
+copy did not issue. Those are revoked too, but inherited ones never are; see
+``pki.inherited``.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pathlib import Path
 
 from etcdops import atomic_file, paths
 from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
-from etcdops.pki import revocation
+from etcdops.pki import inherited, revocation
 from etcdops.pki.layout import MEMBERS, REVOKED
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.cluster.host_changes import Changes
@@ -89,7 +90,6 @@ def revocation_step(
 
     See ``steps`` for ``own``.
     """
-    pki = run.config.pki.dir
 
     def revoke_all() -> None:
         if own:
@@ -97,13 +97,19 @@ def revocation_step(
         for name in names:
             revoke(run, name)
 
-    lines = [
+    lines = [_plan_line(run, name) for name in names if has_keys(run, name, own)]
+    return Step(lines, revoke_all)
+
+
+def _plan_line(run: Run, name: str) -> str:
+    pki = run.config.pki.dir
+    line = (
         f"here  revoke the certificates in {pki}/{MEMBERS}/{name}, and move them to"
         f" {pki}/revoked"
-        for name in names
-        if has_keys(run, name, own)
-    ]
-    return Step(lines, revoke_all)
+    )
+    if inherited.serials_in(run.keystore, run.keystore.directory / MEMBERS / name):
+        line += "  (revokes only those that etcdops issued)"
+    return line
 
 
 def _crl_changes(run: Run, others: Facts, *, is_known: bool = True) -> Changes:
@@ -193,14 +199,22 @@ def revoke(run: Run, name: str) -> None:
                 f" certificates of {name} still grant access; {ROTATE_CA_HINT}"
             )
         return
-    shared = serials & revocation.in_use(pki, without=name)
-    revocation.add(pki, serials - shared, now, for_members=True)
-    set_aside(pki, directory, now)
-    if shared:
+    kept = serials & _of_others(pki, name)
+    kept |= inherited.serials_in(run.keystore, directory)
+    revocation.add(pki, serials - kept, now, for_members=True)
+    if kept - revocation.read(pki) and inherited.may_be_trusted(run.keystore):
         run.ui.warn(
-            f"{name} had a certificate that is shared with others, so it still grants"
-            f" access; {ROTATE_CA_HINT}"
+            f"{name} had a certificate that etcdops did not issue for it and that"
+            " others may use, so it is not revoked, and still grants access until it"
+            f" expires or its CA is replaced; {ROTATE_CA_HINT}"
         )
+    set_aside(pki, directory, now)
+
+
+def _of_others(pki: Path, name: str) -> frozenset[int]:
+    """Return the serial numbers of the operator and all other members, even former."""
+    former = map(revocation.serials_in, (pki / "revoked").glob("*/"))
+    return revocation.in_use(pki, without=name).union(*former)
 
 
 def set_aside(pki: Path, directory: Path, now: datetime) -> None:

@@ -114,7 +114,7 @@ def find(
 def _serials(member: RunningMember) -> set[int]:
     """Return the serial numbers of the member's current certificates.
 
-    They are needed to revoke the certificates when the member leaves the cluster.
+    They are needed to warn that the certificates stay valid when the member leaves.
     """
     return {
         serial
