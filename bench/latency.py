@@ -22,8 +22,9 @@ sys.path.insert(0, str(ROOT))
 
 from etcdops.output import MIB  # noqa: E402
 from etcdops.tasks.lab import network  # noqa: E402
-from tests import hosts  # noqa: E402
-from tests.lab.aged_store import (  # noqa: E402
+from tests.support import hosts  # noqa: E402
+from tests.support.machines.distant_link import delayed  # noqa: E402
+from tests.support.scenarios.aged_store import (  # noqa: E402
     SERVER_ADDRESS,
     TENFOLD,
     USER,
@@ -31,7 +32,6 @@ from tests.lab.aged_store import (  # noqa: E402
     AgedCluster,
     production,
 )
-from tests.lab.distant_link import delayed  # noqa: E402
 
 ROUND_TRIP_MS = 80
 TIMEOUT = 1800  # seconds for one command

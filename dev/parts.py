@@ -16,7 +16,7 @@ from itertools import groupby
 from etcdops.errors import UsageError
 from etcdops.paths import ROOT
 
-# {"tests/lab/test_who.py::test_who_writes_most": 12}
+# {"tests/lab/status/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # With this many parts, each takes less than ``MAX_PART_SECONDS``.
 PARTS = 32
@@ -102,7 +102,7 @@ def one_case_each(tests: Iterable[str], rotation: int) -> set[str]:
 
 
 def file_of(test: str) -> str:
-    """Return the file of a pytest node ID, such as ``tests/lab/test_who.py``."""
+    """Return the file of a pytest node ID, such as ``tests/lab/status/test_who.py``."""
     return test.partition("::")[0]
 
 

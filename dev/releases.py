@@ -35,8 +35,8 @@ SERVER = "go.etcd.io/etcd/server/v3"  # available since etcd 3.5
 START_TIMEOUT = 30.0
 TESTS = (
     "tests/unit/formats/etcd",
-    "tests/lab/test_messages.py",
-    "tests/lab/test_upgrade.py",
+    "tests/lab/status/test_messages.py",
+    "tests/lab/upgrade/test_upgrade.py",
 )
 # The kinds of things to compare, and where etcdops depends on each.
 USED_IN = {

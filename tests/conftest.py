@@ -17,7 +17,7 @@ from hypothesis import settings
 from dev import parts
 from dev.testing import WITH_HOSTS, WITHOUT_HOSTS
 from etcdops.tasks.lab import archives
-from tests.hosts import Hosts, Project, real
+from tests.support.hosts import Hosts, Project, real
 
 TESTS = Path(__file__).parent
 # Tiers with hosts come first, because they spend much of their time waiting. The
@@ -34,7 +34,7 @@ TIME_LIMITS = {
     "arm64": 5400,
 }
 
-pytest_plugins = ["tests.parts_plugin"]
+pytest_plugins = ["tests.support.parts_plugin"]
 
 # Derandomize, so that every run tries the same examples.
 settings.register_profile("etcdops", derandomize=True, deadline=None)

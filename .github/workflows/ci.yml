@@ -1,4 +1,4 @@
-# This workflow has never run on GitHub. tests/lab/test_workflow.py checks it with
+# This workflow has never run on GitHub. tests/lab/packaging/test_workflow.py checks it with
 # actionlint. .ci/run itself has only run on Debian 12, for which GitHub has no runner.
 name: CI
 

@@ -1,5 +1,5 @@
-# This workflow has never run on GitHub. tests/lab/test_workflow.py checks it with
-# actionlint, and tests/lab/single_file.py runs the commands of the job "build".
+# This workflow has never run on GitHub. tests/lab/packaging/test_workflow.py checks it with
+# actionlint, and tests/support/machines/single_file.py runs the commands of the job "build".
 name: Release
 
 on:

@@ -11,11 +11,11 @@ import pytest
 
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.process import run
-from tests import emulator
 from tests.arm64 import debian
-from tests.emulator import SECONDS
-from tests.hosts import Hosts, Project, install
-from tests.process import Done
+from tests.support import emulator
+from tests.support.emulator import SECONDS
+from tests.support.hosts import Hosts, Project, install
+from tests.support.process import Done
 
 ARM = {"name": "arm", "address": debian.ADDRESS}
 QEMU = ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72")

@@ -13,8 +13,8 @@ from etcdops.formats.etcd.releases import archive_root_dir
 from etcdops.tasks.lab import archives, debian, image, network
 from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.process import run
-from tests import emulator
-from tests.emulator import SECONDS
+from tests.support import emulator
+from tests.support.emulator import SECONDS
 
 TOOLS = ("cpio", "e2fsprogs", "kmod")
 FOLDER = CACHE / "arm64"

@@ -10,10 +10,10 @@ import pytest
 from etcdops import paths
 from tests.arm64.conftest import ARM, SlowProject
 from tests.arm64.debian import ETCD
-from tests.hosts import Hosts, members
-from tests.lab import kept
-from tests.lab.archiver import everything
-from tests.lab.releases import unpack
+from tests.support.cluster import kept
+from tests.support.cluster.archiver import everything
+from tests.support.cluster.releases import unpack
+from tests.support.hosts import Hosts, members
 
 OTHERS = ("etcd01", "etcd02")
 NEW = "etcd03"

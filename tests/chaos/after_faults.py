@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 from etcdops import paths
 from tests.chaos.states import commit
-from tests.hosts import NAMES, NEW, VERSION, Project
-from tests.lab import alarms, by_hand
-from tests.lab.by_hand import DATA
-from tests.lab.certificates import end, old_authorities
-from tests.lab.held_commands import AT_RESTART, reached
-from tests.lab.members import address
-from tests.lab.releases import archives
-from tests.lab.restores import killed
+from tests.support.cluster import alarms, by_hand
+from tests.support.cluster.by_hand import DATA
+from tests.support.cluster.certificates import end, old_authorities
+from tests.support.cluster.held_commands import AT_RESTART, reached
+from tests.support.cluster.members import address
+from tests.support.cluster.releases import archives
+from tests.support.cluster.restores import killed
+from tests.support.hosts import NAMES, NEW, VERSION, Project
 
 Happening = Callable[[Project], object]
 OTHERS = ("etcd01", "etcd03")

@@ -22,8 +22,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from tests.hosts import Project
-from tests.lab.writer import b64, post
+from tests.support.clients.writer import b64, post
+from tests.support.hosts import Project
 
 PREFIX = "/clients/"
 ALL = 1 << 63  # higher than any real revision

@@ -21,9 +21,9 @@ from tests.chaos.words import (
     another_release,
 )
 from tests.compatibility.record_sample import SHIFTED_DATE
-from tests.hosts import LISTING
-from tests.lab.members import FIVE, reread
-from tests.phrases import phrase
+from tests.support.cluster.members import FIVE, reread
+from tests.support.hosts import LISTING
+from tests.support.phrases import phrase
 
 
 @dataclass(frozen=True)

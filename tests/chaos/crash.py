@@ -29,10 +29,10 @@ from tests.chaos.states import (
     members_of,
     portrait,
 )
-from tests.hosts import Project
-from tests.lab import kept
-from tests.lab.members import FIVE, address, host_at, reread
-from tests.process import Process
+from tests.support.cluster import kept
+from tests.support.cluster.members import FIVE, address, host_at, reread
+from tests.support.hosts import Project
+from tests.support.process import Process
 
 HOOK = Path(__file__).parent / "hook"
 LONGEST = 600.0  # timeout for one run, in seconds

@@ -14,11 +14,11 @@ import pytest
 from tests.chaos import leftovers
 from tests.chaos.crash import Task
 from tests.chaos.states import State
-from tests.hosts import NEW, VERSION, Hosts, Project
-from tests.lab import kept
-from tests.lab.members import address
-from tests.lab.outages import lose_a_disk
-from tests.lab.releases import archives
+from tests.support.cluster import kept
+from tests.support.cluster.members import address
+from tests.support.cluster.outages import lose_a_disk
+from tests.support.cluster.releases import archives
+from tests.support.hosts import NEW, VERSION, Hosts, Project
 
 SAMPLE = int(os.environ.get("ETCDOPS_CRASH_SAMPLE") or 40)
 SEED = int(

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.chaos.walk import DATA, Walk
-from tests.lab.members import FIVE, address
+from tests.support.cluster.members import FIVE, address
 
 ROOM = 900  # size of the small disk in MiB
 

@@ -6,7 +6,7 @@ import copy
 import shutil
 
 from etcdops.recovery.project_dir.directory import ORIGIN
-from tests.hosts import Project
+from tests.support.hosts import Project
 
 
 def copied(ours: Project, name: str) -> Project:

@@ -11,8 +11,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.hosts import Project
-from tests.lab.members import host_at
+from tests.support.cluster.members import host_at
+from tests.support.hosts import Project
 
 PARTS = {".part", ".new"}
 OURS = {".etcdops", ".gitignore"}  # permanent files in the project directory

@@ -7,7 +7,10 @@ fault leaves.
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import NamedTuple
+
+TESTS = Path(__file__).parents[1]
 
 
 class Scenario(NamedTuple):
@@ -18,9 +21,14 @@ class Scenario(NamedTuple):
     tests: tuple[str, ...]
 
 
-def _tests(directory: str, **files: str) -> tuple[str, ...]:
+def _find_file(tier: str, name: str) -> Path:
+    (file,) = (TESTS / tier).rglob(f"test_{name}.py")
+    return file.relative_to(TESTS)
+
+
+def _tests(tier: str, **files: str) -> tuple[str, ...]:
     return tuple(
-        f"{directory}/test_{file}.py::test_{name}"
+        f"{_find_file(tier, file)}::test_{name}"
         for file, names in files.items()
         for name in names.split()
     )

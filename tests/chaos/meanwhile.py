@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tests.chaos.faults import FAULTS, Fault
 from tests.chaos.walk import PATIENCE, Walk
 from tests.chaos.words import a_backup, a_setting, another_release
-from tests.lab import kept
+from tests.support.cluster import kept
 
 
 @dataclass(frozen=True)

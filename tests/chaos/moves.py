@@ -30,13 +30,13 @@ from tests.chaos.words import (
     a_spare,
     another_release,
 )
-from tests.hosts import BARE
-from tests.lab import kept
-from tests.lab.addresses import CHANGE, FURTHER, new_address
-from tests.lab.members import address
-from tests.lab.moments import DAMAGE_DATABASE
-from tests.phrases import phrase
-from tests.process import Process
+from tests.support.cluster import kept
+from tests.support.cluster.addresses import CHANGE, FURTHER, new_address
+from tests.support.cluster.members import address
+from tests.support.cluster.points_in_time import DAMAGE_DATABASE
+from tests.support.hosts import BARE
+from tests.support.phrases import phrase
+from tests.support.process import Process
 
 # Tasks on a healthy cluster
 

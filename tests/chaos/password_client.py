@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from tests.chaos.clients import trusting
-from tests.hosts import Project
-from tests.lab.writer import b64, post
+from tests.support.clients.writer import b64, post
+from tests.support.hosts import Project
 
 NAME = "judge"
 KEY = b64(b"/judge/word")

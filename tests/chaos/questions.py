@@ -11,8 +11,8 @@ from tests.chaos.folders import copied
 from tests.chaos.meanwhile import ANY, suffering
 from tests.chaos.walk import LONGEST, PATIENCE, Walk
 from tests.chaos.words import a_backup, a_replacement
-from tests.lab.members import reread
-from tests.phrases import phrase
+from tests.support.cluster.members import reread
+from tests.support.phrases import phrase
 
 
 @dataclass(frozen=True)

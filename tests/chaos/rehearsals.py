@@ -7,9 +7,9 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from tests.chaos.walk import LONGEST, Walk
-from tests.hosts import BARE, Project
-from tests.lab import kept
-from tests.lab.members import address
+from tests.support.cluster import kept
+from tests.support.cluster.members import address
+from tests.support.hosts import BARE, Project
 
 
 def as_copy(walk: Walk) -> tuple[str, str]:

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.hosts import Project
-from tests.lab.members import FIVE, reread
+from tests.support.cluster.members import FIVE, reread
+from tests.support.hosts import Project
 
 # With this suffix, deploy treats the saved data as set aside, not as a stopped etcd.
 SAVED = "/root/saved.old"

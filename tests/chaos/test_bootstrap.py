@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.hosts import NAMES, Hosts
 from tests.lab.conftest import NewProject
-from tests.lab.deployment import settled
+from tests.support.cluster.deployment import settled
+from tests.support.hosts import NAMES, Hosts
 
 UNSURE = (
     "systemctl show -P ActiveState etcd; ls /etc/etcd/identity.json 2>/dev/null; true"

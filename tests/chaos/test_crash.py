@@ -18,8 +18,8 @@ import pytest
 from tests.chaos.crash import Matrix
 from tests.chaos.crash_tasks import SAMPLE, SEED, TASKS, new_project
 from tests.chaos.states import State
-from tests.hosts import Hosts, Project
-from tests.lab.members import FIVE
+from tests.support.cluster.members import FIVE
+from tests.support.hosts import Hosts, Project
 
 
 @pytest.fixture(scope="module")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
-from tests.hosts import NAMES, Hosts, Project
 from tests.lab.conftest import NewProject
-from tests.lab.deployment import settled
-from tests.lab.members import is_whole
-from tests.lab.writer import Writer
-from tests.phrases import phrase
+from tests.support.clients.writer import Writer
+from tests.support.cluster.deployment import settled
+from tests.support.cluster.members import is_whole
+from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
 OTHERS = ("etcd01", "etcd03")

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
-from tests.lab.deployment import settled
-from tests.lab.outages import away_from_the_others
-from tests.lab.restarts import in_turn
-from tests.lab.writer import Writer
+from tests.support.clients.writer import Writer
+from tests.support.cluster.deployment import settled
+from tests.support.cluster.outages import away_from_the_others
+from tests.support.cluster.restarts import in_turn
+from tests.support.hosts import NAMES, Hosts, Project
 
 
 @contextlib.contextmanager

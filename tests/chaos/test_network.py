@@ -6,13 +6,13 @@ import contextlib
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
-from tests.lab.deployment import settled
-from tests.lab.held_commands import AT_RESTART
-from tests.lab.members import address, cut_off
-from tests.lab.outages import away_from_the_others, nothing_half_written
-from tests.lab.restarts import PROCESS, in_turn
-from tests.lab.writer import Writer
+from tests.support.clients.writer import Writer
+from tests.support.cluster.deployment import settled
+from tests.support.cluster.held_commands import AT_RESTART
+from tests.support.cluster.members import address, cut_off
+from tests.support.cluster.outages import away_from_the_others, nothing_half_written
+from tests.support.cluster.restarts import PROCESS, in_turn
+from tests.support.hosts import NAMES, Hosts, Project
 
 
 def impatient(project: Project) -> contextlib.AbstractContextManager[None]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.hosts import Hosts, Project
-from tests.lab.deployment import settled
-from tests.lab.held_commands import AT_RESTART
-from tests.lab.restarts import PROCESS, in_turn
-from tests.lab.writer import Writer
+from tests.support.clients.writer import Writer
+from tests.support.cluster.deployment import settled
+from tests.support.cluster.held_commands import AT_RESTART
+from tests.support.cluster.restarts import PROCESS, in_turn
+from tests.support.hosts import Hosts, Project
 
 
 def test_second_operator_is_refused_while_the_lock_is_held(

@@ -1,4 +1,4 @@
-"""The crash matrix with power cuts that lose unsynced writes (see tests/disks.py).
+"""The crash matrix with power cuts that lose unsynced writes (support/disks.py).
 
 The hosts and the control machine, with its local store, lose power together. After a
 task has exited with 0, every file must survive. After a cut within a task, repeating
@@ -20,12 +20,12 @@ import pytest
 from tests.chaos.crash import Boundary, Matrix
 from tests.chaos.crash_tasks import SAMPLE, SEED, TASKS, new_project
 from tests.chaos.states import State, commit
-from tests.disks import Power, on_disks
-from tests.hosts import NAMES, Hosts, Project
-from tests.lab import kept
-from tests.lab.held_commands import reached
-from tests.lab.members import FIVE
-from tests.lab.restores import held_at, is_restored, is_untouched
+from tests.support.cluster import kept
+from tests.support.cluster.held_commands import reached
+from tests.support.cluster.members import FIVE
+from tests.support.cluster.restores import held_at, is_restored, is_untouched
+from tests.support.disks import Power, on_disks
+from tests.support.hosts import NAMES, Hosts, Project
 
 pytestmark = pytest.mark.loop
 

@@ -8,14 +8,19 @@ from typing import Any
 import pyrage
 
 from etcdops.tasks.lab.image import SUDO_PASSWORD
-from tests.hosts import NAMES, Done, Hosts
-from tests.lab.authentication import SECRET, WORD, every_task, joins_and_leaves
 from tests.lab.conftest import NewProject
-from tests.lab.leaks import SLIP, unseen
 from tests.ssh.conftest import free_port
 from tests.stores.conftest import BUCKET, KEY, S3Server
 from tests.stores.conftest import SECRET as OF_STORE
-from tests.watch import Watch
+from tests.support.cluster.authentication import (
+    SECRET,
+    WORD,
+    every_task,
+    joins_and_leaves,
+)
+from tests.support.cluster.leaks import SLIP, unseen
+from tests.support.hosts import NAMES, Done, Hosts
+from tests.support.watch import Watch
 
 # Secrets may be only in the environment of ./inv, where the operator puts them, and in
 # that of etcdctl, which needs the password.

@@ -22,11 +22,7 @@ from statistics import median_low
 
 import pytest
 
-from tests.hosts import BARE, Hosts, Project
-from tests.lab import kept
-from tests.lab.archiver import ArchiverProcess
 from tests.lab.conftest import NewProject
-from tests.lab.members import address
 from tests.stores import faulty_s3
 from tests.stores.conftest import (  # noqa: F401
     BUCKET,
@@ -39,6 +35,10 @@ from tests.stores.conftest import (  # noqa: F401
     s3,
 )
 from tests.stores.faulty_s3 import Answer, Fault, FaultyS3, Request
+from tests.support.cluster import kept
+from tests.support.cluster.archiver import ArchiverProcess
+from tests.support.cluster.members import address
+from tests.support.hosts import BARE, Hosts, Project
 
 SECONDS = int(os.environ.get("ETCDOPS_SOAK_SECONDS", "0"))
 EVERY = 10 if SECONDS else 1  # seconds

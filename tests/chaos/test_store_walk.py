@@ -20,10 +20,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts import BARE, Hosts, Project, members
-from tests.lab import kept
-from tests.lab.archiver import everything
-from tests.phrases import phrase
+from tests.support.cluster import kept
+from tests.support.cluster.archiver import everything
+from tests.support.hosts import BARE, Hosts, Project, members
+from tests.support.phrases import phrase
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 600) / 2
 SEED = int(os.environ.get("ETCDOPS_WALK_SEED") or random.randrange(10**6))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.hosts import Hosts
-from tests.lab import coredns
 from tests.lab.conftest import NewProject
+from tests.support.hosts import Hosts
+from tests.support.services import coredns
 
 
 @pytest.mark.third_party

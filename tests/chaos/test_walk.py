@@ -1,7 +1,7 @@
 """A random walk of tasks and faults that must lose no acknowledged write.
 
 moves.py lists the moves. They include neither adopt nor a full quota (see
-tests/lab/test_space.py), and authentication is enabled only at the end.
+tests/lab/space/test_space.py), and authentication is enabled only at the end.
 
 ETCDOPS_WALK_SECONDS sets the duration. Each run takes a different walk; set
 ETCDOPS_WALK_SEED to the printed seed to repeat one.
@@ -23,10 +23,10 @@ from tests.chaos.clients import Clients
 from tests.chaos.crash_tasks import new_project
 from tests.chaos.moves import MOVES
 from tests.chaos.walk import NEW, OLD, Walk
-from tests.hosts import Hosts
-from tests.lab.addresses import new_address
-from tests.lab.archiver import ArchiverProcess
-from tests.lab.members import FIVE, address
+from tests.support.cluster.addresses import new_address
+from tests.support.cluster.archiver import ArchiverProcess
+from tests.support.cluster.members import FIVE, address
+from tests.support.hosts import Hosts
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 600)
 SEED = int(

@@ -21,11 +21,11 @@ from tests.chaos import leftovers
 from tests.chaos.clients import Clients, Origin, longest
 from tests.chaos.folders import copied
 from tests.chaos.password_client import PasswordClient
-from tests.hosts import BARE, Done, Hosts, Project
-from tests.lab import kept
-from tests.lab.archiver import ArchiverProcess
-from tests.lab.members import FIVE, listed, reread
-from tests.phrases import phrase
+from tests.support.cluster import kept
+from tests.support.cluster.archiver import ArchiverProcess
+from tests.support.cluster.members import FIVE, listed, reread
+from tests.support.hosts import BARE, Done, Hosts, Project
+from tests.support.phrases import phrase
 
 OLD, NEW = "3.5.16", "3.5.30"
 # Seconds that a cluster may take to become healthy after a fault has cleared.

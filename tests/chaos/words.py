@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tests.chaos.walk import NEW, OLD, Walk
-from tests.lab.members import address
+from tests.support.cluster.members import address
 
 SETTINGS = {
     "snapshot-count": (5000, 20000),

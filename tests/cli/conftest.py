@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.machine import APT, PYTHON, UV, Machine
-from tests.process import Launcher, Process
+from tests.support.machine import APT, PYTHON, UV, Machine
+from tests.support.process import Launcher, Process
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.machine import REAL, SET_UP, Machine
+from tests.support.machine import REAL, SET_UP, Machine
 
 
 def test_only_the_first_run_sets_up_the_venv(machine: Machine) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.machine import REAL, SET_UP, UV, Machine
+from tests.support.machine import REAL, SET_UP, UV, Machine
 
 
 def test_broken_uv_falls_back_to_pip(debian: Machine) -> None:

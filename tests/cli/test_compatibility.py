@@ -126,7 +126,7 @@ def test_every_variable_is_still_read(then: Found, now: Found) -> None:
 
 @each_release
 def test_every_field_of_json_is_still_documented(then: Found, now: Found) -> None:
-    """tests/lab/test_compatibility.py checks the common fields on a real cluster."""
+    """The lab's test_compatibility.py checks the common fields on a real cluster."""
     broken = {
         task: sorted({*names} - {*now["documented_fields"].get(task, ())})
         for task, names in then["documented_fields"].items()

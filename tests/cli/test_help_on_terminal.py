@@ -13,8 +13,8 @@ import pytest
 
 import tasks
 from etcdops.cli import manual
-from tests.standard_invoke import ROOT
-from tests.terminal import Terminal, visible_lines
+from tests.support.standard_invoke import ROOT
+from tests.support.terminal import Terminal, visible_lines
 
 WIDTH = 80
 NAMES = sorted(tasks.ns.task_names)

@@ -18,7 +18,9 @@ from ruamel.yaml import YAML
 from etcdops.paths import ROOT
 from tests.unit import made_up, registry, snapshots
 
-(ENCRYPTION,) = ROOT.glob("tests/lab/kubernetes_files/etc/kubernetes/encryption/*")
+(ENCRYPTION,) = ROOT.glob(
+    "tests/support/kubernetes/kubernetes_files/etc/kubernetes/encryption/*"
+)
 SMALL = snapshots.content("3.6.16")
 
 

@@ -2,9 +2,9 @@
 
 Each value is either rejected with a one-line error or gets as far as the SSH
 connection, which fails here. Other tests verify that values arrive intact:
-tests/ssh/test_run.py for arguments through a real sshd, tests/lab/test_everyday.py for
-keys and values on real hosts, and tests/lab/test_special_characters.py for the worst
-cases.
+tests/ssh/test_run.py for arguments through a real sshd,
+tests/lab/across_tasks/test_everyday.py for keys and values on real hosts, and
+tests/lab/across_tasks/test_special_characters.py for the worst cases.
 """
 
 from __future__ import annotations

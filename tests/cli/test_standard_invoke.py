@@ -13,7 +13,7 @@ from invoke import Collection, task
 
 import tasks
 from etcdops.cli.program import Inv
-from tests.standard_invoke import ROOT, documented_tasks_file, invoke
+from tests.support.standard_invoke import ROOT, documented_tasks_file, invoke
 from tests.unit.only_parses import OnlyParses
 
 NAMES = sorted(tasks.ns.task_names)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.terminal import SIGN_OF_LIFE, Terminal, visible_lines
+from tests.support.terminal import SIGN_OF_LIFE, Terminal, visible_lines
 
 Start = Callable[..., subprocess.Popen[str]]
 

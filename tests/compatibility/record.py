@@ -22,7 +22,7 @@ from typing import Any
 
 from tests.compatibility.interface import fields, interface
 from tests.compatibility.stored import HERE, furnish, keep
-from tests.hosts import VERSION, Hosts, Project, members, real
+from tests.support.hosts import VERSION, Hosts, Project, members, real
 
 CLONE_NEWUTS = 0x04000000
 # Run records include the directory, user and host name, so use fixed ones.

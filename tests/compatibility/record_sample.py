@@ -28,13 +28,14 @@ from tests.compatibility.stored import (
     keep_host,
     keep_project,
 )
-from tests.hosts import Project
-from tests.lab import kept, podman
-from tests.lab.application import FILES
-from tests.lab.archiver import ArchiverProcess
-from tests.lab.members import address
-from tests.launcher import CLOCK
-from tests.process import Launcher
+from tests.support.clients.application import FILES
+from tests.support.cluster import kept
+from tests.support.cluster.archiver import ArchiverProcess
+from tests.support.cluster.members import address
+from tests.support.hosts import Project
+from tests.support.launcher import CLOCK
+from tests.support.process import Launcher
+from tests.support.services import podman
 
 HOST = "etcd01"
 DATA = "/var/lib/etcd/default.etcd"

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
+from tests.support.hosts import NAMES, Hosts, Project
 
 HERE = Path(__file__).resolve().parent
 SAMPLES = HERE / "samples"

@@ -6,11 +6,11 @@ import re
 from functools import partial
 from itertools import pairwise
 
-from tests.guide_table import links, table_rows
-from tests.hosts import NAMES, Hosts, Project
-from tests.lab import kept
-from tests.lab.members import is_whole, listed
-from tests.standard_invoke import documented_tasks_file, invoke
+from tests.support.cluster import kept
+from tests.support.cluster.members import is_whole, listed
+from tests.support.guide_table import links, table_rows
+from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.standard_invoke import documented_tasks_file, invoke
 
 SET_UP = "gen-ca gen-server-cert install distribute configure start health"
 

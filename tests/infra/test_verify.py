@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.hosts import Hosts, Project
+from tests.support.hosts import Hosts, Project
 
 
 def test_verify_passes_a_good_cluster_and_finds_misconfiguration(

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts import BARE, NAMES, VERSION, Hosts, Project, install, members
-from tests.lab import kept
-from tests.lab.long_lived import LongLivedCluster, SavedCluster
-from tests.lab.notifications import Listener
-from tests.lab.random_requests import Etcd
-from tests.lab.recorded import Recorded, programs_of, sites_in
-from tests.parts_plugin import is_slow
+from tests.support.cluster import kept
+from tests.support.hosts import BARE, NAMES, VERSION, Hosts, Project, install, members
+from tests.support.local_etcd.random_requests import Etcd
+from tests.support.local_etcd.recorded import Recorded, programs_of, sites_in
+from tests.support.parts_plugin import is_slow
+from tests.support.scenarios.long_lived import LongLivedCluster, SavedCluster
+from tests.support.services.notifications import Listener
 
 NewProject = Callable[..., Project]
 LongLived = Callable[..., LongLivedCluster]

@@ -1,4 +1,4 @@
-"""The message fragments that tests on real hosts rely on (see tests/phrases.py)."""
+"""The message fragments that tests on real hosts rely on (see support/phrases.py)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from etcdops.paths import ROOT
-from tests.phrases import literals, product_text
+from tests.support.phrases import literals, product_text
 
 
 def marked_fragments(source: Path) -> Iterator[ast.Constant]:

@@ -22,7 +22,7 @@ def imports_and_fixtures() -> list[tuple[str, ast.stmt]]:
 
 
 def imported(node: ast.stmt) -> list[str]:
-    """Return the imported names, such as ``["tests.lab.kept.fill"]``."""
+    """Return the imported names, such as ``["tests.support.cluster.kept.fill"]``."""
     if isinstance(node, ast.ImportFrom):
         return [f"{node.module}.{alias.name}" for alias in node.names]
     if isinstance(node, ast.Import):

@@ -20,10 +20,10 @@ from etcdops.paths import ROOT
 from etcdops.tasks.lab import image
 from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.process import run
-from tests import emulator, hosts
-from tests.emulator import SECONDS
-from tests.namespaces import Namespaces
-from tests.process import Done, Process
+from tests.support import emulator, hosts
+from tests.support.emulator import SECONDS
+from tests.support.namespaces import Namespaces
+from tests.support.process import Done, Process
 
 OLD, NEW = "3.5.30", hosts.VERSION
 ADDRESS = "192.168.40.100"

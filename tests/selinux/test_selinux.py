@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from etcdops import paths
-from tests.phrases import phrase
 from tests.selinux.conftest import NEW, Machine
+from tests.support.phrases import phrase
 
 # /var/lib/etcd is omitted: it is another path to /data/etcd, for which the policy
 # expects different labels.

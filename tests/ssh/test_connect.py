@@ -22,7 +22,7 @@ from etcdops.config.settings import Member, SshSection
 from etcdops.errors import ConnectionLost, HostError, Unreachable, UsageError
 from etcdops.remote.ssh import Fleet
 from etcdops.remote.ssh.proxy_command import ProxyProcess, proxy_command
-from tests.macos import remove_what_is_missing
+from tests.support.macos import remove_what_is_missing
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd

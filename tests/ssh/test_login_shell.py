@@ -11,8 +11,8 @@ import pytest
 
 from etcdops.errors import HostError
 from etcdops.remote.ssh.sudo import command_line
-from tests.hosts import install
 from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
+from tests.support.hosts import install
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground

@@ -1,7 +1,7 @@
 """Every sync policy in use, from a directory that is one change behind.
 
 The task must see the colleague's change, or be told that the directory is stale, and
-the store must keep the change. tests/lab/test_stale_directory.py runs the tasks
+the store must keep the change. tests/lab/init/test_stale_directory.py runs the tasks
 themselves on real hosts.
 """
 

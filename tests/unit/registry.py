@@ -1,10 +1,10 @@
 """Kubernetes objects, both recorded from a real cluster and synthetic.
 
 The recorded cluster had the namespaces shop and blog from
-tests/lab/kubernetes_objects.py. The shop namespace was deleted (starting at revision
-523), followed by the Deployment (592) and the Widget (599) in blog, and each was
-restored. The StatefulSet in blog (780, a foreground deletion) and the widgets CRD (829)
-were then deleted and restored as well.
+tests/support/kubernetes/kubernetes_objects.py. The shop namespace was deleted (starting
+at revision 523), followed by the Deployment (592) and the Widget (599) in blog, and
+each was restored. The StatefulSet in blog (780, a foreground deletion) and the widgets
+CRD (829) were then deleted and restored as well.
 """
 
 from __future__ import annotations

@@ -31,8 +31,8 @@ from etcdops.tasks.status.collect import PROBES
 from etcdops.tasks.status.health import health
 from etcdops.tasks.status.members import members
 from etcdops.tasks.status.status import status
-from tests import tutorial
-from tests.phrases import python_text
+from tests.support import tutorial
+from tests.support.phrases import python_text
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import ROOT, documented
@@ -104,7 +104,7 @@ def test_manual_spells_the_program_consistently(page: Path) -> None:
 
 def test_readme_commands_are_part_of_the_tutorial() -> None:
     readme = (ROOT / "README.md").read_text()
-    # tests/lab/test_install.py runs this command.
+    # tests/lab/packaging/test_install.py runs this command.
     (installation,) = re.findall(r"pipx install .*", readme)
     assert installation in (ROOT / "docs/install.md").read_text(), (
         "make README.md, docs/tutorial.md and docs/install.md agree"

@@ -1,6 +1,6 @@
 """The command that installs an extra, for each kind of installation.
 
-tests/lab/test_install.py runs these commands.
+tests/lab/packaging/test_install.py runs these commands.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from tests.hosts import install
+from tests.support.hosts import install
 from tests.unit.shell import ALL, SCRIPTS
 
 PACKAGES = {"sh": "dash", "dash": "dash", "bash": "bash", "busybox": "busybox-static"}

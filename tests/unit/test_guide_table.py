@@ -7,7 +7,7 @@ import re
 import tasks
 from etcdops.cli.tasks import GROUPS, tasks_in
 from etcdops.paths import ROOT
-from tests.guide_table import links, table_rows
+from tests.support.guide_table import links, table_rows
 
 STEPS = [task.name for task in tasks_in(vars(tasks))]
 

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from etcdops.paths import ROOT
-from tests.phrases import product_text
+from tests.support.phrases import product_text
 
-# tests/lab/test_etcd_errors.py checks that page, which quotes other programs.
+# tests/lab/status/test_etcd_errors.py checks that page, which quotes other programs.
 PAGES = [page for page in (ROOT / "docs").glob("*.md") if page.name != "etcd-errors.md"]
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 OUR_OUTPUT = re.compile(r"(?m)^ {4,}((?:error|refused|warning|done|confirmed)\b.*)")

@@ -20,9 +20,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.paths import ROOT
 from etcdops.tasks.lab.process import run
-from tests import hosts
-from tests.namespaces import Namespaces, outside
-from tests.process import Done, Process
+from tests.support import hosts
+from tests.support.namespaces import Namespaces, outside
+from tests.support.process import Done, Process
 from tests.vagrant.libvirt import Libvirt
 
 # libvirt-daemon-system is omitted, because it would start a system-wide libvirtd.

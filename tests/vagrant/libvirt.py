@@ -1,8 +1,8 @@
 """A private libvirtd whose machines are killed when it exits.
 
-It runs in the namespaces of `tests.namespaces`, with an isolated network and private
-directories mounted over those of a system-wide libvirtd. It also has its own PID
-namespace, so the kernel kills all of its processes at once.
+It runs in the namespaces of `tests.support.namespaces`, with an isolated network and
+private directories mounted over those of a system-wide libvirtd. It also has its own
+PID namespace, so the kernel kills all of its processes at once.
 """
 
 from __future__ import annotations

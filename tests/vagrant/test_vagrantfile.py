@@ -17,7 +17,7 @@ import pytest
 
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import box
-from tests.hosts import install
+from tests.support.hosts import install
 
 PROVIDERS = ("virtualbox", "libvirt")
 DEBIAN = "debian/bookworm64"

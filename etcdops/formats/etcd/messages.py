@@ -1,7 +1,8 @@
 """Patterns that match the messages of etcd and its tools, and hints for failures.
 
-Each regular expression is defined once, here. tests/lab/test_messages.py provokes the
-messages from real releases, and `./inv dev.releases` searches new releases for them.
+Each regular expression is defined once, here. tests/lab/status/test_messages.py
+provokes the messages from real releases, and `./inv dev.releases` searches new releases
+for them.
 """
 
 import json

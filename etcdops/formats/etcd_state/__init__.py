@@ -2,6 +2,6 @@
 
 The model implements the rules in etcd's server/etcdserver/apply that are common to all
 releases, and raises ``UnsupportedRequest`` for any other request. It is used to inspect
-past states, and does not write an etcd database. tests/lab/test_replay_equivalence.py
-compares it with real releases.
+past states, and does not write an etcd database.
+tests/lab/restore/test_replay_equivalence.py compares it with real releases.
 """

@@ -12,7 +12,7 @@ import tasks
 from etcdops import program_name
 from etcdops.cli import help_text
 from etcdops.cli.program import Inv
-from tests.examples import examples
+from tests.support.examples import examples
 from tests.unit.only_parses import OnlyParses
 
 

@@ -22,7 +22,7 @@ from etcdops.config.syntax_hints import UNKNOWN
 from etcdops.config.types import certificate_name
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES
-from tests.releases import UNSUPPORTED
+from tests.support.releases import UNSUPPORTED
 from tests.unit.build import config
 
 FLAG = "write the name of an etcd flag, such as heartbeat-interval"

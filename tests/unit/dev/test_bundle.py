@@ -1,4 +1,4 @@
-"""The logic of dev.bundle. tests/lab/test_single_file*.py run the built file."""
+"""The logic of dev.bundle. The tests in tests/lab/packaging run the built file."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from etcdops.output import Reporter, spinner
 from etcdops.output.spinner import QUIET_SECONDS, line
 from etcdops.output.terminal import TerminalInfo
 from etcdops.paths import ROOT
-from tests.terminal import SIGN_OF_LIFE, Terminal, visible_lines
+from tests.support.terminal import SIGN_OF_LIFE, Terminal, visible_lines
 
 LONG_ENOUGH = 2 * QUIET_SECONDS  # for the spinner to appear
 

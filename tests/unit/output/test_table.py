@@ -15,7 +15,7 @@ from etcdops.output import table
 from etcdops.output.markup import plain
 from etcdops.output.terminal import TerminalInfo, width_of
 from etcdops.paths import ROOT
-from tests.terminal import visible_lines
+from tests.support.terminal import visible_lines
 
 NAME = "etcd-cluster-20261226T045831Z-r1798261075501609-0702"
 CAUSE = "its data is damaged (invalid checksum), and etcd does not start with it"

@@ -11,7 +11,7 @@ import pytest
 from etcdops.formats.etcd import releases, upgrade_path
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.paths import PACKAGE
-from tests.releases import UNSUPPORTED
+from tests.support.releases import UNSUPPORTED
 
 VERSION_LITERAL = re.compile(r"'3\.\d+[.\d]*'|\(3, \d+(, \d+)?\)")
 # The other directories have protobuf field numbers and Patroni's versions.

@@ -1,6 +1,6 @@
 """Raising the Raft index of restored data.
 
-tests/lab/test_applications.py starts a real etcd on such data.
+tests/lab/applications/test_applications.py starts a real etcd on such data.
 """
 
 import io

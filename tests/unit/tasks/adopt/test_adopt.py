@@ -59,7 +59,7 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from tests.releases import UNSUPPORTED
+from tests.support.releases import UNSUPPORTED
 from tests.unit.build import NAMES, address, member, number, status, view
 from tests.unit.keystore import plan_leaves
 from tests.unit.shell import functions_of

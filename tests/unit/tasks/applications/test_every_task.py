@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from etcdops.cli.task import MUTATING_FLAGS
 from etcdops.cli.tasks import ns
-from tests.lab.under_patroni import LEFT_OUT, TESTED
+from tests.support.scenarios.under_patroni import LEFT_OUT, TESTED
 
 
 def test_mutating_tasks_are_tested_under_patroni_or_exempt() -> None:

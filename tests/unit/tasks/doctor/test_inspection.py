@@ -24,7 +24,7 @@ from etcdops.tasks.doctor.inspection import (
 )
 from etcdops.tasks.doctor.rules.rule import Finding
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
-from tests.releases import UNSUPPORTED
+from tests.support.releases import UNSUPPORTED
 from tests.unit.build import NAMES, config, examined, fresh, serving
 from tests.unit.fleet import Answering
 from tests.unit.tasks.doctor.samples import FIGURES, GOOD

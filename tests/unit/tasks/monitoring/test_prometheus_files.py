@@ -1,6 +1,6 @@
 """The files generated for Prometheus and Grafana.
 
-tests/lab/test_monitoring.py checks them with the real programs.
+tests/lab/monitoring/test_monitoring.py checks them with the real programs.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ from etcdops.remote.runs.steps import run_steps
 from etcdops.tasks.upgrade import raft_log, rolling_upgrade
 from etcdops.tasks.upgrade.raft_log import RaftLog
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
-from tests.releases import UNSUPPORTED, and_newer
+from tests.support.releases import UNSUPPORTED, and_newer
 from tests.unit.build import NAMES, VERSION, config, path, serving, status, three, view
 from tests.unit.fleet import Answering, FakeFleet, Fleet, ended, run_of
 

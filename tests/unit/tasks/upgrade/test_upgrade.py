@@ -24,7 +24,7 @@ from etcdops.remote.runs.steps import Step
 from etcdops.tasks.upgrade import downgrade_state, upgrade
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
 from etcdops.tasks.upgrade.target_release import facts_with_release
-from tests.releases import NEWEST
+from tests.support.releases import NEWEST
 from tests.unit.build import (
     NAMES,
     VERSION,

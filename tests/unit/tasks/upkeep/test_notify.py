@@ -23,8 +23,8 @@ import pytest
 from etcdops.config.settings import NotifySection
 from etcdops.remote.runs import notify
 from etcdops.remote.ssh.background import in_background
-from tests.chat import chat
-from tests.hosts import install
+from tests.support.chat import chat
+from tests.support.hosts import install
 from tests.unit.build import config
 from tests.unit.fleet import Fleet, ended, run_of
 

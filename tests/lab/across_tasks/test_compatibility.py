@@ -1,0 +1,154 @@
+"""Operating a cluster that an earlier release deployed.
+
+tests/compatibility/README.md describes the stored files. A failure here means that an
+update would restart a user's cluster, or fail to recognize it.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility.interface import fields, missing
+from tests.compatibility.stored import HERE, furnish, put_hosts, put_project
+from tests.support.cluster.deployment import settled
+from tests.support.cluster.members import keep_certificates, let_in
+from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.phrases import phrase
+
+# These tasks may report findings about the test machine itself.
+LOOKS = {"doctor", "check"}
+RELEASES = sorted(HERE.glob("stored-*"))
+without_revocation_list = pytest.mark.parametrize(
+    "release", [HERE / "stored-353b953"], ids=["353b953"], indirect=True
+)
+
+
+@pytest.fixture(
+    scope="module",
+    params=RELEASES,
+    ids=lambda directory: directory.name.partition("-")[2],
+)
+def release(request: pytest.FixtureRequest) -> Path:
+    """Return the directory with the files that a release stored."""
+    directory: Path = request.param
+    return directory
+
+
+@pytest.fixture(scope="module")
+def old_cluster(
+    release: Path, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
+) -> Project:
+    """Put the stored cluster on the hosts, start it, and return its project."""
+    hosts.bare()
+    project = Project(hosts, tmp_path_factory.mktemp("found"))
+    put_project(release, project.directory)
+    furnish(project)
+    put_hosts(release, project)
+    timers = "$(cd /etc/systemd/system/timers.target.wants && echo etcdops-*)"
+    hosts.each(f"systemctl daemon-reload && systemctl start {timers}")  # as at boot
+    project.inv("start").ok()
+    return project  # the next user of the hosts cleans them
+
+
+def test_deploy_restarts_no_member(old_cluster: Project) -> None:
+    """Deploy only adds what the release did not have, such as etcdops-times.timer."""
+    pids = old_cluster.hosts.each("pidof etcd")
+    old_cluster.inv("deploy").ok()
+    assert old_cluster.hosts.each("pidof etcd") == pids
+    assert set(
+        old_cluster.hosts.each("systemctl is-active etcdops-times.timer").values()
+    ) == {"active"}
+    settled(old_cluster)
+
+
+def test_json_output_keeps_its_fields(old_cluster: Project, release: Path) -> None:
+    """Every --json field of the earlier release still exists.
+
+    The earlier release's backup unit runs first, with the script that deploy may have
+    replaced. ``status`` must find that backup.
+    """
+
+    def is_backed_up() -> bool:
+        """Run the backup unit, which skips the backup if etcd is slow to respond."""
+        old_cluster.hosts.each("systemctl start etcdops-backup.service")
+        return old_cluster.inv("status").code == 0
+
+    old_cluster.hosts.eventually(is_backed_up)
+    then = json.loads(
+        (HERE / f"interface-{release.name.partition('-')[2]}.json").read_text()
+    )["fields"]
+    broken = {}
+    for words, recorded in then.items():
+        done = old_cluster.inv(*words.split(), "--json")
+        assert done.code in ({0, 5} if words in LOOKS else {0}), done
+        broken[words] = missing(recorded, fields(done.json()))
+    assert {words: names for words, names in broken.items() if names} == {}
+
+
+def test_certificates_are_replaced_without_a_restart(old_cluster: Project) -> None:
+    before = old_cluster.hosts.each(
+        "systemctl show -P MainPID etcd; sha256sum /etc/etcd/ssl/server.pem"
+    )
+    old_cluster.inv("rotate-certs").ok()
+    after = old_cluster.hosts.each(
+        "systemctl show -P MainPID etcd; sha256sum /etc/etcd/ssl/server.pem"
+    )
+    for name in NAMES:
+        (pid, old), (same, new) = before[name].splitlines(), after[name].splitlines()
+        assert (pid, old != new) == (same, True), name
+    old_cluster.inv("health").ok()
+
+
+def test_backup_of_an_earlier_release_is_restored(old_cluster: Project) -> None:
+    """One key was changed and one deleted after that backup was taken."""
+    # Names sort by time.
+    backup = min(path.stem for path in old_cluster.directory.glob("backups/*.json"))
+    assert old_cluster.inv("get", "/school/class/name").ok().lines == ["selene"]
+    old_cluster.inv("restore", backup).failed(3)
+    assert "no-terminal" in old_cluster.refusal_kinds()
+    old_cluster.inv("restore", backup, "--yes").ok()
+    assert old_cluster.inv("get", "/school/class/name").ok().lines == ["helios"]
+    assert old_cluster.inv("get", "/school/class/room").ok().lines == ["12"]
+    settled(old_cluster)
+
+
+@pytest.mark.slow
+@without_revocation_list
+def test_first_revocation_restarts_the_members(old_cluster: Project) -> None:
+    """The members started without a revocation list, so they have to restart."""
+    process = "systemctl show -P MainPID etcd"
+    old_cluster.inv("deploy").ok()  # installs the timers if necessary
+    old_cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
+    before = old_cluster.hosts.each(process)
+    settled(old_cluster)
+    assert old_cluster.hosts.each(process) == before
+    done = old_cluster.inv("client.revoke", "shop", "--yes").ok()
+    assert phrase(f"its certificate is rejected by {', '.join(NAMES)}") in done.stdout
+    assert not before.items() & old_cluster.hosts.each(process).items()
+    settled(old_cluster)
+
+
+@pytest.mark.slow
+@without_revocation_list
+def test_removed_member_loses_access_after_a_restart(old_cluster: Project) -> None:
+    """Without a revocation list, the others allow it until deploy restarts them."""
+    hosts, others, process = (
+        old_cluster.hosts,
+        ["etcd01", "etcd02"],
+        "systemctl show -P MainPID etcd",
+    )
+    keep_certificates(hosts, "etcd03")
+    before = hosts.each(process, others)
+    done = old_cluster.inv("remove-member", "etcd03", "--yes").ok()
+    assert hosts.each(process, others) == before
+    assert phrase(f"still grant access to {', '.join(others)}") in done.stderr
+    assert "inv deploy" in done.stderr
+    # In a cluster of two, no member could restart.
+    old_cluster.inv("add-member", "etcd03", "--address=198.18.40.103").ok()
+    old_cluster.inv("deploy").ok()
+    assert not before.items() & hosts.each(process, others).items()
+    assert let_in(old_cluster, "etcd03") == []
+    settled(old_cluster)

@@ -1,0 +1,232 @@
+"""adopt and deploy on common installations, and reruns of their original tools."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import pytest
+
+from etcdops import paths
+from tests.lab.conftest import NewProject
+from tests.support.cluster.adoption import reread, skeleton, taken_over
+from tests.support.cluster.findings import findings
+from tests.support.cluster.releases import archives
+from tests.support.hosts import NAMES, VERSION, Hosts, Project, members
+from tests.support.phrases import phrase
+from tests.support.scenarios import guide, installations
+from tests.support.scenarios.installations import (
+    CLUSTER,
+    DEBIAN,
+    HARD_WAY,
+    INSTALLATIONS,
+    KUBESPRAY,
+    RPM,
+    Installation,
+)
+
+pytestmark = pytest.mark.slow
+FIRST = NAMES[0]
+DATABASES = "find /var/lib/etcd /data -path '*/member/snap/db' 2>/dev/null; true"
+OUR_DATABASE = "/var/lib/etcd/default.etcd/member/snap/db"
+PID = "systemctl show -P MainPID etcd"
+STOPPED_ETCD = phrase("has the data of a stopped etcd")
+V2_WARNING = phrase("keys of the v2 API")
+
+
+@pytest.fixture
+def bare(hosts: Hosts) -> Iterator[Hosts]:
+    yield hosts
+    hosts.each(installations.CLEAN + guide.CLEAN)
+    hosts.bare()
+
+
+def built(
+    project: NewProject, hosts: Hosts, kind: Installation, names: Sequence[str]
+) -> Project:
+    """Build an installation with the key /before, and return an empty project."""
+    ours = project(version=kind.version, release=archives(hosts, kind.version))
+    skeleton(ours)
+    kind.build(hosts, names)
+    hosts.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
+    return ours
+
+
+def old_client_reads(hosts: Hosts, kind: Installation) -> bool:
+    command = f"{kind.etcdctl(FIRST)} get /before --print-value-only"
+    return hosts.sh(FIRST, command, check=False) == "1"
+
+
+@pytest.mark.parametrize("name", INSTALLATIONS)
+def test_rerun_of_the_original_tool_starts_no_empty_member(
+    project: NewProject, bare: Hosts, name: str
+) -> None:
+    kind = INSTALLATIONS[name]
+    ours = built(project, bare, kind, [FIRST])
+    said = ours.inv("adopt", guide.ALL[0]).ok()
+    print(said.stdout)
+    assert phrase("deploy would refuse") not in said.stderr
+    assert "shred" not in said.stdout
+    ours.inv("deploy").ok()
+    assert old_client_reads(bare, kind)
+
+    kind.write(bare, FIRST, [FIRST])
+    bare.sh(FIRST, f"systemctl restart {kind.unit_name}", check=False)
+    if kind.unit_name != "etcd.service":
+        state = f"systemctl is-failed {kind.unit_name}; true"
+        bare.eventually(lambda: bare.sh(FIRST, state) == "failed")
+    elif "/etc/etcd/etcd.conf" in {kind.variables, kind.yaml}:
+        assert bare.sh(FIRST, PID) == "0"
+        assert "inv deploy" in ours.inv("status").failed(5).stderr
+    else:
+        assert old_client_reads(bare, kind)
+    assert bare.sh(FIRST, DATABASES) == OUR_DATABASE
+
+    print(ours.inv("deploy").ok().stderr)
+    assert old_client_reads(bare, kind)
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
+
+
+def test_takeover_survives_kubespray_runs_before_and_after(
+    project: NewProject, bare: Hosts
+) -> None:
+    ours = built(project, bare, KUBESPRAY, NAMES)
+    assert "--skip-tags=etcd" in ours.inv("adopt", guide.ALL[0]).ok().stdout
+    ours.inv("deploy", "--dry-run").ok()
+
+    def run_kubespray(kind: Installation) -> None:
+        for name in NAMES:
+            kind.write(bare, name, NAMES)
+            bare.sh(name, "systemctl restart etcd")
+        bare.eventually(lambda: ours.inv("health").code == 0)
+
+    newer = replace(KUBESPRAY, version="3.6.14")
+    guide.programs(bare, newer.version, installations.RELEASE.lstrip("/"))
+    run_kubespray(newer)
+    ours.refuses(3, kind="release-changed")
+    print(ours.inv("adopt").ok().stdout)
+    settings = reread(ours)["cluster"]["settings"]
+    assert not [key for key in settings if key.startswith(("experimental", "enable"))]
+    ours.inv("deploy").ok()
+    taken_over(ours, bare, newer.version)
+    for name, address in guide.ADDRESS.items():
+        assert f"{address}:2381 " in bare.sh(name, "ss -Hltn")
+
+    run_kubespray(newer)
+    assert old_client_reads(bare, newer)
+    assert bare.each(DATABASES) == dict.fromkeys(NAMES, OUR_DATABASE)
+    doctor = ours.inv("doctor", "--json").failed(5)
+    replaced = phrase("another tool has replaced")
+    assert any(replaced in text for _, text in findings(doctor, "config"))
+    ours.inv("deploy").ok()
+    taken_over(ours, bare, newer.version)
+
+
+def test_tasks_warn_when_v2_keys_could_be_lost(
+    project: NewProject, bare: Hosts
+) -> None:
+    ours = built(project, bare, DEBIAN, [FIRST])
+    v2 = f"ETCDCTL_API=2 {installations.RELEASE}/etcdctl"
+    bare.sh(FIRST, f"{v2} set /service/pg 1")
+    assert V2_WARNING in ours.inv("adopt", guide.ALL[0]).ok().stdout
+    ours.inv("deploy").ok()
+    assert bare.sh(FIRST, f"{v2} get /service/pg") == "1"
+    assert V2_WARNING in ours.inv("backup").ok().stderr
+    assert V2_WARNING in ours.inv("restore", "latest", "--dry-run").ok().stderr
+    doctor = ours.inv("doctor", "--json").failed(5)
+    assert any(V2_WARNING in text for _, text in findings(doctor, "backup", "warning"))
+    ours.inv("config", "cluster.settings.enable-v2", "false").ok()
+    ours.refuses(3, phrase("v2 keys "), kind="no-terminal")
+    assert V2_WARNING not in ours.inv("backup").ok().stderr
+
+
+@pytest.mark.parametrize("kind", [RPM, HARD_WAY], ids=["rpm", "hard-way"])
+def test_advice_makes_a_default_single_member_adoptable(
+    project: NewProject, bare: Hosts, kind: Installation
+) -> None:
+    ours = built(project, bare, kind, [FIRST])
+    adopt = ("adopt", guide.ALL[0])
+    said = ours.refuses(3, task=adopt, kind="loopback-peer-url").stderr
+    has_no_name = "default-name" in ours.refusal_kinds()
+    assert has_no_name == (kind is RPM)
+    (update,) = re.findall(r"etcdctl [^;\n]*member update [^;\n]+", said)
+    bare.sh(FIRST, f"PATH=$PATH:{kind.programs} {update}")
+    if has_no_name:
+        rename = f"echo ETCD_NAME=etcd01 >>{kind.variables}"
+        bare.sh(FIRST, f"{rename}; systemctl restart etcd")
+    opens_port = (
+        phrase("other hosts will also be able to reach it")
+        in ours.inv(*adopt).ok().stdout
+    )
+    assert opens_port == (kind is HARD_WAY)
+    ours.inv("deploy").ok()
+    assert old_client_reads(bare, kind)
+
+
+STOPPED = {
+    "by hand": replace(HARD_WAY, version="3.5.30"),
+    "debian": replace(DEBIAN, version="3.5.30"),
+    "rpm": replace(RPM, settings={**CLUSTER, "data-dir": paths.DATA_DIR}),
+    "other unit": replace(
+        HARD_WAY,
+        version="3.5.30",
+        settings={**HARD_WAY.settings, "data-dir": "/data/kv store"},
+        unit="/etc/systemd/system/member.service",
+        yaml="/etc/etcd.yaml",
+        programs="/opt/kube/bin",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", STOPPED)
+def test_stopped_installation_is_refused_until_it_is_moved_aside(
+    project: NewProject, bare: Hosts, name: str
+) -> None:
+    kind = STOPPED[name]
+    ours = project(members=members(FIRST))
+    kind.build(bare, [FIRST])
+    bare.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
+    bare.sh(FIRST, f"systemctl stop {kind.unit_name}")
+
+    checked = ours.inv("check", "--json")
+    assert any(STOPPED_ETCD in text for _, text in findings(checked, "data"))
+    said = ours.refuses(3, "inv adopt").stderr
+    assert ours.refusal_kinds() == {"foreign-etcd": [FIRST]}
+    bare.sh(FIRST, f"systemctl start {kind.unit_name}")
+    assert old_client_reads(bare, kind)
+
+    (move_aside,) = re.findall(r"systemctl disable .*", said)
+    bare.sh(FIRST, move_aside)
+    assert bare.sh(FIRST, f"systemctl is-enabled {kind.unit_name}; true") == "disabled"
+    bare.sh(FIRST, "rm -f /usr/local/bin/etcd*")
+    assert "enable-tls" not in ours.inv("deploy").ok().stderr
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.30", VERSION])
+def test_package_blocks_a_deploy_only_once_it_has_held_data(
+    project: NewProject, bare: Hosts, version: str
+) -> None:
+    """Debian starts etcd when its package is installed."""
+    ours = project(members=members(FIRST))
+    kind = replace(DEBIAN, version=version)
+    kind.build(bare, [FIRST])
+    bare.sh(FIRST, "systemctl restart etcd")
+    (stop,) = re.findall("systemctl disable .*", ours.refuses(3).stderr)
+    bare.sh(FIRST, stop)
+    ours.inv("deploy", "--dry-run").ok()
+
+    write = f"{kind.etcdctl(FIRST)} put /a 1"
+    if version != VERSION:
+        write = "ETCDCTL_API=2 etcdctl set /a 1"
+    bare.sh(FIRST, "cp -a /var/lib/etcd /var/lib/etcd.old")
+    bare.sh(FIRST, f"systemctl start etcd && {write} && systemctl stop etcd")
+    ours.refuses(3, kind="foreign-etcd")
+
+    # Without a unit, this resembles the volume of a stopped container.
+    volume = "/data/containers/storage/volumes/kv/_data"
+    bare.sh(FIRST, f"mkdir -p {volume}; mv /var/lib/etcd/default/member {volume}")
+    ours.refuses(3, volume, kind="foreign-etcd")
+
+    bare.sh(FIRST, "rm -r /data /var/lib/etcd; mv /var/lib/etcd.old /var/lib/etcd")
+    ours.inv("deploy").ok()

@@ -1,0 +1,124 @@
+"""Other Python versions, dependency versions and platforms for the control machine.
+
+The packages come from PyPI and conda-forge.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+from etcdops.paths import ROOT
+from tests.lab.conftest import NewProject
+from tests.stores.conftest import S3Server, credentials, s3  # noqa: F401
+from tests.support.hosts import Project
+from tests.support.machines.newcomer import Newcomer, copy_project
+from tests.support.scenarios.main_job import encrypt_into_bucket, main_job
+from tests.support.services.conda import conda_programs
+
+OLDEST, NEWEST = "3.11", "3.15"
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+pytestmark = pytest.mark.third_party
+
+
+@pytest.fixture
+def user(tmp_path: Path) -> Newcomer:
+    """A user whose home directory is a copy of this checkout."""
+    return Newcomer(copy_project(tmp_path / "home"))
+
+
+def python(version: str) -> Path:
+    return conda_programs(f"python-{version}", f"python={version}") / "python3"
+
+
+def install(user: Newcomer, version: str, resolution: str) -> dict[str, Version]:
+    """Install etcdops with all extras, ignoring the lock files; return the versions."""
+    user.types(
+        f"uv venv --python={python(version)}\n"
+        # With -r, the dependencies of etcdops count as direct ones.
+        f"uv pip install --resolution={resolution} --all-extras -r pyproject.toml\n"
+        "uv pip install --no-deps ."
+    ).ok()
+    packages = user.types("uv pip list --format=json").ok().json()
+    print(*(f"{package['name']} {package['version']}" for package in packages))
+    return {package["name"]: Version(package["version"]) for package in packages}
+
+
+def use_all_extras(project: Project, user: Newcomer, server: S3Server) -> None:
+    project.own_python = True
+    project.program = user.home / ".venv/bin/etcdops"
+    encrypt_into_bucket(project, server.section().endpoint)
+    main_job(project)
+    project.inv("health").ok()
+    project.inv("verify", "--", "-k", "test_service").ok()
+
+
+def test_main_job_works_with_the_newest_python(
+    project: NewProject, user: Newcomer
+) -> None:
+    """./inv finds this Python first on the PATH, and installs the lock file."""
+    user.types(f"PATH={python(NEWEST).parent}:$PATH ./inv --version").ok()
+    assert f"Python {NEWEST}." in user.types(".venv/bin/python --version").stdout
+    new = project()
+    new.own_python = True
+    new.program = user.home / "inv"
+    new.env["PYTHONWARNINGS"] = "error::DeprecationWarning"
+    main_job(new)
+
+
+def assert_lower_bounds(versions: dict[str, Version]) -> None:
+    """Assert that each direct dependency is installed at its declared minimum."""
+    assert PROJECT["requires-python"] == f">={OLDEST}"
+    for requirement in map(Requirement, PROJECT["dependencies"]):
+        if requirement.marker and not requirement.marker.evaluate():
+            continue
+        for limit in requirement.specifier:
+            if limit.operator == ">=":
+                lowest = Version(limit.version).release
+                installed = versions[requirement.name.replace(".", "-")].release
+                assert installed[: len(lowest)] == lowest, requirement
+
+
+@pytest.mark.parametrize(
+    ("version", "resolution"), [(NEWEST, "highest"), (OLDEST, "lowest-direct")]
+)
+def test_main_job_works_at_the_dependency_bounds(
+    project: NewProject,
+    user: Newcomer,
+    s3: S3Server,  # noqa: F811
+    version: str,
+    resolution: str,
+) -> None:
+    versions = install(user, version, resolution)
+    if resolution == "lowest-direct":
+        assert_lower_bounds(versions)
+    use_all_extras(project(), user, s3)
+
+
+@pytest.mark.parametrize(
+    ("platform", "tag"),
+    [
+        ("aarch64-apple-darwin", "macosx.*(arm64|universal2)"),
+        ("x86_64-apple-darwin", "macosx.*(x86_64|universal2)"),
+        ("aarch64-manylinux_2_28", "manylinux.*aarch64"),
+    ],
+    ids=["mac", "intel-mac", "linux-aarch64"],
+)
+def test_locked_packages_have_wheels_for_other_platforms(
+    user: Newcomer, platform: str, tag: str
+) -> None:
+    """Every locked package has a wheel for the platform, with a hash in the lock."""
+    for version in (OLDEST, NEWEST):
+        user.types(
+            f"uv pip install --target={version} --python-version={version}"
+            f" --python-platform={platform} --only-binary=:all: --no-deps"
+            " --require-hashes -r requirements.lock -r requirements/extras.lock"
+        ).ok()
+        (wheel,) = user.home.glob(f"{version}/cryptography-*/WHEEL")
+        assert re.search(tag, wheel.read_text())

@@ -1,0 +1,29 @@
+"""A slow host is not mistaken for a host on which etcd hangs."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.lab.conftest import NewProject
+from tests.support.hosts import NAMES, Hosts
+
+# As on an emulated machine, etcdctl takes longer to start than etcd has to respond.
+SLOW_ETCDCTL = '#!/bin/sh\nsleep 5\nexec /usr/local/bin/etcdctl "$@"'
+PID = "systemctl show etcd --property=MainPID --value"
+
+
+@pytest.mark.slow
+def test_slow_etcdctl_is_not_mistaken_for_a_hung_member(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """`deploy` succeeds, and `start` restarts only the member that is frozen."""
+    slow = project(ssh={"command_timeout": 60})
+    for name in NAMES:
+        hosts.put(name, "/usr/local/sbin/etcdctl", SLOW_ETCDCTL)
+    slow.inv("deploy").ok()
+
+    before = hosts.each(PID)
+    hosts.sh("etcd03", "systemctl kill --signal=STOP etcd")
+    slow.inv("start").ok()
+    after = hosts.each(PID)
+    assert [name for name in NAMES if after[name] != before[name]] == ["etcd03"]

@@ -1,0 +1,13 @@
+"""Helpers for changing a host's address or giving it a second one."""
+
+from __future__ import annotations
+
+from tests.support.cluster.members import address
+
+FURTHER = "198.18.40.3/24 dev host0"
+CHANGE = "ip address add {new}/24 dev host0; ip address del {old}/24 dev host0"
+
+
+def new_address(name: str) -> str:
+    """Return the address that a host has after a move."""
+    return address(name).replace(".10", ".11")

@@ -1,0 +1,90 @@
+"""A host on which an operator has a copy of the project."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Sequence
+from copy import deepcopy
+from pathlib import Path
+
+from etcdops.paths import ROOT
+from tests.support.hosts import VERSION, Hosts, Project
+
+OPERATOR = "etcd04"
+HOME = "/home/ops/100% of $HOME"  # the project's location on that host
+INV = f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
+PYTHON = f"python3.{sys.version_info.minor}"
+PACKAGES = f".venv/lib/{PYTHON}/site-packages"
+LIBRARIES = (
+    r"find $0 $1 -name '*.so' -exec ldd {} + | sed -n 's/.* => \(\/[^ ]*\) .*/\1/p' |"
+    r" sort -u"
+)
+
+
+def output(*argv: str | Path) -> list[str]:
+    return subprocess.run(
+        argv, capture_output=True, text=True, check=True, timeout=60
+    ).stdout.splitlines()
+
+
+def send(hosts: Hosts, directory: Path, names: Sequence[str | Path], to: str) -> None:
+    """Copy files from this machine to the operator's host."""
+    with subprocess.Popen(
+        ["tar", "-C", directory, "-ch", "--", *names], stdout=subprocess.PIPE
+    ) as tar:
+        argv = [
+            "nsenter",
+            "--target",
+            str(hosts.pid(OPERATOR)),
+            "--all",
+            "tar",
+            "-C",
+            to,
+            "-x",
+        ]
+        subprocess.run(argv, stdin=tar.stdout, check=True, timeout=120)
+
+
+def install_on_operators_host(new: Project) -> None:
+    hosts = new.hosts
+    archive = hosts.archive(VERSION)
+    config = deepcopy(new.config)
+    config["ssh"] |= {"key": "id_ed25519", "known_hosts": "known_hosts"}
+    config["release"]["archive"] = archive.name
+    (new.directory / "operator.yaml").write_text(json.dumps(config))
+    install_program(hosts, f"{HOME}/etcdops")
+    send(hosts, hosts.directory / "lab", ["id_ed25519", "known_hosts"], HOME)
+    send(hosts, new.directory, ["pki", "operator.yaml"], HOME)
+    send(hosts, archive.parent, [archive.name], HOME)
+    hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")
+
+
+def install_program(hosts: Hosts, clone: str) -> None:
+    """Install Python, and this project with its .venv in the directory ``clone``."""
+    there = set(hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines())
+    libraries = (
+        set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))
+        - there
+    )
+    send(
+        hosts,
+        Path("/"),
+        [f"usr/bin/{PYTHON}", f"usr/lib/{PYTHON}", *libraries],
+        "/",
+    )
+    hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{clone}'")
+    tracked = output(
+        "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
+    )
+    send(
+        hosts,
+        ROOT,
+        [*tracked, PACKAGES, ".venv/requirements.lock", ".venv/bin/inv"],
+        clone,
+    )
+    hosts.sh(
+        OPERATOR,
+        f"cd '{clone}/.venv' && ln -s /usr/bin/{PYTHON} bin/python && : >pyvenv.cfg",
+    )

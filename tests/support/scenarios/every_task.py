@@ -1,0 +1,64 @@
+"""Run every task that hosts/runtime_support.py allows for a runtime."""
+
+from __future__ import annotations
+
+from etcdops.formats.etcd.runtime import Runtime
+from etcdops.remote.hosts.runtime_support import ROWS
+from tests.support.hosts import Project
+
+# The arguments of each task. They are chosen so that no member restarts.
+WORDS = {
+    "auth-disable": "--dry-run",
+    "auth-enable": "--dry-run",
+    "client.add": "shop --prefix=/shop/ --dry-run",
+    "compact": "--dry-run",
+    "config": "backup.keep.weekly 5 --dry-run",
+    "del": "/a --dry-run",
+    "deploy": "--dry-run",
+    "deploy --from-kubeadm": "--dry-run",
+    "etcdctl": "member list",
+    "gen-ca": "--dry-run",
+    "gen-server-cert": "--dry-run",
+    "get": "/a",
+    "put": "/c 3",
+    "reboot": "--dry-run",
+    "restart": "--dry-run",
+    "restore": "latest --dry-run",
+    "restore-keys": "/a latest --dry-run",
+    "snapshot.schedule": "--dry-run",
+    "snapshot.sizes": "latest",
+    "snapshot.verify": "latest --drill",
+    "ssh": "etcd01 true",
+    "stop": "--dry-run",
+    "upkeep.schedule": "--dry-run",
+    "upkeep.unschedule": "--dry-run",
+}
+# These tasks need more than a newly adopted cluster, or never exit.
+LEFT_OUT = {
+    "export-metrics",
+    "init",
+    "lab.*",
+    "restore-undo",
+    "snapshot.drop",
+    "snapshot.rebuild",
+    "verify",
+    "watch",
+}
+# These exit codes mean that the task worked and found something that a deploy would
+# change.
+FINDINGS = {("check", 5), ("doctor", 5)}
+
+
+def failed_tasks(ours: Project, kind: type[Runtime]) -> dict[str, int]:
+    """Run the tasks, and return the exit code of each one that fails.
+
+    The cluster must have the key /a and a backup.
+    """
+    failed = {}
+    for task, kinds in ROWS.items():
+        if kind in kinds and task not in LEFT_OUT:
+            done = ours.inv(*f"{task} {WORDS.get(task, '')}".split())
+            if done.code and (task, done.code) not in FINDINGS:
+                print(task, done.stdout, done.stderr)
+                failed[task] = done.code
+    return failed
