@@ -90,7 +90,7 @@ class Lock:
         self._record = record
         self._report = say
         self._command = command
-        self._break_lock = break_lock
+        self.break_lock = break_lock
         self._response_timeout = RESPONSE_TIMEOUT
         # The following collections are keyed by ``Host.key``.
         self._locks: dict[str, HostLock] = {}
@@ -214,7 +214,7 @@ class Lock:
         self, host: Host, session: Session, *, is_reacquiring: bool
     ) -> None:
         mode = "again" if is_reacquiring else "first"
-        if self._break_lock and not self.taken:
+        if self.break_lock and not self.taken:
             mode = "break"
         lock = HostLock(host, session, self.owner, mode)
         answer = lock.answer(

@@ -5,10 +5,11 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
+from etcdops import atomic_file
 from etcdops.config.notify_url import resolve_notify_url
 from etcdops.errors import (
     Locked,
@@ -116,6 +117,36 @@ def upkeep(run: Run) -> None:
         state.hosts.raise_errors()
         resolve_notify_url(run.config)  # lets upkeep.schedule test the timer's access
         return
+    with _one_at_a_time(run):
+        _run_jobs(run)
+
+
+@contextmanager
+def _one_at_a_time(run: Run) -> Iterator[None]:
+    """Keep other upkeep runs in this project directory waiting during the block.
+
+    The jobs on the store run without the cluster lock, so two runs would upload the
+    same scheduled backup under the same name.
+    """
+    # Locking a directory requires only read access, so the operator can use one that
+    # root's timer has created.
+    lock = UpkeepRecord.path(run.config).with_suffix(".lock")
+    with ExitStack() as stack:
+        try:
+            atomic_file.create_secret_dir(lock.parent)
+            lock.mkdir(exist_ok=True)
+            stack.enter_context(atomic_file.locked(lock, 0))
+        except Refused:
+            if not (run.operation and run.operation.lock.break_lock):
+                run.ui.line("waiting: another upkeep is running")
+                stack.enter_context(atomic_file.locked(lock, LOCK_TIMEOUT))
+                run.sync.refresh()  # the other run may have changed the directory
+        except (OpsError, OSError) as error:  # a full disk must not stop the jobs
+            run.ui.warn(f"could not check whether another upkeep is running: {error}")
+        yield
+
+
+def _run_jobs(run: Run) -> None:
     try:
         repository = _wait_for_lock(run)
     except Refused:

@@ -20,11 +20,13 @@ from etcdops.errors import (
     UsageError,
 )
 from etcdops.output import Reporter
+from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
+from tests.unit import snapshots
 from tests.unit.build import config
 from tests.unit.clock import FakeClock
 from tests.unit.snapshots import NOW
@@ -34,6 +36,11 @@ from tests.unit.tasks.upkeep.quiet_cluster import look
 @pytest.fixture(autouse=True)
 def no_store(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upkeep, "Repository", Mock())
+
+
+@pytest.fixture(autouse=True)
+def own_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)
 
 
 class LockedRun:
@@ -303,3 +310,34 @@ def test_failed_store_job_is_kept_if_the_next_inspection_fails(monkeypatch) -> N
     with pytest.raises(KeyboardInterrupt):
         upkeep._run_store_jobs(Mock(), look(), results)
     assert [result.left for result in results] == ["error: it is full"]
+
+
+@pytest.fixture
+def local_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    monkeypatch.setattr(upkeep, "_run_jobs", Mock())
+    run = Run(tmp_path / "config.yaml")
+    run.config = snapshots.config(tmp_path)
+    return run
+
+
+def test_second_upkeep_runs_only_after_the_first(local_run, clock: FakeClock) -> None:
+    with upkeep._one_at_a_time(local_run), pytest.raises(Refused):
+        upkeep.upkeep(local_run)
+    assert sum(clock.sleeps) == pytest.approx(upkeep.LOCK_TIMEOUT, abs=1)
+    upkeep.upkeep(local_run)
+    upkeep._run_jobs.assert_called_once()
+
+
+def test_break_lock_overrides_a_hung_upkeep(local_run: Run) -> None:
+    with (
+        upkeep._one_at_a_time(local_run),
+        local_run.locked_operation("upkeep", break_lock=True),
+    ):
+        upkeep.upkeep(local_run)
+    upkeep._run_jobs.assert_called_once()
+
+
+def test_upkeep_runs_if_its_lock_cannot_be_created(local_run, tmp_path: Path) -> None:
+    (tmp_path / ".etcdops").touch()
+    upkeep.upkeep(local_run)
+    upkeep._run_jobs.assert_called_once()
