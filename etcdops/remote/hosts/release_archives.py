@@ -330,7 +330,7 @@ def open_url(url: str, seconds: float = 0) -> Any:
             raise NotFound(f"{url}: no such file", hint="check release.url") from None
         hint = f"{_OTHER_SOURCE_HINT}; behind a proxy, set https_proxy"
         if isinstance(reason, ssl.SSLCertVerificationError):
-            hint = _TLS_TRUST_HINT
+            hint = f"{_TLS_TRUST_HINT}; or {_OTHER_SOURCE_HINT}"
         raise OpsError(
             f"{url}: could not be reached: {_reason(error)}", hint=hint
         ) from None

@@ -536,6 +536,7 @@ def test_rejected_server_certificate_is_reported_with_a_hint(
     ) as caught:
         releases(site, cache).obtain(VERSION, ARCH)
     assert hint in caught.value.hint
+    assert "release.archive" in caught.value.hint
 
 
 def test_unwritable_cache_is_reported(site: Site, tmp_path: Path) -> None:
