@@ -387,3 +387,22 @@ def test_no_segment_is_written_below_an_empty_mount_point(
     error = refused(lambda: store.put("log/a.gz", b"abc"), OpsError)
     assert error.hint == "mount its disk"
     assert not (tmp_path / "mount").exists()
+
+
+@pytest.mark.root
+def test_briefly_full_disk_fails_the_upload(small_disk: Path, ground: Ground) -> None:
+    """The last write succeeds, so the file has the right size and a hole."""
+    filler = small_disk / "filler"
+    filler.write_bytes(bytes(2 << 20))
+    store = store_on(ground, ground.sshd(SUBSYSTEM), str(small_disk))
+
+    def chunks() -> Iterator[bytes]:
+        yield b"a" * 100_000
+        store.exists()  # the server responds after it has refused those writes
+        filler.unlink()
+        yield b"b" * 100_000
+
+    with store._open() as sftp:
+        refused(lambda: sftp.write(str(small_disk / "bundle"), chunks()))
+    store.close()
+    assert list(small_disk.iterdir()) == []

@@ -153,7 +153,6 @@ class S3Store(Store):
         document = manifest.dump()
         files = self.files()
         self._require_new(manifest, files)
-        has_snapshot = False
         try:
             with file_errors(source, "read"), source.open("rb") as stream:
                 self._upload(
@@ -165,7 +164,6 @@ class S3Store(Store):
                         manifest.name, stream.tell(), manifest.stored_size
                     ),
                 )
-            has_snapshot = True
             self._upload(
                 manifest.document,
                 io.BytesIO(document),
@@ -174,9 +172,9 @@ class S3Store(Store):
             )
         except BaseException:  # leave no partial backup, even after Ctrl-C
             with suppress(OpsError):  # report the original error
-                if not has_snapshot:  # another run may have stored the same backup
-                    files |= self.files()
                 if manifest.document not in files:
+                    # Another run may have stored the same backup in the meantime.
+                    self._require_new(manifest, self.files())
                     self.remove(manifest)
             raise
         return manifest
@@ -318,7 +316,6 @@ def _client(section: S3Section) -> Any:
             "s3", "backup.s3 needs the Python package boto3, which is not installed"
         ) from None
     config = Config(
-        s3={"addressing_style": "path"} if section.endpoint else {},
         connect_timeout=CONNECT_TIMEOUT,
         read_timeout=READ_TIMEOUT,
         max_pool_connections=S3Store.batch_size,

@@ -17,6 +17,7 @@ from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import (
     DeletionRefused,
     Store,
+    batches,
     sha256,
     unique_part_name,
     verified_chunks,
@@ -60,9 +61,11 @@ class SftpStore(Store):
             yield from sftp.chunks(self._path(name))
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
-        sizes = {self._path(name): size for name, size in files.items()}
+        sizes = [(self._path(name), size) for name, size in files.items()]
+        contents: dict[str, bytes] = {}
         with self._open() as sftp:
-            contents = sftp.read_many(sizes)
+            for batch in batches(sizes, sftp.max_open_files or self.batch_size):
+                contents |= sftp.read_many(dict(batch))
         return {
             name: content
             for name in files

@@ -1,7 +1,8 @@
 """Read and write remote files over SFTP, even with an SFTP-only account.
 
 Some operations send raw SFTP requests, because paramiko's file objects cannot be
-created with a mode, cannot be synced, and need a thread for fast reads.
+created with a mode, cannot be synced, need a thread for fast reads, and ignore the
+errors of pipelined writes and of closing.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import hashlib
 import shlex
 import stat
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -27,6 +28,10 @@ from etcdops.remote.ssh.timeouts import timeout_for_size
 
 CHUNK_SIZE = 32 << 10  # bytes; the same as paramiko's read request size
 READ_AHEAD = 256 * CHUNK_SIZE  # bytes requested at once
+MAX_PENDING_WRITES = 256  # requests of CHUNK_SIZE; enough to fill a distant link
+# How many files to open at once, unless the server is OpenSSH. SFTPGo allows an account
+# 20 by default, which all of its connections share.
+MAX_OPEN_FILES = 8
 # How many pages of a listing to request at once. OpenSSH returns 100 entries per page.
 LISTING_PAGES = 32
 # Below this size in bytes, reading a file takes fewer round trips than hashing it on
@@ -113,6 +118,12 @@ class Sftp:
     def is_alive(self) -> bool:
         return self._connection.is_alive and not self._client.get_channel().closed
 
+    @property
+    def max_open_files(self) -> int | None:
+        """The most files to pass to ``read_many``, or None if there is no limit."""
+        banner = self._client.get_channel().get_transport().remote_version
+        return None if "OpenSSH" in banner else MAX_OPEN_FILES
+
     def close(self) -> None:
         self._connector.close()
 
@@ -156,7 +167,7 @@ class Sftp:
                 yield from self._read(file, start, min(start + READ_AHEAD, size))
 
     def read_many(self, sizes: Mapping[str, int]) -> dict[str, bytes]:
-        """Read any number of small files in two round trips.
+        """Read several small files in two round trips.
 
         ``sizes`` maps each path to its expected size. Files that cannot be read or that
         yield a different number of bytes are omitted from the result.
@@ -199,39 +210,28 @@ class Sftp:
         Raise ``HostError`` if ``path`` exists. If the write fails, remove the file.
         """
         with self._translate_errors(path):
-            file = self._create(path)
+            handle = self._create(path)
+        close = sftp.CMD_CLOSE, handle
         try:
-            size = 0
-            # Iterate outside _translate_errors, so that errors from the iterable are
-            # not blamed on the host.
-            for chunk in chunks:
-                with self._translate_errors(path):
-                    file.write(chunk)
-                size += len(chunk)
-            with (
-                self._translate_errors(path),
-                self._extend_timeout_for_sync(size),
-                closing(file),
-            ):
-                file.flush()
+            size = self._write_chunks(path, handle, chunks)
+            with self._translate_errors(path), self._extend_timeout_for_sync(size):
+                fsync = sftp.CMD_EXTENDED, "fsync@openssh.com", handle
+                (_, synced), (_, closed) = self._request_all([fsync, close])
                 try:
-                    self._client._request(
-                        sftp.CMD_EXTENDED, "fsync@openssh.com", file.handle
-                    )
+                    self._client._convert_status(synced)
                 # fsync is an OpenSSH extension, which other servers may not support.
                 except OSError as error:
                     if error.errno is not None or "support" not in str(error).lower():
                         raise
-            # Check the size, because paramiko ignores errors from the last pipelined
-            # writes. Do so after closing, because a server backed by object storage
-            # does not know the size until then.
-            with self._translate_errors(path):
+                # A server backed by object storage knows the outcome and the size only
+                # once the file is closed.
+                self._client._convert_status(closed)
                 if self.size(path) != size:
                     raise OSError("Failure")
         except BaseException:
             # A failed cleanup must not hide the original error.
             with contextlib.suppress(Exception):
-                file.close()
+                self._request_all([close])
                 self.remove(path)
             raise
 
@@ -325,6 +325,39 @@ class Sftp:
             self._activity.record()
         return [responses[number] for number in numbers]
 
+    def _write_chunks(self, path: str, handle: bytes, chunks: Iterable[bytes]) -> int:
+        """Pipeline the writes, check every response, and return the total size.
+
+        A refused write leaves a hole, which the size of the file does not reveal if a
+        later write succeeds.
+        """
+        responses = _Responses()
+        pending: set[int] = set()
+
+        def wait_until_pending(limit: int) -> None:
+            while len(pending) > limit:
+                while not responses:
+                    self._client._read_response()
+                self._activity.record()
+                number, (_, status) = responses.popitem()
+                pending.remove(number)
+                self._client._convert_status(status)
+
+        size = 0
+        # Iterate outside _translate_errors, so that errors from the iterable are not
+        # blamed on the host.
+        for chunk in chunks:
+            with self._translate_errors(path):
+                for start in range(0, len(chunk), CHUNK_SIZE):
+                    data = chunk[start : start + CHUNK_SIZE]
+                    request = sftp.CMD_WRITE, handle, sftp.int64(size), data
+                    pending.add(self._client._async_request(responses, *request))
+                    size += len(data)
+                    wait_until_pending(MAX_PENDING_WRITES)
+        with self._translate_errors(path):
+            wait_until_pending(0)
+        return size
+
     def _close_handle(self, handle: bytes) -> None:
         """Close a read-only handle without waiting for the response."""
         self._client._async_request(_Responses(), sftp.CMD_CLOSE, handle)
@@ -372,8 +405,8 @@ class Sftp:
                 file.seek(offset + len(chunk))
                 yield file.read(missing)
 
-    def _create(self, path: str) -> SFTPFile:
-        """Create a file that has mode 0600 from the start.
+    def _create(self, path: str) -> bytes:
+        """Create a file that has mode 0600 from the start, and return its handle.
 
         paramiko's ``open`` cannot set a mode.
         """
@@ -381,9 +414,7 @@ class Sftp:
         attributes.st_mode = 0o600
         flags = sftp.SFTP_FLAG_WRITE | sftp.SFTP_FLAG_CREATE | sftp.SFTP_FLAG_EXCL
         _, message = self._client._request(sftp.CMD_OPEN, path, flags, attributes)
-        file = SFTPFile(self._client, message.get_binary(), "wb")
-        file.set_pipelined(True)
-        return file
+        return bytes(message.get_binary())
 
     @contextmanager
     def _extend_timeout_for_sync(self, size: int) -> Iterator[None]:

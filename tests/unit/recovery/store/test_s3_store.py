@@ -238,3 +238,31 @@ def test_failed_add_keeps_the_backup_of_a_concurrent_run(store, bucket, source) 
     with pytest.raises(HostError):
         store.add(source, BACKUP, fail)
     assert bucket.objects == STORED
+
+
+def test_failed_manifest_upload_keeps_the_backup_of_a_concurrent_run(
+    store, bucket, source
+) -> None:
+    bucket.errors["upload", BACKUP.document] = HostError("timed out")
+    with pytest.raises(HostError):
+        store.add(source, BACKUP, lambda *_: bucket.objects.update(STORED))
+    assert bucket.objects == STORED
+
+
+@pytest.mark.parametrize(
+    ("setting", "url"),
+    [
+        ("", "http://localhost:9000/backups/a"),
+        ("s3 =\n  addressing_style = virtual", "http://backups.localhost:9000/a"),
+    ],
+)
+def test_addressing_style_follows_the_aws_configuration(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str, url: str
+) -> None:
+    (tmp_path / "aws").write_text(f"[default]\n{setting}\n")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "aws"))
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
+    client = s3._client(S3Section(bucket="backups", endpoint="http://localhost:9000"))
+    params = {"Bucket": "backups", "Key": "a"}
+    assert client.generate_presigned_url("get_object", params).startswith(f"{url}?")
