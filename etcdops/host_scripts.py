@@ -139,6 +139,7 @@ METRICS_STATE = FACTS.including("metrics-state")
 STATUS = _member_script("pod-log", "client", "etcd-status")
 SERVICE_STATUS = _member_script("pod-log", "etcd-status")
 DATA_REVISION = _member_script("client", "member-metric", "data-revision")
+ACCESS = _script("access")
 FIND_ETCD = _script("find-etcd")
 # Omits client.sh, which works only with a deployed or adopted etcd.
 INSPECT_ETCD = _member_script("pod-log", "inspect-etcd", "etcd-status")

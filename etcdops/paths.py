@@ -60,7 +60,7 @@ ENABLED_TIMERS = f"{UNITS}/timers.target.wants"
 SERVICE = "etcd.service"
 UNIT = f"{UNITS}/{SERVICE}"
 DROP_INS = f"{UNIT}.d"
-# Only for adopted members. The "zz" prefix makes systemd read this drop-in last.
+# Only in adopted clusters. The "zz" prefix makes systemd read this drop-in last.
 GUARD = f"{DROP_INS}/zz-etcdops.conf"
 # Used only if config.yaml sets `data_dir`; see data-folder.sh.
 MOUNT = f"{UNITS}/var-lib-etcd.mount"

@@ -38,6 +38,9 @@ done
 
 # Managed paths: type, mode, owner and the target of a link; then the digests. A path that does not exist has no line.
 stat -c "stat$tab%N$tab%F$tab%a$tab%U:%G" -- "$@" 2>/dev/null
+for path in /etc/etcd /etc/etcd/ssl /opt/etcd; do # a link to a directory counts as that directory
+    [ ! -L $path ] || stat -L -c "stat$tab%n$tab%F$tab%a$tab%U:%G" $path 2>/dev/null
+done
 files=
 for path; do
     [ -L "$path" ] || [ ! -f "$path" ] || files="$files $path"

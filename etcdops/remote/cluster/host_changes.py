@@ -37,6 +37,8 @@ from etcdops.remote.ssh import Host
 
 # The pending changes, by host name.
 Changes = Mapping[str, Sequence[Change]]
+# Part of the token of an adopted cluster that has been restored.
+ADOPTED_MARK = "-once_adopted"
 
 
 def desired_states(
@@ -51,6 +53,7 @@ def desired_states(
     now = run.now()
     if token is None:
         token = find_token(run.config, facts)
+    was_adopted = _was_adopted(facts, token)
     wanted = {}
     for member in run.config.members:
         if fact := facts.get(member.name):
@@ -62,9 +65,19 @@ def desired_states(
                 )
                 pki = replace(pki, newer_on_host=newer)
             wanted[member.name] = desired.DesiredHost(
-                run.config, member, fact, token, pki
+                run.config, member, fact, token, pki, was_adopted=was_adopted
             )
     return wanted
+
+
+def _was_adopted(facts: Facts, token: str) -> bool:
+    """Return whether another tool set up the cluster.
+
+    The token outlives the original hosts, because new members and backups have it too.
+    """
+    if token and (ADOPTED_MARK in token or not token_time(token)):
+        return True
+    return any(fact.was_adopted for fact in facts.values())
 
 
 def changes_for(
@@ -99,17 +112,19 @@ def find_token(config: Config, facts: Facts) -> str:
     return next(filter(None, (*started, *prepared)), "") or new_token(config, facts)
 
 
-def new_token(config: Config, facts: Facts) -> str:
+def new_token(config: Config, facts: Facts, previous: str = "") -> str:
     """Generate a unique initial-cluster-token.
 
     etcd derives the cluster ID from the token, so members of an old cluster cannot join
     the new one. The token's timestamp identifies the newer of two clusters, so it is
     made later than that of any token on these hosts, even if a clock was wrong.
+    ``previous`` is the token in the backup that is being restored.
     """
     seen = filter(None, (token_time(fact.token) for fact in facts.values()))
     later = [datetime.fromisoformat(time) + timedelta(seconds=1) for time in seen]
     now = f"{max([datetime.now(UTC), *later]):%Y%m%dT%H%M%SZ}"
-    return f"{config.cluster.name}-{now}-{secrets.token_hex(4)}"
+    mark = ADOPTED_MARK if _was_adopted(facts, previous) else ""
+    return f"{config.cluster.name}{mark}-{now}-{secrets.token_hex(4)}"
 
 
 def with_tls(run: Run) -> Run:

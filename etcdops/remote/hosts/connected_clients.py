@@ -40,13 +40,13 @@ def query_host(host: Host) -> set[str]:
 def parse(report: Report) -> set[str]:
     """Return the addresses that connections.sh reports, except the host's own."""
     connections = report.of_kind("connection")
-    return {_address(remote) for local, remote in connections if local != remote}
+    return {decode_address(remote) for local, remote in connections if local != remote}
 
 
 CONNECTED = Probe(parse, host_scripts.CONNECTIONS)
 
 
-def _address(text: str) -> str:
+def decode_address(text: str) -> str:
     """Decode a hexadecimal address from /proc/net/tcp.
 
     It consists of four-byte words, which are little-endian on amd64 and arm64.

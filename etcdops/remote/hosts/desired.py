@@ -47,6 +47,7 @@ from etcdops.remote.hosts.resources import (
     WalDir,
 )
 from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.remote.hosts.shared_dirs import admit_etcd
 from etcdops.remote.hosts.tls_stage import TlsStage
 
 # The etcd.conf variables and flags that set the revocation list (CRL) for each port.
@@ -69,6 +70,7 @@ class DesiredHost:
         stage: The new TLS stage, or None to keep the current one.
         peer_schemes: By member name, the peer URL scheme of members that are at a
             different TLS stage.
+        was_adopted: Whether another tool set up the cluster, even on different hosts.
     """
 
     config: Config
@@ -79,6 +81,7 @@ class DesiredHost:
     joining: bool = False
     stage: TlsStage | None = None
     peer_schemes: Mapping[str, str] = field(default_factory=dict)
+    was_adopted: bool = False
 
     @property
     def has_newer_certificates(self) -> bool:
@@ -93,11 +96,21 @@ class DesiredHost:
         )
 
 
+def _shared(target: DesiredHost, new: Directory) -> Directory:
+    """Return ``new``, unless a previous installation may have files in that place."""
+    fact = target.facts.paths.get(new.path)
+    # The permissions of an old data directory protect only the data, which moves.
+    is_data_dir = new.path == target.facts.runtime.data_dir == paths.RELEASES
+    if fact and target.was_adopted and not is_data_dir:
+        return admit_etcd(new.path, fact.mode, fact.owner)
+    return new
+
+
 def release(target: DesiredHost) -> list[Resource]:
     """Return the release's binaries in /opt/etcd, without the activating symlinks."""
     sha256 = target.config.release.sha256_for(architecture(target.facts.machine))
     return [
-        Directory(paths.RELEASES, 0o755),
+        _shared(target, Directory(paths.RELEASES, 0o755)),
         Release(target.config.cluster.version, sha256),
     ]
 
@@ -117,8 +130,8 @@ def distribute(target: DesiredHost) -> list[Resource]:
         return [User()]
     files: list[Resource] = [
         User(),
-        Directory(paths.CONF_DIR, 0o755),
-        Directory(paths.SSL_DIR, 0o750, f"root:{paths.USER}"),
+        _shared(target, Directory(paths.CONF_DIR, 0o755)),
+        _shared(target, Directory(paths.SSL_DIR, 0o750, f"root:{paths.USER}")),
         File(paths.CLIENT_CA, pki.client_ca),
         File(paths.PEER_CA, pki.peer_ca),
         File(paths.TRUST, _trust_env(pki)),
@@ -192,7 +205,7 @@ def configure(target: DesiredHost) -> list[Resource]:
     return [
         User(),
         *([Takeover()] if target.facts.runtime.is_adopted else []),
-        Directory(paths.CONF_DIR, 0o755),
+        _shared(target, Directory(paths.CONF_DIR, 0o755)),
         *_data_dir_mount(target),
         Directory(paths.STATE_DIR, 0o700, ETCD_OWNER),
         *(
@@ -203,7 +216,7 @@ def configure(target: DesiredHost) -> list[Resource]:
         *(_scheduled_backups(target) if paths.BACKUP in target.facts.paths else []),
         File(paths.CONF, etcd_conf(target)),
         File(paths.UNIT, _unit(target)),
-        *(_guard(target) if target.facts.was_adopted else []),
+        *(_guard(target) if target.was_adopted else []),
         *revision_times.resources(target.config),
         *identity_file(target),
         DaemonReload(),
@@ -211,7 +224,7 @@ def configure(target: DesiredHost) -> list[Resource]:
 
 
 def _guard(target: DesiredHost) -> list[Resource]:
-    """Return a drop-in that protects an adopted member from its previous installer.
+    """Return a drop-in that protects a member from the cluster's previous installer.
 
     If that tool rewrites the unit, the drop-in keeps the member on its current data. It
     also overrides our own unit, so it must repeat the affected keys of cluster.unit.

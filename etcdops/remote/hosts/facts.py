@@ -184,13 +184,19 @@ class HostFacts:
     @property
     def running_version(self) -> str:
         """The version of the running etcd, or '' if it is stopped or unknown."""
-        program = rf"{paths.RELEASES}/([^/]+?)({REPLACED})?/etcd( \(deleted\))?"
+        # The path of another installation's binary means nothing, even in /opt/etcd.
+        if self.runtime.is_adopted or self.runs_foreign_etcd:
+            return self.runtime.version
+        # /opt/etcd may be a symlink, so the path can start differently.
+        program = rf".*/(\d[^/]*?)({REPLACED})?/etcd( \(deleted\))?"
         match = re.fullmatch(program, self.executable)
-        return match[1] if match else self.runtime.version
+        return match[1] if match else ""
 
     @property
     def token(self) -> str:
         """The cluster token that the host was set up with, or ''."""
+        if paths.CONF in self.replaced_by_former_owner:
+            return str(self.identity.get("token", ""))
         return (
             self.runtime.token
             or self.conf.get("ETCD_INITIAL_CLUSTER_TOKEN", "")
@@ -204,7 +210,7 @@ class HostFacts:
         The list is empty for an adopted member, because only our own etcd.conf is kept
         up to date.
         """
-        if self.runtime.is_adopted:
+        if self.runtime.is_adopted or paths.CONF in self.replaced_by_former_owner:
             return []
         return re.findall("([^=,]+)=([^,]*)", self.conf.get("ETCD_INITIAL_CLUSTER", ""))
 
@@ -234,16 +240,17 @@ class HostFacts:
 
     @property
     def was_adopted(self) -> bool:
-        """Whether this member was adopted, even if it has since been taken over."""
-        return self.runtime.is_adopted or paths.TAKEN_OVER in self.paths
+        """Whether this host shows that another tool set up its cluster."""
+        is_marked = paths.TAKEN_OVER in self.paths or paths.GUARD in self.paths
+        return self.runtime.is_adopted or is_marked
 
     @property
     def replaced_by_former_owner(self) -> list[str]:
-        """The files that the previous installer has overwritten since the takeover.
+        """The files that another tool has overwritten on a member of ours.
 
         Only the unit and etcd.conf are checked.
         """
-        if self.runtime.is_adopted or not self.was_adopted:
+        if self.runtime.is_adopted or not self.identity:
             return []
         return self.foreign_files
 
@@ -259,7 +266,8 @@ class HostFacts:
     @property
     def runs_foreign_etcd(self) -> bool:
         """Whether the host runs an etcd that etcdops neither deployed nor adopted."""
-        return self.is_running and not (self.is_ours or self.runtime.is_adopted)
+        is_known = self.is_ours or self.runtime.is_adopted
+        return self.is_running and not (is_known or self.replaced_by_former_owner)
 
     @property
     def installed_version(self) -> str:

@@ -135,7 +135,12 @@ def _find_in_change(
             ),
             facts.name,
         )
-        yield UnmanagedFile(path, reason)
+        # The applications of an adopted cluster often use the member's own key.
+        is_shared = bool(fact.mode & 0o044) or not fact.owner.startswith(
+            ("etcd:", "root:")
+        )
+        locks_out = target.was_adopted and path in CERTIFICATES and is_shared
+        yield UnmanagedFile(path, reason, locks_out)
 
 
 def _is_only_damaged(target: DesiredHost, path: str) -> bool:

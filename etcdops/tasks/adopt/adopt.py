@@ -10,7 +10,7 @@ from __future__ import annotations
 import posixpath
 import stat
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from textwrap import indent
 from typing import Any
@@ -19,7 +19,7 @@ from etcdops import atomic_file, file_encoding, host_scripts, output, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
-from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.errors import OpsError, Refused, UsageError, reason_lines
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
@@ -47,7 +47,8 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy import access_changes, deploy
+from etcdops.tasks.deploy.access_changes import AccessChange, Harm
 from etcdops.tasks.init.new_config import is_sample_config
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 
@@ -76,6 +77,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         _recreate_deployed_config(run, old, running, ssh_user)
         return
     plan = _plan_adoption(config, old, running, name, ssh_user, run.now())
+    plan = replace(plan, access=_find_access_changes(run, plan))
     if plan.written and not run.dry_run:
         run.record_plan(plan.lines())
         _write_adoption(run, old, plan)
@@ -101,6 +103,7 @@ class Adoption:
         script: The ./inv script, unless the directory already has one.
         outdated: The keys dropped from cluster.settings because this etcd release has
             renamed or removed them.
+        access: How the first deploy will change who can reach etcd.
     """
 
     config: Config
@@ -112,6 +115,7 @@ class Adoption:
     differences: Mapping[str, Sequence[Difference]]
     script: Sequence[NewFile] = ()
     outdated: Sequence[str] = ()
+    access: Sequence[AccessChange] = ()
 
     @property
     def manager(self) -> str:
@@ -175,6 +179,9 @@ class Adoption:
         for name, member_differences in self.differences.items():
             for difference in member_differences:
                 members_by_difference.setdefault(difference, []).append(name)
+        for change in self.access:
+            difference = Difference("access", change.text)
+            members_by_difference.setdefault(difference, []).append(change.host)
         return {
             "adopted": not (dry_run and self.written),
             "config": str(self.config.path),
@@ -564,6 +571,15 @@ def _write_record(host: Host, content: bytes) -> None:
     apply.push(host, [Change(File(paths.ADOPTED, content), "adopted")])
 
 
+def _find_access_changes(run: Run, plan: Adoption) -> list[AccessChange]:
+    transitions = {
+        member.name: differences.transition(member, plan.config.member(member.name))
+        for member in plan.members
+        if not (member.is_ours or member.manager)
+    }
+    return access_changes.find(run.with_members(plan.config.members), transitions)
+
+
 def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]], str]:
     """Return the changes deploy would make, by host, and its error if it refuses."""
     if run.dry_run or plan.manager:
@@ -593,6 +609,14 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         run.ui.result("the first deploy will change:")
         for line in output.group_by_line(changes):
             run.ui.result(f"    {line}")
+    if plan.access:
+        asks = any(change.harm is Harm.OBSERVED for change in plan.access)
+        note = ", and will ask first" if asks else ""
+        run.ui.result("")
+        run.ui.result(f"the first deploy will change who can reach etcd{note}:")
+        for line in reason_lines(plan.access):
+            run.ui.result(f"    {line}")
+        run.ui.result("")
     if not run.dry_run:
         outcome = "adopted" if plan.written else "nothing to do: already adopted"
         cluster = plan.config.cluster

@@ -12,16 +12,19 @@ from typing import NamedTuple
 from etcdops import paths
 from etcdops.config.settings import (
     LISTEN_SETTINGS,
-    LOOPBACK,
     MANAGED_SETTINGS,
     Config,
     Member,
 )
-from etcdops.config.types import ANY_ADDRESS, HostPort
+from etcdops.config.types import ANY_ADDRESS
 from etcdops.formats.etcd import api_v2, flag_values
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.known_bugs import LOSES_DATA, data_loss_bug
-from etcdops.remote.hosts.effective_settings import NOT_SETTINGS, as_flag
+from etcdops.remote.hosts.effective_settings import (
+    NOT_SETTINGS,
+    EffectiveSettings,
+    as_flag,
+)
 from etcdops.remote.hosts.unit_file import unit_lines
 from etcdops.tasks.adopt.imported_settings import (
     BUILTIN_LIMITS,
@@ -33,8 +36,8 @@ from etcdops.tasks.adopt.imported_settings import (
 from etcdops.tasks.adopt.running_etcd import (
     DEFAULT_TOKEN,
     RunningMember,
-    host_of,
 )
+from etcdops.tasks.deploy.access_changes import CLIENT_URLS, PEER_URLS, Transition
 
 # Unit settings that the etcdops unit replaces with its own values. The variables in
 # Environment are compared separately.
@@ -84,14 +87,13 @@ def find(
 ) -> dict[str, list[Difference]]:
     """Return each member's warnings, followed by its differences.
 
-    Differences cover settings, listen addresses, unit lines and environment variables.
+    Differences cover settings, unit lines and environment variables.
     """
     by_member = {}
     for member in members:
         pairs = [*_warnings(config, member, members)]
         if not only_warnings:
             pairs += _setting_differences(config, member, members)
-            pairs += _url_differences(member, config.member(member.name))
             pairs += _unit_differences(config, member)
             pairs += _variable_differences(config, member)
             pairs += _added_defaults(config, members)
@@ -161,30 +163,14 @@ def _shared_value_reason(name: str, wanted: str) -> str:
     )
 
 
-def _url_differences(member: RunningMember, wanted: Member) -> Iterator[Pair]:
-    """Yield the changes to the URLs on which the member listens."""
+def transition(member: RunningMember, wanted: Member) -> Transition:
+    """Return the change of listeners and account that the first deploy will make."""
     scheme = member.client_url.partition(":")[0]
-    new_urls = {
-        "listen-client-urls": wanted.client_listeners([scheme]),
-        "listen-peer-urls": [wanted.peer_listener(scheme)],
+    new = {
+        CLIENT_URLS: ",".join(wanted.client_listeners([scheme])),
+        PEER_URLS: wanted.peer_listener(scheme),
     }
-    old_urls = member.settings.urls("listen-client-urls")
-    if old_urls and set(map(host_of, old_urls)) <= {LOOPBACK, "localhost", "::1"}:
-        yield (
-            f"listen-client-urls {','.join(old_urls)}",
-            "other hosts will also be able to reach it at"
-            f" {wanted.client_endpoint.url(scheme)}",
-        )
-    for setting, new in new_urls.items():
-        for url in member.settings.urls(setting):
-            at_all_addresses = (
-                HostPort.of(url)._replace(host=ANY_ADDRESS).url(url.partition(":")[0])
-            )
-            if url not in new and at_all_addresses not in new:
-                yield (
-                    f"{setting} {url}",
-                    f"etcd will listen only on {' and '.join(new)}",
-                )
+    return Transition(wanted, member.settings, EffectiveSettings(new), member.user)
 
 
 def _unit_differences(config: Config, member: RunningMember) -> Iterator[Pair]:
@@ -245,6 +231,13 @@ def _warnings(
             f"initial-cluster-token {DEFAULT_TOKEN}",
             "stays, because the cluster ID depends on it: never restore its snapshots"
             " by hand into a second cluster",
+        )
+    checks_names = member.settings.is_true("client-cert-auth")
+    if config.auth.user and member.uses_tls and not checks_names:
+        yield (
+            "client-cert-auth",
+            "will be turned on: a certificate's common name then logs in as that user,"
+            " and the JSON gateway, which Patroni uses, rejects certificates with one",
         )
     if member.user != paths.USER:
         yield (

@@ -59,8 +59,7 @@ class ApplicationHooks:
         )
         for warning in dict.fromkeys(map(str, all_impacts)):
             run.ui.warn(warning)
-        # A closed port locks out every client, so even a script must confirm it.
-        if sys.stdin.isatty() or ClientImpact.CLOSED_PORT in new:
+        if sys.stdin.isatty():
             _confirm_harmful_effects(run, {effect for effect in new if impacts[effect]})
 
     def _assess_impact(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:

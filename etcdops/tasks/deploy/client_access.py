@@ -2,8 +2,9 @@
 
 A healthy cluster does not show that applications still have access, because the health
 check uses only etcdctl with our own certificate. A value that cannot work with the
-members' certificates is refused. Any other new restriction needs confirmation, because
-etcdops cannot know what the clients support.
+members' certificates is refused. A change that would harm a client or data that was
+observed needs a confirmation. Any other new restriction gets a warning, because etcdops
+cannot know what the clients support.
 
 These checks apply to every task that writes etcd.conf, not only to deploy: config.yaml
 may have changes that have not been deployed yet.
@@ -12,6 +13,7 @@ may have changes that have not been deployed yet.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatch
@@ -20,8 +22,6 @@ from typing import NamedTuple
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
 from etcdops import host_scripts, paths
-from etcdops.config.settings import listeners
-from etcdops.config.types import ANY_ADDRESS
 from etcdops.errors import Reason, Refused, reason_lines
 from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.flags import flags_of_minor
@@ -31,6 +31,13 @@ from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.deploy import access_changes
+from etcdops.tasks.deploy.access_changes import (
+    CLIENT_URLS,
+    AccessChange,
+    Harm,
+    Transition,
+)
 from etcdops.tasks.deploy.unused_settings import ONLY_WITH_TLS
 
 # For each flag, a pattern for its harmless values, and whom other values lock out.
@@ -144,7 +151,9 @@ def conflicts(
             yield flag, f"remove it, or use a name that is in {path} on every host"
 
 
-def restrictions(old: EffectiveSettings, new: EffectiveSettings) -> Iterator[Reason]:
+def restrictions(
+    old: EffectiveSettings, new: EffectiveSettings
+) -> Iterator[AccessChange]:
     """Yield the changes from ``old`` to ``new`` that may lock out clients."""
     for flag, (harmless, who) in RESTRICTIONS.items():
         before = set(old.urls(flag))
@@ -153,16 +162,7 @@ def restrictions(old: EffectiveSettings, new: EffectiveSettings) -> Iterator[Rea
         has_no_effect = ONLY_WITH_TLS.fullmatch(flag) and not new.get("cert-file")
         is_harmless = is_wider or has_no_effect or re.fullmatch(harmless, new.get(flag))
         if before != set(new.urls(flag)) and not is_harmless:
-            yield Reason(f"the change of {flag} locks out {who}")
-
-
-def closed_addresses(old: EffectiveSettings, new: EffectiveSettings) -> list[str]:
-    """Return the addresses on which a member stops listening for clients."""
-    before, after = (
-        {listener.host for listener in listeners(settings.get("listen-client-urls"))}
-        for settings in (old, new)
-    )
-    return [] if ANY_ADDRESS in after else sorted(before - after)
+            yield AccessChange(f"the change of {flag} locks out {who}")
 
 
 def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
@@ -172,26 +172,26 @@ def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
     return old.is_true("enable-v2") and not is_kept
 
 
-def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[Reason]:
-    """Return the new settings that may lock out clients of the ``wanted`` members."""
-    reasons: list[Reason] = []
+def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[AccessChange]:
+    """Return how the new settings change access to the ``wanted`` members."""
+    reasons: list[AccessChange] = []
     losing_v2 = []
+    transitions = {}
     for name, target in wanted.items():
+        facts = target.facts
         old, new = _old_and_new(target)
-        if not (target.facts.has_data and old.values):
+        old_user = facts.runtime.user if facts.runtime.is_adopted else ""
+        if old_user and not old.values:  # it is stopped, and has a wrapper script
+            old = EffectiveSettings({**new.values, CLIENT_URLS: facts.runtime.endpoint})
+        if not (facts.has_data and old.values):
             continue
         reasons += restrictions(old, new)
-        # `inv adopt` has already listed the addresses that the takeover closes.
-        if not target.facts.runtime.is_adopted:
-            reasons += [
-                Reason(
-                    f"stops listening on {address}, locking out its clients", host=name
-                )
-                for address in closed_addresses(old, new)
-                if address in {ANY_ADDRESS, *target.facts.addresses}
-            ]
+        transitions[name] = Transition(
+            target.member, old, new, old_user, facts.addresses
+        )
         if hides_v2_keys(old, new):
             losing_v2.append(name)
+    reasons += access_changes.find(run, transitions)
     # Since 3.6, etcd ignores enable-v2.
     if losing_v2 and "enable-v2" in flags_of_minor(run.config.cluster.minor):
         reasons += _v2_keys(run, losing_v2)
@@ -208,23 +208,26 @@ def confirm_restrictions(run: Run, wanted: Mapping[str, DesiredHost]) -> None:
     confirm_lockouts(run, find_lockouts(run, wanted))
 
 
-def confirm_lockouts(run: Run, lockouts: Collection[Reason]) -> None:
+def confirm_lockouts(run: Run, lockouts: Collection[AccessChange]) -> None:
+    """Show the ``lockouts``, and ask in a terminal or if there is evidence of harm."""
     warn_of_lockouts(run, lockouts)
-    if lockouts:
+    harms = {lockout.harm for lockout in lockouts}
+    if Harm.OBSERVED in harms or (Harm.POSSIBLE in harms and sys.stdin.isatty()):
         run.confirm(
-            f"The new settings in {run.path.name} may lock out clients",
-            hint="once the clients are prepared, add --yes",
+            "This changes who can reach etcd",
+            hint="once you have prepared for that, add --yes",
         )
 
 
-def _v2_keys(run: Run, names: Collection[str]) -> Iterator[Reason]:
+def _v2_keys(run: Run, names: Collection[str]) -> Iterator[AccessChange]:
     """Yield a warning unless the members confirm that they have no v2 keys."""
     listings = run.fleet.try_all(
         lambda host: host.run_with_credentials(LIST_V2_KEYS).stdout.strip(), names
     )
     if not listings or any(listings.values()):
         state = "exist" if listings else "could not be listed, but may exist"
-        yield Reason(
+        yield AccessChange(
             f"this locks out the clients of the v2 API, and v2 keys {state}",
             MOVE_CLIENTS_HINT,
+            harm=Harm.OBSERVED,
         )

@@ -43,7 +43,6 @@ from etcdops.remote.hosts import desired, preflight, tls_stage, unmanaged_files
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.hosts.resources import (
     Change,
-    Directory,
     Release,
     written_paths,
 )
@@ -196,11 +195,10 @@ class DeployPlan:
         deferred_changes = {}
         for name in self.restart:
             changes = self.changes[name]
-            adopted = self.facts[name].runtime.is_adopted
             deferred_changes[name] = [
                 change
                 for change in changes
-                if not _may_precede_restart(change, changes, adopted)
+                if not _may_precede_restart(change, changes, self.facts[name])
             ]
         return deferred_changes
 
@@ -578,7 +576,7 @@ def change_hosts(run: Run, plan: DeployPlan, summary: Sequence[str] = ()) -> Non
 
 
 def _may_precede_restart(
-    change: Change, changes: Sequence[Change], adopted: bool
+    change: Change, changes: Sequence[Change], facts: HostFacts
 ) -> bool:
     """Return whether a running member may receive this change ahead of its restart.
 
@@ -591,8 +589,10 @@ def _may_precede_restart(
     """
     if isinstance(change.resource, Release):
         return True
-    if adopted:
-        return change.resource == Directory(paths.RELEASES, 0o755)
+    if facts.runtime.is_adopted:
+        return (
+            change.resource.path == paths.RELEASES and paths.RELEASES not in facts.paths
+        )
     changed = {other.resource.path for other in changes}
     if changed & {paths.CLIENT_CA, paths.PEER_CA}:
         return False

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from etcdops import paths
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
-from etcdops.errors import HostError, HostsFailed, OpsError, Reason, cause
+from etcdops.errors import HostError, HostsFailed, OpsError, cause
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.formats.etcd.known_bugs import known_bugs
@@ -38,6 +38,7 @@ from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 from etcdops.remote.ssh import Host, timeout_for_size
 from etcdops.tasks.backup.schedule import schedule
 from etcdops.tasks.deploy import client_access
+from etcdops.tasks.deploy.access_changes import AccessChange
 from etcdops.tasks.members import clean_host, member_list
 from etcdops.tasks.members.join_state import JoinState, find_join_state, runs_as
 from etcdops.tasks.members.member_list import TRANSIENT_ERRORS, ClusterSurvey, Members
@@ -135,7 +136,7 @@ class Join:
             and revoke_member.can_issue(self.run)
         )
 
-    def lockouts(self) -> list[Reason]:
+    def lockouts(self) -> list[AccessChange]:
         """Return the new member's restrictions that the other members do not have."""
         if self.entry.is_voter:  # it keeps its settings
             return []
@@ -168,7 +169,8 @@ class Join:
         return diff(desired.resources(self._desired(fact), *steps), fact)
 
     def _desired(self, fact: HostFacts) -> desired.DesiredHost:
-        wanted = host_changes.desired_states(self.run, {self.name: fact}, self.token)
+        facts = {**self.other_hosts, self.name: fact}
+        wanted = host_changes.desired_states(self.run, facts, self.token)
         stage = tls_stage.for_new_member(
             self.other_hosts.values(), self.run.config.cluster.tls
         )

@@ -97,7 +97,8 @@ class DataSwap:
         config = run.config
         data = data or snapshot
         info = data.info
-        token = host_changes.new_token(config, old.facts)
+        previous_token = snapshot.manifest.token if snapshot.manifest else ""
+        token = host_changes.new_token(config, old.facts, previous_token)
         id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.fingerprint}"
         known_revision = max(old.revision, known_revision, info.revision)
         first = host_steps.first_revision(

@@ -76,7 +76,9 @@ def unsuitable_host(
             yield facts.refused(
                 f"{address} is not an address of this host, which has {host_addresses}",
                 "correct the address in config.yaml, or the 'ssh' setting of"
-                f" {member.name} if this is the wrong host",
+                f" {member.name} if this is the wrong host; behind NAT, write:"
+                f" {{name: {member.name}, address: PRIVATE_ADDRESS, ssh: {address},"
+                f" names: [{address}]}}",
                 kind="not-own-address",
             )
     yield from data_dir_in_use(member, facts)
@@ -101,7 +103,7 @@ def unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
     for program in paths.BINARIES:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
-        if fact and fact.kind != "link" and not facts.was_adopted:
+        if fact and fact.kind != "link" and not (facts.identity or facts.was_adopted):
             yield facts.refused(
                 f"{path} was not installed by etcdops",
                 f"move it out of the way: `mv {path} {path}.old`",

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from testinfra.host import Host
 
+from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.pki.ca import CA, LeafRequest
@@ -34,7 +35,6 @@ SSL = "/etc/etcd/ssl"
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 # The expected `find` output for the directory: mode, owner, name and link target.
 FILES = {
-    "drwxr-x--- root:etcd",
     "-rw-r--r-- root:root ca.pem",
     "-rw-r--r-- root:root peer-ca.pem",
     "-rw-r--r-- root:root trust.env",
@@ -100,7 +100,12 @@ def test_folder(host: Host) -> None:
     # Older members are not configured with a revocation list.
     if host.file("/etc/etcd/etcd.conf").contains(f"{SSL}/{REVOKED}"):
         expected.add(f"-rw-r--r-- root:root {REVOKED}")
-    assert {line.strip() for line in listing.splitlines()} == expected
+    entries = {line.strip() for line in listing.splitlines()}
+    # An adopted cluster keeps the directory's permissions and its old files.
+    if host.file(paths.GUARD).exists:
+        assert expected <= entries
+    else:
+        assert entries == {"drwxr-x--- root:etcd", *expected}
 
 
 # The peer port does not listen on loopback.

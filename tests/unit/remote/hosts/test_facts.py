@@ -473,7 +473,8 @@ def test_listeners_are_parsed(rows: list[str], listeners: list[Listener]) -> Non
         ("/usr/bin/etcd", ""),
         ("/opt/etcd/3.6.16/etcd.old", ""),
         ("/opt/etcd/3.6.16/bin/etcd", ""),
-        ("/srv/opt/etcd/3.6.16/etcd", ""),
+        ("/srv/linked/3.6.16/etcd", "3.6.16"),
+        ("/opt/etcd/bin/etcd", ""),
         ("", ""),
     ],
 )

@@ -331,6 +331,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             "etcd02: 192.0.2.12 is not an address of this host, which has 192.0.2.66,"
             " 192.0.2.77; correct the address in config.yaml, or the 'ssh' setting of"
             " etcd02 if this is the wrong host"
+            "; behind NAT, write: {name: etcd02, address: PRIVATE_ADDRESS, ssh:"
+            " 192.0.2.12, names: [192.0.2.12]}"
         ],
     ),
     "no address at all": (
@@ -340,6 +342,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             "etcd02: 192.0.2.12 is not an address of this host, which has none;"
             " correct the address in config.yaml, or the 'ssh' setting of etcd02 if"
             " this is the wrong host"
+            "; behind NAT, write: {name: etcd02, address: PRIVATE_ADDRESS, ssh:"
+            " 192.0.2.12, names: [192.0.2.12]}"
         ],
     ),
     "no room": (

@@ -550,27 +550,6 @@ SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
             " certificate of its port"
         ],
     ),
-    "all addresses": (
-        three(running("etcd02", listen_client_urls="https://0.0.0.0:2379")),
-        {},
-        [
-            "listen-client-urls https://0.0.0.0:2379: etcd will listen only on"
-            " https://192.0.2.12:2379 and https://127.0.0.1:2379"
-        ],
-    ),
-    "plain http on loopback": (
-        three(
-            running(
-                "etcd02",
-                listen_client_urls="https://192.0.2.12:2379,http://127.0.0.1:2379",
-            )
-        ),
-        {},
-        [
-            "listen-client-urls http://127.0.0.1:2379: etcd will listen only on"
-            " https://192.0.2.12:2379 and https://127.0.0.1:2379"
-        ],
-    ),
     "a hook of the unit": (
         three(of={"unit_text": UNIT.replace("Type=", "ExecStartPre=/bin/x\nType=")}),
         {},
@@ -1165,12 +1144,12 @@ def adopt_with(
             if candidate.address in {member.address for member in wanted}
         ]
 
-    def on_all(work: Any, names: list[str]) -> None:
-        for name in names:
-            host = SimpleNamespace(
-                name=name, run=lambda *args, **more: SimpleNamespace(rc=0)
-            )
-            work(host)
+    def on_all(work: Any, names: list[str]) -> dict[str, Any]:
+        result = SimpleNamespace(rc=0, stdout="")
+        return {
+            name: work(SimpleNamespace(name=name, run=lambda *args, **more: result))
+            for name in names
+        }
 
     fleet = SimpleNamespace(all=on_all)
     monkeypatch.setattr(adopt, "_inspect_hosts", ask)
@@ -1195,6 +1174,17 @@ def adopt_with(
     )
     adopt.adopt(Run(path, **known), hosts, "")
     return records
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_changes_of_access_are_shown_last(tmp_path, monkeypatch, capsys, dry_run):
+    urls = "https://192.0.2.11:2379,http://127.0.0.1:2379"
+    members = three(running("etcd01", keys=KEY, listen_client_urls=urls))
+    adopt_with(monkeypatch, tmp_path / "config.yaml", members, dry_run=dry_run)
+    *_, access, result = capsys.readouterr().out.split("\n\n")
+    assert access.startswith("the first deploy will change who can reach etcd:\n")
+    assert "etcd01: stops listening on http://127.0.0.1:2379" in access
+    assert len(result.splitlines()) == (0 if dry_run else 1)
 
 
 def test_adopt_finds_the_other_members_and_writes_everything(

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import base64
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from etcdops import paths
 from etcdops.formats.etcd import runtime
+from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.desired import DesiredHost
@@ -25,6 +28,7 @@ from etcdops.remote.hosts.resources import (
     diff,
 )
 from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import deploy
 from etcdops.tasks.deploy.deploy import _may_precede_restart
 from tests.unit.build import (
@@ -217,12 +221,12 @@ def test_only_the_release_is_installed_before_the_restart() -> None:
     early = [
         change.resource
         for change in changes
-        if _may_precede_restart(change, changes, want.facts.runtime.is_adopted)
+        if _may_precede_restart(change, changes, want.facts)
     ]
     assert early == [Directory(paths.RELEASES, 0o755), Release("3.6.16")]
     pair = Change(File(paths.SERVER, b"x", 0o600), "changed")
-    assert _may_precede_restart(pair, [pair], {})
-    assert not _may_precede_restart(pair, [pair], want.facts.runtime.is_adopted)
+    assert _may_precede_restart(pair, [pair], serving())
+    assert not _may_precede_restart(pair, [pair], want.facts)
 
 
 def test_a_deployed_member_is_not_taken_over() -> None:
@@ -282,17 +286,49 @@ def test_old_binary_tests_the_config_only_for_its_own_release() -> None:
     assert deploy.etcd_binary_path(replaced, "3.6.16") == ""
 
 
-def guard(facts: HostFacts, **cluster: Any) -> str:
-    ours = config(tls=False, **cluster)
-    wanted = desired.configure(DesiredHost(ours, ours.member("etcd01"), facts, TOKEN))
+def guard(
+    facts: HostFacts, *others: HostFacts, token: str = TOKEN, **cluster: Any
+) -> str:
+    run = Run(Path("config.yaml"))
+    run.config = config(tls=False, **cluster)
+    hosts = {fact.name: fact for fact in (facts, *others)}
+    with mock.patch.object(Keystore, "member_files", return_value=None):
+        target = host_changes.desired_states(run, hosts, token)[facts.name]
+    wanted = desired.configure(target)
     files = {file.path: file.content for file in wanted if isinstance(file, File)}
     return (files.get(paths.GUARD) or b"").decode()
 
 
-def test_only_a_member_that_was_adopted_gets_the_guard() -> None:
+def test_only_an_adopted_cluster_gets_the_guard() -> None:
     assert guard(serving()) == ""
     assert f"ExecStart=\nExecStart={paths.CURRENT}/etcd\n" in guard(adopted())
     assert guard(serving(paths={paths.TAKEN_OVER: path()})) == guard(adopted())
+
+
+def test_member_that_joins_an_adopted_cluster_gets_the_guard() -> None:
+    guarded = serving("etcd02", paths={paths.GUARD: path()})
+    assert guard(fresh("etcd01"), guarded) == guard(adopted())
+    assert guard(fresh("etcd01"), token="by-hand") == guard(adopted())
+
+
+@pytest.mark.parametrize(("token", "is_guarded"), [("by-hand", True), (TOKEN, False)])
+def test_guard_survives_restores_onto_new_hosts(token: str, is_guarded: bool) -> None:
+    for _ in range(2):
+        token = host_changes.new_token(config(), three(fresh), token)
+        assert bool(guard(fresh("etcd01"), token=token)) == is_guarded
+
+
+def test_token_of_the_previous_tool_does_not_make_the_data_foreign() -> None:
+    overwritten = serving(
+        "etcd02", paths={paths.CONF: path()}, conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"}
+    )
+    assert [*preflight.for_deploy(config(), three(serving, overwritten))] == []
+
+
+@pytest.mark.parametrize("directory", ["bin", "3.5", "etcd-v3.6.16-linux-amd64"])
+def test_old_binary_may_be_below_our_release_directory(directory: str) -> None:
+    facts = adopted("etcd02", executable=f"/opt/etcd/{directory}/etcd")
+    assert [*preflight.for_deploy(config(), three(adopted, facts))] == []
 
 
 def test_the_guard_repeats_the_keys_of_config_yaml_that_it_overrides() -> None:

@@ -102,12 +102,11 @@ def test_a_person_is_asked_before_anything_is_written(run, calls, monkeypatch):
     assert calls == ["look"]
 
 
-def test_script_must_confirm_a_closed_port_but_not_a_restart(run, monkeypatch):
+def test_script_is_only_warned_of_a_closed_port(run, monkeypatch, capsys):
+    """Whether a client is connected to it is checked together with all listeners."""
     monkeypatch.setattr(connected_clients, "describe", lambda fleet: "")
-    run.announce(ClientImpact.RESTARTS)
-    with pytest.raises(Refused) as refusal:
-        run.announce(ClientImpact.CLOSED_PORT)
-    assert refusal.value.kind == "no-terminal"
+    run.announce(ClientImpact.RESTARTS, ClientImpact.CLOSED_PORT)
+    assert "new client_port" in capsys.readouterr().err
 
 
 def test_no_application_is_awaited_after_compaction_or_stop(run, monkeypatch, capsys):

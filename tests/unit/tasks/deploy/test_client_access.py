@@ -6,6 +6,7 @@ from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -116,15 +117,19 @@ def test_conflict_that_the_cluster_has_does_not_block_a_new_member() -> None:
     assert not hints({"etcd01": old, "etcd02": new})
 
 
-def asks(wanted: dict[str, DesiredHost], v2_keys: Any = "") -> bool:
-    """Return whether a run without a terminal stops for a confirmation."""
+def asks(
+    wanted: dict[str, DesiredHost], response: Any = "", *, terminal: bool = False
+) -> bool:
+    """Return whether a run asks for confirmation if every host sends ``response``."""
     run = Run(Path("config.yaml"))
     run.config = wanted["etcd01"].config
-    run._fleet = Answering(dict.fromkeys(NAMES, v2_keys))
+    run._fleet = Answering(dict.fromkeys(NAMES, response))
+    run.ui.ask = lambda question: "no"
     try:
-        client_access.confirm_restrictions(run, wanted)
+        with mock.patch("sys.stdin", isatty=lambda: terminal):
+            client_access.confirm_restrictions(run, wanted)
     except Refused as refusal:
-        assert refusal.kind == "no-terminal"
+        assert refusal.kind == ("not-confirmed" if terminal else "no-terminal")
         return True
     return False
 
@@ -144,28 +149,31 @@ def asks(wanted: dict[str, DesiredHost], v2_keys: Any = "") -> bool:
         ("cors", "https://a.example,https://b.example", "https://a.example"),
     ],
 )
-def test_only_a_new_restriction_needs_confirmation(
+def test_new_restriction_warns_a_script_and_asks_an_operator(
     flag: str, wide: Any, narrow: Any, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert asks(change({flag: wide}, {flag: narrow}))
+    assert not asks(change({flag: wide}, {flag: narrow}))
     assert capsys.readouterr().err.count(flag) == 1
-    assert not asks(change({flag: narrow}, {flag: narrow}))
-    assert not asks(change({flag: narrow}, {flag: wide}))
+    assert asks(change({flag: wide}, {flag: narrow}), terminal=True)
+    assert not asks(change({flag: narrow}, {flag: narrow}), terminal=True)
+    assert not asks(change({flag: narrow}, {flag: wide}), terminal=True)
 
 
 def test_moving_the_http_api_needs_confirmation_in_both_directions() -> None:
     moved = {"listen-client-http-urls": "https://{address}:2382"}
-    assert asks(change({}, moved))
-    assert asks(change(moved, {}))
+    assert asks(change({}, moved), terminal=True)
+    assert asks(change(moved, {}), terminal=True)
 
 
 def test_tls_setting_of_a_plain_cluster_needs_no_confirmation() -> None:
-    assert not asks(change({}, {"tls-min-version": "TLS1.3"}, tls=False))
+    assert not asks(change({}, {"tls-min-version": "TLS1.3"}, tls=False), terminal=True)
 
 
 def test_new_member_has_no_clients_to_lock_out() -> None:
     host = change({}, {"tls-min-version": "TLS1.3"})["etcd01"]
-    assert not asks({"etcd01": replace(host, facts=replace(host.facts, data=""))})
+    assert not asks(
+        {"etcd01": replace(host, facts=replace(host.facts, data=""))}, terminal=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -183,7 +191,11 @@ def test_closing_a_listen_address_needs_confirmation(
     after = config("3.5.30", listen=new)
     host = change({}, {}, listen=old)["etcd01"]
     host = replace(host, config=after, member=after.member("etcd01"))
-    assert asks({"etcd01": host}) == is_closed
+    assert asks({"etcd01": host}, terminal=True) == is_closed
+    assert not asks({"etcd01": host}, "client\t0100007F:0016\t0100007F")
+    loopback6 = "00000000000000000000000001000000"
+    connected = f"client\t{loopback6}:094B\t{loopback6}"
+    assert asks({"etcd01": host}, connected) == is_closed
 
 
 @pytest.mark.parametrize(

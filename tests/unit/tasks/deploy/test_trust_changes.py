@@ -131,7 +131,11 @@ def test_certificates_wait_for_the_restart_if_any_ca_changes(
     """A running member would present them before it has loaded their CA."""
     resources = [*RELEASE, *(File(file, b"new") for file in files), *LEAVES]
     changes = {"etcd01": [Change(resource, "new") for resource in resources]}
-    facts = {"etcd01": SimpleNamespace(runtime=SimpleNamespace(is_adopted=is_adopted))}
+    facts = {
+        "etcd01": SimpleNamespace(
+            runtime=SimpleNamespace(is_adopted=is_adopted), paths={}
+        )
+    }
     plan = deploy.DeployPlan(facts, "", [], changes, {}, {}, restart={"etcd01": "CA"})
     assert [change.resource for change in plan.deferred_changes["etcd01"]] == [
         resource for resource in resources if resource not in early

@@ -1,0 +1,32 @@
+"""Choose the permissions of directories that an adopted cluster shares with etcdops.
+
+The previous installation may keep its own certificates in them. Applications must still
+be able to read those, and a directory that protects old keys must not be opened.
+"""
+
+from __future__ import annotations
+
+import stat
+
+from etcdops import paths
+from etcdops.remote.hosts.resources import Directory
+
+SHARED_DIRS = (paths.CONF_DIR, paths.SSL_DIR, paths.RELEASES)
+
+
+def admit_etcd(path: str, mode: int, owner: str) -> Directory:
+    """Return an existing directory with the permissions that also let etcd enter it.
+
+    Other accounts keep their read access. The exception is an owner outside the
+    directory's group, if that group has access too: only one of them can stay.
+    """
+    # An unpacked archive often has IDs without an account.
+    user, group = owner.replace("UNKNOWN", "root").split(":")
+    mode &= ~(stat.S_IWGRP | stat.S_IWOTH)
+    if mode & stat.S_IXOTH:
+        return Directory(path, mode, f"root:{group}")
+    if mode & stat.S_IXGRP and group not in {"root", paths.USER}:
+        return Directory(path, mode, f"{paths.USER}:{group}")
+    if user == paths.USER:
+        user = "root"
+    return Directory(path, mode | stat.S_IRGRP | stat.S_IXGRP, f"{user}:{paths.USER}")

@@ -1,0 +1,264 @@
+"""Compare who can reach a member before and after it gets new files.
+
+This covers the URLs that etcd listens on and, for the takeover of an adopted member,
+the certificates and keys that other accounts can read. ``adopt`` and ``deploy`` report
+the same findings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from etcdops import host_scripts, paths
+from etcdops.config.settings import LOOPBACK, Member
+from etcdops.config.types import ANY_ADDRESS, LOOPBACK6, HostPort
+from etcdops.errors import Reason
+from etcdops.remote.hosts.connected_clients import decode_address
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.hosts.shared_dirs import SHARED_DIRS, admit_etcd
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+CLIENT_URLS = "listen-client-urls"
+PEER_URLS = "listen-peer-urls"
+DEFAULT_URLS = {
+    CLIENT_URLS: "http://localhost:2379",
+    PEER_URLS: "http://localhost:2380",
+}
+# With TLS, a deploy replaces these with files that only etcd and root can read.
+PRIVATE_FILES = {
+    paths.SERVER,
+    paths.SERVER_KEY,
+    paths.PEER,
+    paths.PEER_KEY,
+    paths.CLIENT,
+    paths.CLIENT_KEY,
+}
+OWN_CERTIFICATE_HINT = "to give a client its own certificate: `inv client.add NAME`"
+OWN_FILES_HINT = (
+    "if a program uses them, copy them to its own directory and point it there;"
+    f" {OWN_CERTIFICATE_HINT}"
+)
+
+
+class Harm(Enum):
+    """What is known about the consequences of a change."""
+
+    UNLIKELY = auto()  # it is only reported
+    POSSIBLE = auto()  # the operator is asked, but a script continues
+    OBSERVED = auto()  # it would affect a client or data, so a script needs --yes
+
+
+@dataclass(frozen=True)
+class AccessChange(Reason):
+    """A change in who can reach etcd."""
+
+    harm: Harm = Harm.POSSIBLE
+
+
+@dataclass(frozen=True)
+class Transition:
+    """A member's change from its ``old`` settings to the ``new`` ones.
+
+    Attributes:
+        old_user: For a takeover, the account that etcd runs as until then.
+        addresses: The host's addresses, if they are known.
+    """
+
+    member: Member
+    old: EffectiveSettings
+    new: EffectiveSettings
+    old_user: str = ""
+    addresses: Collection[str] = ()
+
+    @property
+    def private_dirs(self) -> tuple[str, ...]:
+        """The directories whose content other accounts lose in a takeover."""
+        return paths.STATE_DIR, self.member.data_path, paths.CURRENT
+
+    @property
+    def uses_tls(self) -> bool:
+        return "https:" in self.new.get(CLIENT_URLS)
+
+    def opened(self, flag: str) -> list[str]:
+        return _not_served(_listen_urls(self.new, flag), _listen_urls(self.old, flag))
+
+    def closed(self, flag: str) -> list[str]:
+        urls = _not_served(_listen_urls(self.old, flag), _listen_urls(self.new, flag))
+        if self.old_user:
+            return urls
+        # An address that the host has lost serves nobody.
+        usable = {ANY_ADDRESS, *self.addresses}
+        return [url for url in urls if HostPort.of(url).host in usable]
+
+
+def find(run: Run, transitions: Mapping[str, Transition]) -> list[AccessChange]:
+    """Return the changes of access, querying only the hosts that can have any."""
+
+    def query(host: Host) -> str:
+        transition = transitions[host.name]
+        places = []
+        if transition.old_user:
+            keys = (transition.old.get(flag) for flag in ("key-file", "peer-key-file"))
+            places = [*SHARED_DIRS, *transition.private_dirs]
+            places += [key for key in keys if key.startswith("/")]
+        return host.run(host_scripts.ACCESS, transition.old_user, *places).stdout
+
+    names = [
+        name
+        for name, transition in transitions.items()
+        if transition.old_user or transition.closed(CLIENT_URLS)
+    ]
+    if not names:
+        return []
+    changes: list[AccessChange] = []
+    for name, text in run.fleet.all(query, names).items():
+        changes += dict.fromkeys(compare(transitions[name], Report(text)))
+    return changes
+
+
+def compare(transition: Transition, report: Report) -> Iterator[AccessChange]:
+    """Yield a member's changes of access, given the ``report`` of access.sh."""
+    yield from _closed_client_urls(transition, report)
+    # After the takeover, a new listener is one that the operator has asked for.
+    if transition.old_user:
+        yield from _other_listeners(transition)
+        yield from _lost_files(transition, report)
+
+
+def _listen_urls(settings: EffectiveSettings, flag: str) -> list[str]:
+    """Return the URLs in ``flag`` or etcd's default, with one spelling per address."""
+    urls = settings.get(flag) or DEFAULT_URLS[flag]
+    urls = urls.replace("//localhost:", f"//{LOOPBACK}:")
+    # Go accepts both IPv4 and IPv6 on either wildcard address.
+    urls = urls.replace("//[::]:", f"//{ANY_ADDRESS}:")
+    return [url.strip() for url in urls.split(",")]
+
+
+def _at(url: str, address: str) -> str:
+    """Return ``url`` with a different host."""
+    return HostPort.of(url)._replace(host=address).url(url.partition(":")[0])
+
+
+def _not_served(urls: Iterable[str], listeners: Collection[str]) -> list[str]:
+    return [url for url in urls if {url, _at(url, ANY_ADDRESS)}.isdisjoint(listeners)]
+
+
+def _closed_client_urls(
+    transition: Transition, report: Report
+) -> Iterator[AccessChange]:
+    remaining = _listen_urls(transition.new, CLIENT_URLS)
+    for url in transition.closed(CLIENT_URLS):
+        clients = sorted({*_stranded_clients(url, remaining, report)})
+        hint = "move its clients to the member's client URL first"
+        if transition.uses_tls and url.startswith("http:"):
+            hint += f", where they need a certificate; {OWN_CERTIFICATE_HINT}"
+        yield AccessChange(
+            f"stops listening on {url}, locking out its clients (connected now:"
+            f" {', '.join(clients) or 'none'})",
+            hint,
+            transition.member.name,
+            Harm.OBSERVED if clients else Harm.POSSIBLE,
+        )
+
+
+def _stranded_clients(
+    url: str, remaining: Collection[str], report: Report
+) -> Iterator[str]:
+    """Yield the clients of ``url`` that no ``remaining`` listener would accept."""
+    listener = HostPort.of(url)
+    for local, remote in report.of_kind("client"):
+        encoded, _, port = local.partition(":")
+        address = decode_address(encoded)
+        if (
+            int(port, 16) == listener.port
+            and listener.host in {address, ANY_ADDRESS}
+            and _not_served([_at(url, address)], remaining)
+        ):
+            yield decode_address(remote)
+
+
+def _other_listeners(transition: Transition) -> Iterator[AccessChange]:
+    name = transition.member.name
+    for url in transition.closed(PEER_URLS):
+        yield AccessChange(
+            f"stops listening for peers on {url}", host=name, harm=Harm.UNLIKELY
+        )
+    for url in transition.opened(CLIENT_URLS) + transition.opened(PEER_URLS):
+        if _exposes_data(url, transition.old):
+            yield AccessChange(
+                f"starts listening on {url} without TLS, which exposes its data to"
+                " anyone who can reach that address",
+                "restrict the port with a firewall first; backups work without a"
+                " takeover",
+                name,
+                Harm.OBSERVED,
+            )
+        else:
+            yield AccessChange(
+                f"starts listening on {url}", host=name, harm=Harm.UNLIKELY
+            )
+
+
+def _exposes_data(url: str, old: EffectiveSettings) -> bool:
+    """Return whether ``url`` serves plain HTTP on a network that had no access."""
+    address = HostPort.of(url).host
+    if not url.startswith("http:") or address in {LOOPBACK, LOOPBACK6}:
+        return False
+    return not any(
+        known.startswith("http:") and HostPort.of(known).host in {address, ANY_ADDRESS}
+        for known in _listen_urls(old, CLIENT_URLS)
+    )
+
+
+def _lost_files(transition: Transition, report: Report) -> Iterator[AccessChange]:
+    """Yield the certificates and keys that are replaced or become unreadable.
+
+    Anyone may read a certificate, but an account that can also read a private key was
+    probably given access on purpose.
+    """
+    name = transition.member.name
+    keys = {path for (path,) in report.of_kind("key")}
+    readable: dict[str, set[str]] = {}
+    for account, path in report.of_kind("reader"):
+        readable.setdefault(account, set()).add(path)
+    public = readable.get("nobody")
+    for account, files in readable.items():
+        who = "other accounts" if files == public else f"the account {account}"
+        if lost := sorted(_lost_by(account, files, transition, report)):
+            yield AccessChange(
+                f"{who} will no longer be able to read {', '.join(lost)}",
+                OWN_FILES_HINT,
+                name,
+                Harm.OBSERVED if files & keys else Harm.UNLIKELY,
+            )
+    # A program that runs as root keeps its access, but finds different content.
+    replaced = {*PRIVATE_FILES, paths.CLIENT_CA, paths.PEER_CA}
+    replaced &= {path for (path,) in report.of_kind("pem")}
+    unrelated = sorted(replaced.difference(transition.old.values.values()))
+    if unrelated and transition.uses_tls:
+        yield AccessChange(
+            f"replaces {', '.join(unrelated)}, which etcd's settings do not name",
+            OWN_FILES_HINT,
+            name,
+        )
+
+
+def _lost_by(
+    account: str, files: Iterable[str], transition: Transition, report: Report
+) -> Iterator[str]:
+    """Yield the ``files`` that ``account`` cannot read after the takeover."""
+    closed = [f"{path}/" for path in transition.private_dirs]
+    for path, mode, owner, groups in report.of_kind("directory"):
+        user, group = owner.split(":")
+        new = admit_etcd(path, int(mode, 8), owner)
+        is_displaced = user == account and new.owner == f"{paths.USER}:{group}"
+        if is_displaced and group not in groups.split():
+            closed.append(f"{path}/")
+    for path in files:
+        is_replaced = transition.uses_tls and path in PRIVATE_FILES
+        if is_replaced or path.startswith(tuple(closed)):
+            yield path

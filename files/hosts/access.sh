@@ -1,0 +1,97 @@
+# Reports who uses the etcd on this host. It only reads.
+#   $1  the account that etcd runs as
+#   the rest: files and directories to search for certificates and keys
+# Output:
+#   client     LOCAL_ADDRESS:PORT REMOTE_ADDRESS, in hexadecimal, for each connection
+#   pem        PATH, for each certificate or key
+#   key        PATH, for each private key
+#   reader     ACCOUNT PATH, for each account other than root and etcd's own
+#   directory  PATH MODE OWNER:GROUP GROUPS_OF_OWNER
+# shellcheck disable=SC2154 # common.sh sets $tab and $newline
+etcd_account=$1
+shift
+
+# etcd's JSON gateway and our own timers are not clients.
+own_sockets() {
+    timers=$(grep -ls '/etcdops-[a-z]*\.service' /proc/[0-9]*/cgroup)
+    for process in /proc/[0-9]*; do
+        case $timers in *"$process/"*) ;; *) is_etcd "$process" || continue ;; esac
+        inspect "${process#/proc/}" ls -l "$process/fd"
+    done
+}
+
+report_clients() {
+    # The local end, the remote end and the inode of each established connection
+    fields='\([^ ]*\) \([^ ]*\) 01 \([^ ]* *\)\{5\}\([0-9]*\)'
+    sockets=$(sed -n "s/^ *[0-9]*: $fields .*/\1 \2 \4/p" /proc/net/tcp /proc/net/tcp6)
+    own=$(own_sockets | sed -n 's/.*socket://p')
+    own_ends=$(echo "$sockets" | while read -r here _ inode; do
+        case $own in *"[$inode]"*) echo "<$here>" ;; esac
+    done)
+    echo "$sockets" | while read -r here there _; do
+        # A socket that listens on all addresses shows IPv4 clients in IPv6 form.
+        case $own_ends in *"<${there#0000000000000000FFFF0000}>"*) continue ;; esac
+        [ -z "$here" ] || report client "$here$tab${there%:*}"
+    done
+}
+
+# Prints UID, GID and setpriv's option for the groups. A running service may have more
+# groups than its account, or an account that /etc/passwd does not list. etcd's own
+# account counts only if it runs another program too.
+identities() {
+    while IFS=: read -r name _ uid gid _; do
+        [ "$name" = "$etcd_account" ] || echo "$uid $gid --init-groups"
+    done </etc/passwd
+    for process in /proc/[0-9]*; do
+        ! is_etcd "$process" || continue
+        while read -r field first rest; do
+            case $field in
+            Uid:) uid=$first ;;
+            Gid:) gid=$first ;;
+            Groups:)
+                groups=$gid
+                for group in $first $rest; do groups=$groups,$group; done
+                echo "$uid $gid --groups=$groups" && break
+                ;;
+            esac
+        done <"$process/status"
+    done
+}
+
+# Ask the kernel, which also knows about ACLs, symlinks and parent directories.
+report_readers() { # FILE ...
+    identities | sort -u | while read -r uid gid groups; do
+        name=$(id -nu "$uid") || name=$uid
+        [ "$uid" != 0 ] && [ "$name" != etcd ] || continue
+        # shellcheck disable=SC2016 # the inner shell expands them
+        setpriv --reuid="$uid" --regid="$gid" "$groups" sh -c 'for file; do
+            if true <"$file"; then printf "reader\t%s\t%s\n" "$0" "$file"; fi
+        done' "$name" "$@" </dev/null
+    done
+}
+
+report_pem_files() { # PATH ...
+    for path; do
+        [ -d "$path" ] || continue
+        groups=$(id -Gn "$(stat -L -c %U -- "$path")")
+        report directory "$(stat -L -c "%n$tab%a$tab%U:%G" -- "$path")$tab$groups"
+    done
+    files=$(find -L "$@" -maxdepth 3 \( -name member -o -name "*$tab*" \) -prune -o \
+        -type f -size -128 -exec grep -l -- '^-----BEGIN ' {} + | sort -u)
+    IFS=$newline
+    set -f
+    # shellcheck disable=SC2086 # one path on each line
+    set -- $files
+    set +f
+    unset IFS
+    for file; do
+        report pem "$file"
+        ! grep -qs 'PRIVATE KEY' -- "$file" || report key "$file"
+    done
+    [ $# = 0 ] || report_readers "$@"
+}
+
+{
+    report_clients
+    [ $# = 0 ] || report_pem_files "$@"
+} 2>/dev/null || :
