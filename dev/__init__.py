@@ -19,9 +19,13 @@ from etcdops.cli.task import Run, exit_on_failure, task
         "part": (
             "One part of the slow tests: 2/32, or commit (derived from the commit ID)"
         ),
+        "journal": "Record results in this file outside the clone, and resume from it",
+        "retry": "For CI: accept a few failed tests if each then passes on its own",
     },
 )
-def test(run: Run, tier: str = "", part: str = "") -> None:
+def test(
+    run: Run, tier: str = "", part: str = "", journal: str = "", retry: bool = False
+) -> None:
     """Run the etcdops test suite (for developers).
 
         inv test --tier=unit -- -x -k backup
@@ -32,7 +36,7 @@ def test(run: Run, tier: str = "", part: str = "") -> None:
     """
     from .testing import test
 
-    exit_on_failure(test(run, tier, part))
+    exit_on_failure(test(run, tier, part, journal=journal, retry=retry))
 
 
 @task(help={"upgrade": "Use the newest versions that pyproject.toml allows."})

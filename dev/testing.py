@@ -10,16 +10,18 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcdops.atomic_file import file_errors
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
 
 from . import needs
+from .journal import current_commit, read_results
 from .needs import Machine, SkippedTests
 from .packages import install
 from .parts import MAX_PART_SECONDS, PARTS, WORKERS, Part
@@ -108,24 +110,70 @@ def _marks(conditions: Sequence[str]) -> list[str]:
     return ["-m", " and ".join(conditions)] if conditions else []
 
 
-def test(run: Run, tier: str, part: str) -> int:
+def test(
+    run: Run, tier: str, part: str, *, journal: str = "", retry: bool = False
+) -> int:
     """Run the quick tests, one tier or one part, and return pytest's exit code."""
     if tier and part:
         raise UsageError(
             "--tier and --part cannot be combined", hint="pass only one of them"
         )
+    if journal and retry:
+        raise UsageError(
+            "--journal and --retry cannot be combined", hint="pass only one of them"
+        )
+    commit = current_commit()
+    options = []
+    if journal:
+        path = _create_journal(journal)
+        options.append(f"--journal={path}")
+        # A resumed run keeps its cases and seeds, even after further commits.
+        if results := read_results(path):
+            commit = results[0].commit
+    arguments = _select(run, tier, part, rotation=int(commit, 16))
+    start = _pytest_with_retry if retry else _pytest
+    code = start(run, [*options, *arguments])
+    if not (tier or part or run.words):
+        _list_other_tiers(run)
+    return code
+
+
+def _create_journal(name: str) -> Path:
+    """Create the journal unless it exists, and return its absolute path."""
+    path = Path(name).expanduser().resolve()
+    if path.is_relative_to(ROOT):
+        raise UsageError(
+            f"the journal {path} is inside the clone",
+            hint="pass a file outside it, such as --journal=../slow.tsv",
+        )
+    with file_errors(path):
+        path.open("a").close()
+    return path
+
+
+def _select(run: Run, tier: str, part: str, rotation: int) -> list[str]:
+    """Prepare the requested tests, and return pytest's arguments.
+
+    ``rotation`` is derived from a commit ID, and determines the sample of slow tests.
+    """
     if part:
-        return _test_part(run, part)
+        is_derived = part == "commit"
+        chosen = Part(rotation % PARTS + 1, PARTS) if is_derived else Part.parse(part)
+        minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / chosen.of)
+        run.ui.step(f"Test part {chosen}: about {minutes} minutes on two cores")
+        return [f"--part={chosen}", *_prepare_sample(run, rotation)]
     if tier == "slow":
-        return _test_scenarios(run)
-    if tier == "lab":
-        return _pytest_with_retry(run, _prepare(run, Selection.of_tier(tier)))
+        run.ui.step("Test every slow scenario: under three hours on two cores")
+        return [f"--rotation={rotation}", *_prepare_sample(run, rotation)]
     if tier:
-        return _pytest(run, _prepare(run, Selection.of_tier(tier)))
+        return _prepare(run, Selection.of_tier(tier))
     if run.words:  # -k must also find the exhaustive tests
-        return _pytest(run, _prepare(run, Selection(QUICK)))
+        return _prepare(run, Selection(QUICK))
     run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two cores")
-    code = _pytest(run, _prepare(run, DEFAULT))
+    return _prepare(run, DEFAULT)
+
+
+def _list_other_tiers(run: Run) -> None:
     run.ui.step("More tests")
     run.ui.line("the CPU-intensive tests without hosts: inv test --tier=exhaustive")
     run.ui.line("every task on real hosts, and the main faults: inv test --tier=lab")
@@ -134,33 +182,14 @@ def test(run: Run, tier: str, part: str) -> int:
     run.ui.line("the machines of the Vagrantfile: inv test --tier=vagrant")
     run.ui.line("a machine that enforces SELinux: inv test --tier=selinux")
     run.ui.line("an emulated arm64 member: inv test --tier=arm64")
-    return code
 
 
-def _test_part(run: Run, text: str) -> int:
-    """Run one part of the slow tests."""
-    part = Part(_commit() % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
-    minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / part.of)
-    run.ui.step(f"Test part {part}: about {minutes} minutes on two cores")
-    return _test_slow(run, f"--part={part}")
-
-
-def _test_scenarios(run: Run) -> int:
-    """Run every slow test function with one case, which the commit selects."""
-    run.ui.step("Test every slow scenario: under three hours on two cores")
-    return _test_slow(run, f"--rotation={_commit()}")
-
-
-def _test_slow(run: Run, selection: str) -> int:
-    """Run the slow tests chosen by the pytest option ``selection``.
-
-    The commit ID seeds the crash tests and random walks, so that a retry reproduces the
-    first attempt.
-    """
-    seeds = dict.fromkeys(SEEDS, str(_commit() % 10**6 + 1))
+def _prepare_sample(run: Run, rotation: int) -> list[str]:
+    """Prepare the slow tests, with seeds that make a second run reproduce the first."""
+    seeds = dict.fromkeys(SEEDS, str(rotation % 10**6 + 1))
     for name, value in (SAMPLES | seeds).items():
         os.environ.setdefault(name, value)
-    return _pytest_with_retry(run, [selection, *_prepare(run, SLOW)])
+    return _prepare(run, SLOW)
 
 
 def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
@@ -174,26 +203,15 @@ def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
         if code != TESTS_FAILED or run.words:
             return code
         failed = list(json.loads(Path(cache, "v/cache/lastfailed").read_text()))
-    if not are_flaky(failed, lambda test: _pytest(run, [test]) == 0):
+    if not 0 < len(failed) <= MAX_FLAKY:
         return code
-    for test in failed:
-        run.ui.result(f"flaky: {test} failed, then passed on its own")
-    return 0
-
-
-def are_flaky(failed: Sequence[str], passes_alone: Callable[[str], bool]) -> bool:
-    """Return whether only a few tests failed and each passes when retried."""
-    return 0 < len(failed) <= MAX_FLAKY and all(map(passes_alone, failed))
-
-
-def _commit() -> int:
-    """Return the first 32 bits of the current commit ID, or 0 without git."""
-    try:
-        argv = ["git", "rev-parse", "HEAD"]
-        digits = subprocess.check_output(argv, cwd=ROOT, stderr=subprocess.DEVNULL)
-    except (OSError, subprocess.CalledProcessError):
-        return 0
-    return int(digits[:8], 16)
+    retries = {test: _pytest(run, [test]) for test in failed}
+    for test, retry_code in retries.items():
+        if retry_code:
+            run.ui.result(f"broken: {test} failed, then failed again on its own")
+        else:
+            run.ui.result(f"flaky: {test} failed, then passed on its own")
+    return max(retries.values())
 
 
 def _prepare(run: Run, selection: Selection) -> list[str]:

@@ -142,7 +142,7 @@ def test_tier_and_extra_arguments_are_passed_to_pytest(
 
 def test_lab_tier_runs_in_parallel(run: Run, fake: Pytest) -> None:
     testing.test(run, "lab", "")
-    ((_, *arguments),) = fake.calls
+    (arguments,) = fake.calls
     assert arguments == ["tests/lab", "-m", NOT_SLOW, *PARALLEL_OPTIONS]
 
 
@@ -199,7 +199,7 @@ def test_a_run_of_only_real_hosts_is_refused_without_root(
 def test_commit_selects_the_part_and_the_crash_seed(
     run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(testing, "_commit", lambda: 5 * PARTS + 2)
+    monkeypatch.setattr(testing, "current_commit", lambda: f"{5 * PARTS + 2:x}")
     assert testing.test(run, "", "commit") == 0
     (arguments,) = fake.calls
     assert f"--part=3/{PARTS}" in arguments
@@ -209,9 +209,9 @@ def test_commit_selects_the_part_and_the_crash_seed(
 def test_slow_tier_rotates_cases_and_seeds_by_commit(
     run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(testing, "_commit", lambda: 41)
+    monkeypatch.setattr(testing, "current_commit", lambda: f"{41:x}")
     assert testing.test(run, "slow", "") == 0
-    ((_, *arguments),) = fake.calls
+    (arguments,) = fake.calls
     tiers = ["tests/stores", "tests/chaos", "tests/lab"]
     assert arguments == ["--rotation=41", *tiers, "-m", IS_SLOW, *PARALLEL_OPTIONS]
     assert os.environ["ETCDOPS_SEED"] == "42"
@@ -238,10 +238,10 @@ def test_failed_host_test_is_retried_once_in_isolation(
     part: str,
 ) -> None:
     fake.fails = dict(fails)
-    assert testing.test(run, tier, part) == code
+    assert testing.test(run, tier, part, retry=True) == code
     assert fake.calls[1:] == [[test] for test in again]
     named = [line.split()[1] for line in capsys.readouterr().out.splitlines()]
-    assert named == (again if code == 0 else [])
+    assert named == again
 
 
 def test_part_that_may_have_stopped_early_is_not_retried(
@@ -249,5 +249,32 @@ def test_part_that_may_have_stopped_early_is_not_retried(
 ) -> None:
     run.words = ("-x",)
     fake.fails = {"a": 1}
-    assert testing.test(run, "", "1/8") == 1
+    assert testing.test(run, "", "1/8", retry=True) == 1
     assert len(fake.calls) == 1
+
+
+@pytest.mark.parametrize(
+    ("tier", "part"), [("", ""), ("", "1/8"), ("lab", ""), ("slow", "")]
+)
+def test_flaky_test_fails_the_run_by_default(
+    run: Run, fake: Pytest, tier: str, part: str
+) -> None:
+    fake.fails = {"a": 1}
+    assert testing.test(run, tier, part) == 1
+    assert len(fake.calls) == 1
+
+
+def test_resumed_run_keeps_the_cases_and_seeds_of_its_first_commit(
+    run: Run, fake: Pytest, tmp_path: Path
+) -> None:
+    journal = tmp_path / "slow.tsv"
+    journal.write_text("passed\t7\ta\npassed\t9\tb")
+    testing.test(run, "slow", "", journal=str(journal))
+    assert fake.calls[0][:2] == [f"--journal={journal}", "--rotation=7"]
+    assert os.environ["ETCDOPS_SEED"] == "8"
+
+
+def test_journal_inside_the_clone_is_rejected(run: Run, fake: Pytest) -> None:
+    with pytest.raises(UsageError, match="inside the clone"):
+        testing.test(run, "slow", "", journal=str(ROOT / "slow.tsv"))
+    assert not (ROOT / "slow.tsv").exists()
