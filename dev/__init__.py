@@ -14,7 +14,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
     help={
         "tier": (
             "lint, unit, ssh, stores, cli, exhaustive, guide, infra, lab, slow, chaos,"
-            " vagrant, selinux or arm64"
+            " vagrant, selinux, arm64 or audit"
         ),
         "part": (
             "One part of the slow tests: 2/32, or commit (derived from the commit ID)"

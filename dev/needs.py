@@ -5,12 +5,27 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.errors import Refused
+from etcdops.output import Reporter
 from etcdops.tasks.lab import debian
+
+QUICK_PACKAGES = ["openssh-server"]
+HOST_PACKAGES = [
+    *debian.REQUIRED_PACKAGES.values(),
+    "debian-archive-keyring",
+    "nftables",
+]
+# What a complete tier needs in addition. Large packages, such as Docker and QEMU, are
+# installed by the few tests that use them, and listed in pytest's summary.
+TIER_PACKAGES = {
+    "unit": ["busybox-static", "curl", "jq"],
+    "ssh": ["fish", "tcsh", "zsh"],
+    "lab": ["age", "bindfs", "curl", "e2fsprogs", "golang-cfssl", "jq", "xfsprogs"],
+}
 
 SSHD = Path("/usr/sbin/sshd")
 # Debian's unit does not start sshd while this file exists.
@@ -74,22 +89,30 @@ def skipped_tests(machine: Machine) -> list[SkippedTests]:
     ]
 
 
-def install_sshd(machine: Machine, report: Callable[[str], None]) -> None:
-    """Install sshd if it is missing and can be installed, without starting it.
-
-    The tests install all other programs on demand.
-    """
-    if machine.has_sshd or not (machine.is_root and machine.has_apt):
+def install_packages(machine: Machine, packages: Sequence[str], ui: Reporter) -> None:
+    """Install the missing ``packages`` in one step, if this user can."""
+    if not (machine.is_root and machine.has_apt):
         return
-    report(
-        f"the tests need sshd; {NO_SSHD_SERVICE} keeps it from starting as a service"
-    )
+    if machine.has_namespaces:
+        packages = [*packages, *HOST_PACKAGES]
+    missing = debian.missing_packages(packages)
+    if not missing:
+        return
+    ui.step("Install system packages for the tests")
+    if "openssh-server" in missing:
+        ui.line("apt may upgrade openssh-client to the version of openssh-server")
+    if not machine.has_sshd:
+        ui.line(f"{NO_SSHD_SERVICE} keeps sshd from starting as a service")
+        _disable_sshd_service()
+    debian.install(missing, ui.line)
+
+
+def _disable_sshd_service() -> None:
     NO_SSHD_SERVICE.parent.mkdir(exist_ok=True)
     NO_SSHD_SERVICE.write_text(
         "The tests of etcdops have installed sshd. Delete this file if you want it as a"
         " service.\n"
     )
-    debian.install(["openssh-server"], report)
 
 
 def _has_namespaces() -> bool:

@@ -12,7 +12,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,9 +29,12 @@ from .parts import MAX_PART_SECONDS, PARTS, WORKERS, Part
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
 
-# Each tier is a directory in tests/. tests/conftest.py determines their order.
+# Each tier is a directory in tests/.
 WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")
 WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux", "arm64")
+# In the order in which they start. Tiers with hosts spend much of their time waiting,
+# and the others use the idle CPU time. The audit depends on a live service.
+TIERS = (*WITH_HOSTS, *WITHOUT_HOSTS, "audit")
 QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # the default tiers
 QUICK_MINUTES = 8
 # These marks are described in pyproject.toml.
@@ -68,7 +71,7 @@ class Selection:
     @classmethod
     def of_tier(cls, tier: str) -> Selection:
         """Return the selection for a tier; raise ``UsageError`` if it is unknown."""
-        known = (*WITHOUT_HOSTS, "exhaustive", *WITH_HOSTS)
+        known = (*TIERS, "exhaustive")
         if tier not in known:
             raise UsageError(
                 f"there is no tier '{tier}'", hint=f"tiers: {', '.join(known)}, slow"
@@ -87,6 +90,13 @@ class Selection:
         is_long = len(self.tiers) > 1 or self.tiers[0] in ("unit", "lab")
         workers = PARALLEL_OPTIONS if is_long else ()
         return [*directories, *_marks(conditions), *workers, *extra_args]
+
+    def packages(self, extra_args: Sequence[str]) -> list[str]:
+        """Return the system packages to install before the tests start."""
+        if self == DEFAULT or _selects_tests(extra_args):
+            return needs.QUICK_PACKAGES
+        extras = (needs.TIER_PACKAGES.get(tier, []) for tier in self.tiers)
+        return list(chain(needs.QUICK_PACKAGES, *extras))
 
     @property
     def needs_hosts(self) -> bool:
@@ -216,7 +226,7 @@ def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
 
 def _prepare(run: Run, selection: Selection) -> list[str]:
     """Install prerequisites, report skipped tests, and return pytest's arguments."""
-    needs.install_sshd(Machine.detect(), run.ui.line)
+    needs.install_packages(Machine.detect(), selection.packages(run.words), run.ui)
     skipped_tests = needs.skipped_tests(Machine.detect())
     for tests in skipped_tests:
         if tests.mark == "hosts" and selection.needs_hosts:

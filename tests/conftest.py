@@ -15,19 +15,17 @@ import pytest
 from hypothesis import settings
 
 from dev import parts
-from dev.testing import WITH_HOSTS, WITHOUT_HOSTS
+from dev.testing import TIERS, WITH_HOSTS
 from etcdops.tasks.lab import archives
 from tests.support.hosts import Hosts, Project, real
 
 TESTS = Path(__file__).parent
-# Tiers with hosts come first, because they spend much of their time waiting. The
-# other tiers use the idle CPU time.
-ORDER = (*WITH_HOSTS, *WITHOUT_HOSTS)
 SUM = 64  # digits of a SHA-256
 # Timeouts in seconds. The first test on real hosts also builds their image, and the
 # first Vagrant test builds a box and waits for three virtual machines to boot.
 TIME_LIMITS = {
     "lint": 300,
+    "audit": 300,
     **dict.fromkeys(WITH_HOSTS, 900),
     "vagrant": 2400,
     "selinux": 5400,
@@ -69,7 +67,7 @@ def place(item: pytest.Item, seconds: parts.Seconds) -> tuple[int, int, str, boo
     """
     file = parts.file_of(item.nodeid)
     shares = isinstance(item, pytest.Function) and "cluster" in item.fixturenames
-    return -seconds.get(file, 0), ORDER.index(tier(item)), file, not shares
+    return -seconds.get(file, 0), TIERS.index(tier(item)), file, not shares
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -102,6 +102,35 @@ def test_a_newer_python_beside_an_old_one_is_found(machine: Machine, name: str) 
     assert machine.inv("x") == (0, "x\n", SET_UP)
 
 
+TOO_NEW = """exec {real} -c "import sys
+sys.version_info, sys.executable = (3, 16, 0), '$0'
+$2"
+"""
+
+
+@pytest.mark.parametrize("source", ["installed", "uv"])
+def test_python_with_wheels_is_preferred_to_a_newer_one(
+    machine: Machine, source: str
+) -> None:
+    machine.put("python3", TOO_NEW)
+    if source == "installed":
+        (machine.bin / "python3.11").symlink_to(REAL)
+    else:
+        (machine.state / "downloads").touch()
+    assert machine.inv("x") == (0, "x\n", SET_UP)
+    assert f"--python {REAL} " in machine.said("uv venv")[0]
+
+
+def test_python_without_wheels_is_the_last_resort(machine: Machine) -> None:
+    machine.put("python3", TOO_NEW)
+    (machine.state / "fails").touch()
+    status, _, err = machine.inv("x")
+    assert status == 2
+    assert "wheels only for Python 3.11 to 3.15" in err
+    (machine.state / "fails").unlink()
+    assert machine.inv("x") == (0, "x\n", SET_UP)
+
+
 def test_uv_without_python_is_enough(machine: Machine) -> None:
     (machine.bin / "python3").unlink()
     (machine.state / "downloads").touch()

@@ -13,6 +13,7 @@ from etcdops.errors import HostError
 from etcdops.remote.ssh.sudo import command_line
 from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 from tests.support.hosts import install
+from tests.support.programs import marks_for
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground
@@ -48,11 +49,7 @@ ODD = [
 
 
 def cases(shells: list[str]) -> list[object]:
-    """Only root can install a shell that is missing."""
-    return [
-        pytest.param(shell, marks=() if shutil.which(shell) else pytest.mark.root)
-        for shell in shells
-    ]
+    return [pytest.param(shell, marks=marks_for(shell)) for shell in shells]
 
 
 def path_of(shell: str) -> str:

@@ -17,13 +17,14 @@ import shutil
 import signal
 import subprocess
 import time
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from dev import go_modules
+from dev import go_modules, needs
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import debian, image, network
@@ -618,20 +619,15 @@ def _bracketed(address: str) -> str:
 
 def prepare() -> None:
     """Install the packages and build the image that the lab needs."""
+    install(needs.HOST_PACKAGES)
     with mirrors():
-        debian.install_missing(print, {**debian.REQUIRED_PACKAGES, "nft": "nftables"})
         image.ensure(print, debian.default_release())
 
 
 def install(packages: Sequence[str]) -> None:
-    """Install packages on this machine, unless all are installed already."""
+    """Install any missing packages on this machine, and report that in the summary."""
     with mirrors():
-        argv = ["dpkg-query", "--show", "--showformat=${db:Status-Status} ", *packages]
-        states = subprocess.run(
-            argv, capture_output=True, text=True, timeout=60
-        ).stdout.split()
-        if states != ["installed"] * len(packages):
-            debian.install(packages, print)
+        debian.install(packages, warnings.warn)
 
 
 @contextlib.contextmanager

@@ -11,14 +11,11 @@ import pytest
 
 from etcdops import paths
 from tests.support.hosts import install
+from tests.support.programs import marks_for
 from tests.unit.shell import ALL, SCRIPTS
 
 PACKAGES = {"sh": "dash", "dash": "dash", "bash": "bash", "busybox": "busybox-static"}
-# Only root can install a missing shell.
-SHELLS = [
-    pytest.param(shell, marks=() if shutil.which(shell) else pytest.mark.root)
-    for shell in PACKAGES
-]
+SHELLS = [pytest.param(shell, marks=marks_for(shell)) for shell in PACKAGES]
 
 
 def test_scripts_are_found() -> None:

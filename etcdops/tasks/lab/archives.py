@@ -10,7 +10,7 @@ import contextlib
 import functools
 import platform
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from etcdops.atomic_file import sync_file
@@ -18,10 +18,12 @@ from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.releases import (
     LATEST_PATCHES,
+    SUPPORTED_MINORS,
     architecture,
     archive_root_dir,
     binary_names,
     is_recommended,
+    minor,
     parse_version,
 )
 from etcdops.remote.hosts.release_archives import ReleaseArchives, open_url
@@ -88,7 +90,13 @@ def _cached_versions() -> list[str]:
     """Return the cached versions, oldest first."""
     paths = RELEASES.glob(f"{archive_root_dir('*', local_architecture())}.tar.gz")
     versions = [path.name.split("-")[1].removeprefix("v") for path in paths]
-    return sorted(versions, key=parse_version)
+    return _supported(versions)
+
+
+def _supported(versions: Iterable[str]) -> list[str]:
+    """Return the versions that etcdops can deploy, oldest first."""
+    supported = (version for version in versions if minor(version) in SUPPORTED_MINORS)
+    return sorted(supported, key=parse_version)
 
 
 def _available_versions() -> list[str]:
@@ -98,9 +106,7 @@ def _available_versions() -> list[str]:
     The Debian package lists are also updated once a day.
     """
     official = LATEST_PATCHES.values() if _is_official_server_reachable() else ()
-    return sorted(
-        {*_cached_versions(), *official, *_debian_packages()}, key=parse_version
-    )
+    return _supported({*_cached_versions(), *official, *_debian_packages()})
 
 
 def _debian_packages() -> dict[str, str]:

@@ -96,14 +96,23 @@ def install_missing(
     ]
     if not Path(KEYRING).exists():
         missing.append("debian-archive-keyring")
-    if missing:
-        install(missing, report)
+    install(missing, report)
+
+
+def missing_packages(packages: Iterable[str]) -> list[str]:
+    """Return those of ``packages`` that are not installed."""
+    form = "--showformat=${Package} ${db:Status-Status}\\n"
+    states = run(["dpkg-query", "--show", form]).splitlines()
+    return sorted({name for name in packages if f"{name} installed" not in states})
 
 
 def install(packages: Iterable[str], report: Callable[[str], None]) -> None:
-    """Install ``packages`` without their recommended packages."""
-    report(f"installing {', '.join(packages)}")
-    install = ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
+    """Install the missing ``packages`` without their recommended packages."""
+    missing = missing_packages(packages)  # apt would upgrade the others
+    if not missing:
+        return
+    report(f"installing {', '.join(missing)}")
+    install = ["apt-get", "install", "--yes", "--no-install-recommends", *missing]
     try:
         run(install, seconds=300)
     except OpsError:  # usually because the package lists are missing or too old

@@ -17,6 +17,7 @@ from dev.testing import IS_SLOW, PARALLEL_OPTIONS
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.lab import debian
 
 DEBIAN = Machine(
     is_linux=True,
@@ -62,6 +63,7 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> Pytest:
     fake = Pytest()
     monkeypatch.setattr(testing, "_pytest", fake)
     monkeypatch.setattr(testing, "install", lambda run: None)
+    monkeypatch.setattr(debian, "missing_packages", lambda packages: [])
     monkeypatch.setattr(Machine, "detect", lambda: fake.machine)
     monkeypatch.setattr(os, "environ", {"PATH": os.environ["PATH"]})
     return fake
@@ -70,7 +72,7 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> Pytest:
 def test_every_test_directory_is_a_tier() -> None:
     files = (ROOT / "tests").rglob("test_*.py")
     directories = {file.relative_to(ROOT).parts[1] for file in files}
-    assert directories == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}, (
+    assert directories == set(testing.TIERS), (
         "add the directory to a list of tiers in dev/testing.py"
     )
 
@@ -278,3 +280,27 @@ def test_journal_inside_the_clone_is_rejected(run: Run, fake: Pytest) -> None:
     with pytest.raises(UsageError, match="inside the clone"):
         testing.test(run, "slow", "", journal=str(ROOT / "slow.tsv"))
     assert not (ROOT / "slow.tsv").exists()
+
+
+@pytest.mark.parametrize(
+    ("tier", "packages"), [("", ["nftables"]), ("exhaustive", ["nftables", "zsh"])]
+)
+def test_missing_packages_are_installed_in_one_announced_step(
+    run: Run,
+    fake: Pytest,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    tier: str,
+    packages: list[str],
+) -> None:
+    missing = {"nftables", "zsh"}
+    commands = []
+    monkeypatch.setattr(
+        debian, "missing_packages", lambda names: sorted(missing & {*names})
+    )
+    monkeypatch.setattr(debian, "run", lambda argv, **_: commands.append(argv))
+    testing.test(run, tier, "")
+    assert commands == [
+        ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
+    ]
+    assert f"installing {', '.join(packages)}\n" in capsys.readouterr().err

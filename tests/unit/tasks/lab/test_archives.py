@@ -53,6 +53,7 @@ FAKES = {
         for version in 3.4.23-4+b4 3.5.16-4 3.5.30-2 3.8.0~rc1-1; do
             echo "etcd-server | $version | mirror suite/main amd64 Packages"
         done""",
+    "dpkg-query": "echo bash installed; echo zsh config-files",
     "dpkg-deb": """
         read -r name <"$2"; version=${name#*=}; version=${version%%-*}
         case $name in
@@ -478,3 +479,23 @@ def test_failed_download_refreshes_the_package_lists(
     monkeypatch.delitem(ENVIRONMENT, "refuse")
     apt.fetch(["etcd-server=3.5.16-4"], tmp_path)
     assert len(machine.asked("update")) == 2
+
+
+def test_installed_package_is_never_requested(machine: Machine) -> None:
+    debian.install(["bash"], pytest.fail)
+    debian.install(["bash", "fish", "zsh"], machine.said.append)
+    assert machine.said == ["installing fish, zsh"]
+    assert machine.asked("apt-get") == [
+        "apt-get install --yes --no-install-recommends fish zsh"
+    ]
+
+
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_newest_ignores_an_unsupported_release(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, is_cached: bool
+) -> None:
+    monkeypatch.setattr(apt, "versions", lambda _: ["3.5.30-2", "3.99.1-1"])
+    if is_cached:
+        archives.obtain("3.99.1", machine.said.append)
+    version, _ = archives.newest(machine.said.append)
+    assert version == "3.5.30"

@@ -25,6 +25,7 @@ from etcdops.remote.runs import notify
 from etcdops.remote.ssh.background import in_background
 from tests.support.chat import chat
 from tests.support.hosts import install
+from tests.support.programs import marks_for
 from tests.unit.build import config
 from tests.unit.fleet import Fleet, ended, run_of
 
@@ -60,8 +61,8 @@ def test_command_receives_only_failures_as_literal_text(
 
 
 @pytest.mark.parametrize(
-    "programs",  # only root can install them
-    [pytest.param(FOR_CHAT, marks=() if HAS_ALL else pytest.mark.root)],
+    "programs",
+    [pytest.param(FOR_CHAT, marks=marks_for(*FOR_CHAT))],
 )
 def test_chat_command_from_the_manual_delivers_the_text(programs: list[str]) -> None:
     if not HAS_ALL:
