@@ -13,6 +13,8 @@ from dataclasses import dataclass, fields
 
 from etcdops import paths
 
+MANUAL_REJOIN = "docs/adopt.md#rejoin-a-member-manually"
+
 
 @dataclass(frozen=True)
 class Runtime:
@@ -62,7 +64,10 @@ class ManagedUnit(Runtime):
 class AdoptedUnit(Runtime):
     """A unit that was set up without etcdops, until `inv deploy` replaces it."""
 
-    change_hint = "first run `inv deploy`; if a member has lost its data: docs/adopt.md"
+    change_hint = (
+        "first run `inv deploy`; if a member's data is lost or differs, see"
+        f" {MANUAL_REJOIN}"
+    )
 
 
 class Container(Runtime):

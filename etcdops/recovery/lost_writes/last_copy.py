@@ -5,9 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from etcdops.errors import OpsError, Reason, Refused
+from etcdops.formats.etcd.revision_gaps import minority_behind
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.repository.repository import Repository
+from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 
@@ -41,12 +43,16 @@ def _refuse(reason: Reason | None) -> None:
 
 
 def _after_rollback(repository: Repository, name: str) -> Reason | None:
-    """Return a reason if the cluster has lost writes that this member may have."""
+    """Return a reason if other members have lost writes that this one may have."""
     run = repository.run
     views = query_members(run, queries="health status", also=rollback.PROBES)
     view = views.get(name)
     if not view or (view.has_quorum and not rollback.members_ahead(views)):
         return None  # the host is unreachable, or the member is in sync
+    # Without this member, those that have skipped writes could become the majority.
+    is_intact = view.status and name not in minority_behind(views)
+    if is_intact and (differing := find_skipped_writes(run, views)):
+        return differing
     answers = rollback.read_data_marks(run, [name])
     data = answers.get(name)
     # A hung etcd may have data even though its revision cannot be read.

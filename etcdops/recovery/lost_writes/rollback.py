@@ -5,7 +5,8 @@ This happens, for example, when the hosts are rolled back to last night's VM sna
 A cluster's revision never decreases, so writes have been lost if it is below a
 *high-water mark*: a revision found in a backup, recorded on a host, or stored by a
 member that is not serving. A restore is never treated as a rollback, because it starts
-a new cluster with a different ID.
+a new cluster with a different ID. Neither is a minority that has skipped writes,
+because the other members still serve them.
 """
 
 from __future__ import annotations
@@ -17,8 +18,9 @@ from operator import attrgetter
 
 from etcdops import host_scripts
 from etcdops.errors import HostError, OpsError, Reason
-from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
+from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
+from etcdops.formats.etcd.revision_gaps import minimum_revision, minority_behind
 from etcdops.host_results import HostResults
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository.last_seen import FellBehind, LastBackup
@@ -126,24 +128,18 @@ def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
 def members_ahead(views: Mapping[str, View]) -> dict[str, HighWaterMark]:
     """Return the members whose revision is too high for their position in the log.
 
-    Each entry raises the revision by at most one. If a member is further ahead of
-    another in revisions than in applied entries, it must have writes that the other is
-    missing. This can happen because a member with newer data rejoins, without
-    discarding that data, once the other members' logs have grown as long as its own.
+    Such a member has writes that another is missing (see revision_gaps.py). This can
+    happen because a member with newer data rejoins, without discarding that data, once
+    the other members' logs have grown as long as its own.
     """
     statuses = statuses_of(views)
-
-    def is_ahead(status: EndpointStatus, other: EndpointStatus) -> bool:
-        entries = max(0, status.applied - other.applied)
-        return (
-            status.cluster_id == other.cluster_id
-            and status.revision - other.revision > entries
-        )
-
     return {
         name: _mark_from_data(name, status.cluster_id, status.revision)
         for name, status in statuses.items()
-        if any(is_ahead(status, other) for other in statuses.values())
+        if any(
+            other.revision < minimum_revision(other, status)
+            for other in statuses.values()
+        )
     }
 
 
@@ -240,14 +236,15 @@ def find(
     last = LastBackup.read(run.config)
     seen = FellBehind.read(run.config)
     known = [*backups, *([last.manifest] if last else []), *_scheduled(views)]
+    intact = views.without(minority_behind(views))
     reached = [
-        *marks_from_records(views),
-        *members_ahead(views).values(),
+        *marks_from_records(intact),
+        *members_ahead(intact).values(),
         *filter(None, read.values()),
         *_unresponsive_member_marks(run, views, read),
         *([seen.furthest] if seen else []),
     ]
-    if not compare(views, [*map(mark_from_backup, known), *reached]):
+    if not compare(intact, [*map(mark_from_backup, known), *reached]):
         return None
     # The views may simply be older than a mark, so query the members twice more. The
     # first of these queries acts as a barrier: a member that passes its health check
@@ -263,7 +260,7 @@ def find(
         if (backup.cluster, backup.purpose) == (run.config.cluster.name, "backup")
         and backup.addresses & run.config.peer_hosts
     ]
-    missing = compare(query_members(run, list(views)), reached, own)
+    missing = compare(query_members(run, list(intact)), reached, own)
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
         _remember(run, missing)
     return missing

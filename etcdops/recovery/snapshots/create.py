@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from etcdops import host_scripts
@@ -16,6 +17,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
+from etcdops.formats.etcd.revision_gaps import minority_behind
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.recovery.snapshots.take_snapshot import take
 from etcdops.recovery.store import revision_times
@@ -33,7 +35,7 @@ def warn_about_v2_keys(run: Run) -> None:
 def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     """Save a verified snapshot of the cluster to ``path``.
 
-    If one member fails, try the next.
+    If one member fails, or its data differs from the majority's, try the next.
     """
     require_one_cluster(views)
     names = (
@@ -52,6 +54,8 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
         raise Unhealthy(
             f"cannot take a backup: no member can commit: {health}", hint=hint
         )
+    behind = minority_behind(views)
+    names.sort(key=lambda name: name in behind)
     failed: list[OpsError] = []
     for name in names:
         try:
@@ -87,13 +91,19 @@ def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str
 def snapshot_best_effort(run: Run, views: Views, path: Path) -> Manifest:
     """Take a snapshot even if there is no quorum or the CORRUPT alarm is raised.
 
-    In those cases, use the member with the most advanced Raft log. Every view must have
-    a status.
+    If no majority can provide it, use the member with the most advanced Raft log. Every
+    view must have a status.
     """
     if can_take_complete_snapshot(views):
         return snapshot_cluster(run, views, path)
-    statuses = quorum_and_leader.statuses_of(views)
-    furthest = max(views, key=lambda name: (statuses[name].term, statuses[name].index))
+    if quorum_and_leader.has_quorum(views):
+        with suppress(Unhealthy, HostsFailed):
+            return snapshot_cluster(run, views, path)
+    positions = {
+        name: (status.term, status.index, status.revision)
+        for name, status in quorum_and_leader.statuses_of(views).items()
+    }
+    furthest = max(views, key=lambda name: positions[name])
     return snapshot_member(run, views, furthest, path, quorum=False)
 
 
@@ -104,11 +114,12 @@ def can_take_complete_snapshot(views: Views) -> bool:
 
 
 def snapshot_member(
-    run: Run, views: Mapping[str, View], name: str, path: Path, *, quorum: bool
+    run: Run, views: Views, name: str, path: Path, *, quorum: bool
 ) -> Manifest:
     """Save a verified snapshot of member ``name`` to ``path``.
 
-    See ``take`` for the meaning of ``quorum``.
+    See ``take`` for the meaning of ``quorum``. With it, also raise ``HostError`` if a
+    majority has different data.
     """
     status = views[name].status
     size = status.db_size if status else 0
@@ -127,7 +138,27 @@ def snapshot_member(
     raise_local_error(results.errors.values())
     if not results:
         raise results.errors[name]
-    return results[name]
+    manifest = results[name]
+    serving = [
+        other for other, view in views.items() if view.has_quorum and view.status
+    ]
+    names = serving if quorum else [name]
+    by_member = compare_data.query_at(run, views, manifest.revision, names)
+    comparable = compare_data.without_incomparable_hashes(views, by_member)
+    result = compare_data.compare(comparable, manifest.revision)
+    if result.good and name in result.bad:
+        raise HostError("its data differs from the majority's", host=name)
+    if result.bad:
+        run.ui.warn(f"{result.reason}; {compare_data.DIFFERS_HINT}")
+    # A test restore compares its result with this. The backup is valid without it.
+    data = by_member.get(name, compare_data.MemberData())
+    return manifest.model_copy(
+        update={
+            "keys": data.keys,
+            "hash": data.hash,
+            "compact_revision": data.compact_revision,
+        }
+    )
 
 
 def _undamaged_members(run: Run, views: Views) -> list[str]:

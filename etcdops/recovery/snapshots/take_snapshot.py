@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 from etcdops import __version__, host_scripts
-from etcdops.errors import HostError, OpsError
+from etcdops.errors import HostError
 from etcdops.formats.etcd.etcdctl_output import parse_object, parse_view
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.file_damage import DamagedFile
@@ -66,11 +65,7 @@ def take(
             f" {report['asked']}",
             host=host.name,
         )
-    data = MemberData()
-    with suppress(OpsError):  # the backup is valid even if this query fails
-        # A test restore later compares its result with this data.
-        data = compare_data.query_member_data(host, info.revision, info.size)
-    manifest = build_manifest(host, cluster, report, info, data)
+    manifest = build_manifest(host, cluster, report, info, MemberData())
     return manifest.model_copy(update={"entry": last_entry_in(target)})
 
 

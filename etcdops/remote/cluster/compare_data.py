@@ -7,12 +7,13 @@ healthy and serves that byte.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 
 from etcdops.errors import Reason, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import parse_hashkv
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum, statuses_of
+from etcdops.formats.etcd.revision_gaps import minimum_revision, minority_behind
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.query_members import query_members
@@ -46,12 +47,16 @@ class MemberData:
 
     The hash covers all changes since ``compact_revision``. A field is None if the
     member did not report it, for example because the revision was compacted.
+
+    ``is_behind`` means that the member is missing writes (see revision_gaps.py). If
+    those are the newest writes, the hash at a common revision does not show it.
     """
 
     revision: int | None = None
     keys: int | None = None
     hash: int | None = None
     compact_revision: int | None = None
+    is_behind: bool = False
 
 
 DataByMember = HostResults[MemberData]
@@ -123,8 +128,12 @@ class Comparison:
 
 
 def compare(by_member: DataByMember, revision: int) -> Comparison:
+    # Members that are far apart may have no uncompacted revision in common to hash.
+    has_gap = any(data.is_behind for data in by_member.values())
     hashes = {
-        name: data.hash for name, data in by_member.items() if data.hash is not None
+        name: (data.hash, data.is_behind)
+        for name, data in by_member.items()
+        if data.hash is not None or (has_gap and data.revision)
     }
     groups = Counter(hashes.values())
     largest_group = max(groups.values(), default=0)
@@ -187,19 +196,64 @@ def _query_all(run: Run, views: Views) -> DataAtRevision:
             views.raise_errors()
         raise Unhealthy("no member reports its revision", hint="`inv status`")
     revision = min(status.revision for status in statuses.values())
-    answers = run.fleet.try_all(
-        lambda host: query_member_data(host, revision, statuses[host.name].db_size),
-        statuses,
-    )
+    by_member = query_at(run, views, revision, statuses)
+    compacted = {
+        data.compact_revision
+        for name, data in by_member.items()
+        if name in statuses and not data.is_behind
+    }
+    return DataAtRevision(revision, by_member, compacted)
+
+
+def query_at(
+    run: Run, views: Views, revision: int, names: Collection[str]
+) -> DataByMember:
+    """Query the members ``names`` at ``revision``; the rest of ``views`` are silent."""
+    statuses = statuses_of(views)
+
+    def query(host: Host) -> MemberData:
+        status = statuses[host.name]
+        data = query_member_data(host, revision, status.db_size)
+        minimum = minimum_revision(status, *statuses.values())
+        return replace(data, is_behind=(data.revision or minimum) < minimum)
+
+    answers = run.fleet.try_all(query, names)
     errors = views.errors | answers.errors
-    by_member = HostResults(
+    return HostResults(
         {
             name: errors.get(name) or answers.get(name, MemberData())
             for name in views.names
         }
     )
-    compacted = {answer.compact_revision for answer in answers.values()}
-    return DataAtRevision(revision, by_member, compacted)
+
+
+def without_incomparable_hashes(views: Views, by_member: DataByMember) -> DataByMember:
+    """Drop the hashes if a compaction or an upgrade could make them differ."""
+    conditions = {
+        (status.version, data.compact_revision)
+        for name, status in statuses_of(views).items()
+        if (data := by_member.get(name)) and data.hash is not None
+    }
+    if len(conditions) > 1:
+        return by_member.map(lambda data: replace(data, hash=None))
+    return by_member
+
+
+def find_skipped_writes(run: Run, views: Views) -> Reason | None:
+    """Return a reason that names the members that have skipped writes, if any.
+
+    Hashing reads every database, so do it only if two statuses in a row suggest this.
+    """
+    suspects = minority_behind(views)
+    if not suspects:
+        return None
+    current = query_members(run, list(views), queries="health status")
+    views = HostResults({**current, **current.errors, **views.errors})
+    if suspects.isdisjoint(minority_behind(views)):
+        return None
+    data = _query_all(run, views)
+    result = compare(without_incomparable_hashes(views, data.by_member), data.revision)
+    return Reason(result.reason, DIFFERS_HINT) if result.bad else None
 
 
 def require_same_data(run: Run, views: Views) -> None:

@@ -40,6 +40,7 @@ from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.record_metrics import exporting_members, record
+from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.hosts import preflight
 from etcdops.remote.runs.notify import notify, title
 from etcdops.remote.runs.run import Run
@@ -429,6 +430,8 @@ def _report(
         raise Unhealthy(f"the cluster is not healthy: {health}", hint=hint)
     if missing := rollback.find(Repository(run), views, stored):
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
+    if differing := find_skipped_writes(run, views):
+        raise Unhealthy(differing.message, hint=differing.hint)
     if risks := preflight.restart_safety.of_hosts(locked.hosts):
         raise Unhealthy(join_reasons(risk.reason for risk in risks))
     if left := [result for result in results if result.exit_code]:
