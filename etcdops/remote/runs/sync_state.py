@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from pathlib import Path
 
 from etcdops.errors import Reason, Refused
 
@@ -21,6 +22,8 @@ class SyncState:
         store_error: Why the last attempt to read or store the directory failed, or ''.
         issued: Application names by certificate serial number, covering every copy of
             the project directory. None if the store does not have this information.
+        lost: The files in pki.dir that were missing although they are in use.
+        sent: The paths that the run has written on hosts, unless it has rolled back.
         refresh: Merges the store's changes again.
         on_lock: Called when the run has taken the cluster lock.
         checkpoint: Called before the hosts receive settings or certificates.
@@ -30,6 +33,8 @@ class SyncState:
     has_removed_recipient: bool = False
     store_error: str = ""
     issued: Mapping[int, str] | None = None
+    lost: set[Path] = field(default_factory=set)
+    sent: set[str] = field(default_factory=set)
     refresh: Callable[[], object] = lambda: None
     on_lock: Callable[[], object] = lambda: None
     checkpoint: Callable[[], object] = lambda: None
