@@ -1,0 +1,122 @@
+"""A minority with different data: how it is diagnosed, and kept out of backups."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import HostError, Refused
+from etcdops.host_results import HostResults
+from etcdops.recovery.lost_writes import last_copy, rollback
+from etcdops.recovery.repository.last_seen import known_loss
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.snapshots import create
+from etcdops.remote.cluster import compare_data
+from etcdops.remote.cluster.compare_data import MemberData, find_skipped_writes
+from etcdops.remote.cluster.query_members import query_members
+from tests.unit.build import CLUSTER_ID, NAMES, status, view
+from tests.unit.recovery.lost_writes.fake_cluster import FakeCluster
+from tests.unit.snapshots import manifest
+
+INTACT = MemberData(revision=41, keys=9, hash=1, compact_revision=-1)
+DIFFERS = "etcd02 holds different data from the majority (etcd01, etcd03)"
+
+
+@pytest.fixture
+def data(monkeypatch: pytest.MonkeyPatch) -> dict[str, MemberData]:
+    """Each member's response to a query for its hash."""
+    data = dict.fromkeys(NAMES, INTACT)
+    monkeypatch.setattr(
+        compare_data, "query_member_data", lambda host, *_: data[host.name]
+    )
+    monkeypatch.setattr(
+        create,
+        "take",
+        lambda host, *_, **__: manifest(member=host.name, revision=41, cluster_id="c1"),
+    )
+    monkeypatch.setattr(create, "_recorded_times", lambda *_: [])
+    return data
+
+
+@pytest.fixture
+def skipped(cluster: FakeCluster, data: dict[str, MemberData]) -> FakeCluster:
+    """A cluster in which etcd02, the first choice for backups, is missing 3 writes."""
+    cluster.views["etcd02"] = view("etcd02", status=status("etcd02", revision=38))
+    data["etcd02"] = replace(INTACT, revision=38)
+    return cluster
+
+
+def backup_source(cluster: FakeCluster, directory: Path) -> str:
+    views = query_members(cluster.run)
+    return create.snapshot_cluster(cluster.run, views, directory / "db").member
+
+
+@pytest.mark.parametrize("is_one_down", [False, True])
+def test_skipped_writes_are_not_a_rollback(skipped, tmp_path, is_one_down) -> None:
+    if is_one_down:
+        skipped.views["etcd03"] = HostError("no answer")
+    run = skipped.run
+    views = query_members(run, also=rollback.PROBES)
+    backups = [manifest(revision=41, cluster_id="c1")]
+    assert rollback.find(Repository(run), views, backups) is None
+    assert known_loss(run.config) is None
+    expected = "no majority agrees" if is_one_down else DIFFERS
+    assert expected in find_skipped_writes(run, views).message
+    assert backup_source(skipped, tmp_path) != "etcd02"
+
+
+def test_majority_that_is_behind_is_a_rollback(skipped) -> None:
+    skipped.views["etcd03"] = view("etcd03", status=status("etcd03", revision=38))
+    views = query_members(skipped.run, also=rollback.PROBES)
+    assert rollback.find(Repository(skipped.run), views)
+    assert find_skipped_writes(skipped.run, views) is None
+
+
+def test_skipped_writes_are_found_after_the_others_have_compacted(skipped, data):
+    data["etcd01"] = data["etcd03"] = MemberData(revision=41)
+    views = query_members(skipped.run)
+    assert DIFFERS in find_skipped_writes(skipped.run, views).message
+
+
+def test_member_that_catches_up_is_not_reported(skipped, data) -> None:
+    data["etcd02"] = INTACT
+    assert find_skipped_writes(skipped.run, query_members(skipped.run)) is None
+
+
+def test_lagging_member_is_not_even_hashed(cluster, data) -> None:
+    data.clear()
+    lagging = status("etcd02", revision=38, applied=status().applied - 3)
+    cluster.views["etcd02"] = view("etcd02", status=lagging)
+    assert find_skipped_writes(cluster.run, HostResults(cluster.views)) is None
+
+
+def test_only_the_differing_member_may_be_replaced(skipped) -> None:
+    skipped.data["etcd02"] = (CLUSTER_ID, 38)
+    assert last_copy.refuse_if_last_copy(skipped.run, "etcd02") == ""
+    with pytest.raises(Refused, match="etcd02 holds different data"):
+        last_copy.refuse_if_last_copy(skipped.run, "etcd03")
+
+
+def test_snapshot_with_a_minority_hash_is_discarded(cluster, data, tmp_path) -> None:
+    data["etcd02"] = replace(INTACT, hash=2)
+    assert backup_source(cluster, tmp_path) == "etcd03"
+    assert DIFFERS in cluster.warnings[-1]
+
+
+def test_backup_only_warns_if_no_majority_agrees(cluster, data, tmp_path) -> None:
+    data |= {"etcd02": replace(INTACT, hash=2), "etcd03": replace(INTACT, hash=3)}
+    assert backup_source(cluster, tmp_path) == "etcd02"
+    assert "no majority agrees" in cluster.warnings[-1]
+
+
+@pytest.mark.parametrize("cause", ["compaction", "upgrade"])
+def test_incomparable_hashes_are_no_difference(cluster, data, tmp_path, cause) -> None:
+    data["etcd02"] = replace(INTACT, hash=2)
+    if cause == "compaction":
+        data["etcd02"] = replace(data["etcd02"], compact_revision=30)
+    else:
+        cluster.views["etcd02"] = view(status=status("etcd02", version="3.5.13"))
+    assert backup_source(cluster, tmp_path) == "etcd02"
+    assert cluster.warnings == []
