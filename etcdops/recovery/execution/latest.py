@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import chain
 
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, UsageError
 from etcdops.recovery.execution.executor import Executor, access_denied_refusal
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.omitted_writes import skipped_backup_warnings
@@ -14,8 +15,7 @@ from etcdops.recovery.plan.recovery_target import AtRevision, restore_command_fo
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, SnapshotRef
-from etcdops.recovery.store.manifest import Manifest, describe_age
-from etcdops.remote.runs.run import Run
+from etcdops.recovery.store.manifest import Manifest, by_age, describe_age
 
 
 def find_snapshot(backups: Backups, stored: SnapshotRef) -> Snapshot:
@@ -35,8 +35,7 @@ def latest_backup(executor: Executor) -> Manifest:
     with explaining_refusals(executor):
         backup = planner.latest_backup(catalog, planner.chosen_timeline(catalog))
     _require_last_backup(executor, None)
-    for why in skipped_backup_warnings(catalog, backup):
-        executor.backups.run.ui.warn(why)
+    warn_about_latest(executor, backup.name, backup)
     return backup
 
 
@@ -60,7 +59,7 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
             raise access_denied_refusal(why, error) from None
         if why.kind == "no-backup":
             _require_last_backup(executor, None)
-            hint = f"{why.hint}; {newer_on_hosts_hint(run)}"
+            hint = "; ".join(filter(None, [_newer_on_hosts(executor), why.hint]))
             if run.config.copy_of and executor.backups.repository.is_own:
                 source = run.config.copy_of.cluster
                 hint += (
@@ -98,12 +97,22 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         raise denial or OpsError(why, hint=f"mount the store's disk; or {hint}")
 
 
-def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> None:
-    """Warn if ``latest`` may be out of date or belong to a different cluster."""
+def warn_about_latest(
+    executor: Executor, name: str, latest: Manifest, timeline: str = ""
+) -> None:
+    """Warn if `latest` is not the newest data, or may belong to a different cluster.
+
+    Args:
+        name: The name of the snapshot that `latest` was resolved to.
+        latest: Its manifest.
+        timeline: The timeline that the user specified, if any.
+    """
+    backups = executor.backups
     run = backups.run
-    age = run.now() - latest.taken
-    if age > run.config.backup.schedule.every:
-        run.ui.warn(f"{name} is {describe_age(age)}; {newer_on_hosts_hint(run)}")
+    for why in skipped_backup_warnings(executor.stored, latest):
+        run.ui.warn(why)
+    if newer := _newer_on_hosts(executor, latest, timeline):
+        run.ui.warn(f"{name} is {describe_age(run.now() - latest.taken)}, and {newer}")
     if backups.repository.is_own and not latest.addresses & run.config.peer_hosts:
         run.ui.warn(
             f"{name} was taken when the members' addresses differed from those in"
@@ -111,10 +120,33 @@ def warn_if_stale_or_foreign(backups: Backups, name: str, latest: Manifest) -> N
         )
 
 
-def newer_on_hosts_hint(run: Run) -> str:
-    """Return a hint that the hosts may have newer backups than the store."""
-    return (
-        "if backups are scheduled, the hosts may have newer ones:"
-        f" `inv ssh all ls {run.config.backup.schedule.dir}`; then specify one by name"
-        " instead of latest"
-    )
+def _newer_on_hosts(
+    executor: Executor, latest: Manifest | None = None, timeline: str = ""
+) -> str:
+    """Return a message if a host has or may have a newer backup, or else ''."""
+    if not executor.backups.repository.is_own:
+        return ""
+    try:
+        on_hosts = executor.backups.on_hosts
+    except UsageError as error:  # reading the store requires no login to the hosts
+        return f"the hosts were not checked for a newer backup: {error}"
+    catalog = executor.stored
+    ids = [timeline] if timeline else catalog.history.chosen
+    stored = {backup.name for backup in catalog.listing.backups}
+
+    def is_newer(backup: Manifest) -> bool:
+        if not latest:
+            return backup.cluster == catalog.cluster
+        # A change to users, roles or leases does not raise the revision.
+        is_later = (backup.revision, backup.taken) > (latest.revision, latest.taken)
+        return is_later and backup.cluster_id in ids and backup.name not in stored
+
+    if newer := [*filter(is_newer, chain(*on_hosts.values()))]:
+        name = max(newer, key=by_age).name
+        message = "a host has a newer backup than the store"
+        if executor.backups.run.task == "restore":
+            return f"{message}; to lose fewer writes: `inv restore {name}`"
+        return f"{message}; specify {name} instead of latest"
+    if on_hosts.errors:
+        return f"{', '.join(on_hosts.errors)} could not be checked for a newer backup"
+    return ""

@@ -22,13 +22,12 @@ from etcdops.recovery.execution.executor import Executor, history_includes
 from etcdops.recovery.execution.latest import (
     explaining_refusals,
     plan_latest,
-    warn_if_stale_or_foreign,
+    warn_about_latest,
 )
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.member_wal import FOREVER
 from etcdops.recovery.plan.omitted_writes import (
     omitted_write_reasons,
-    skipped_backup_warnings,
 )
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import EndOfWal, PointTarget
@@ -80,9 +79,7 @@ def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
                 snapshot = _at_end(executor, plan_latest(executor, target))
                 break
     assert snapshot.manifest  # it came from the store
-    for why in skipped_backup_warnings(executor.stored, snapshot.manifest):
-        run.ui.warn(why)
-    warn_if_stale_or_foreign(backups, snapshot.name, snapshot.manifest)
+    warn_about_latest(executor, snapshot.name, snapshot.manifest, target.timeline)
     _show_omitted_writes(executor, snapshot, run.ui.warn)
     return snapshot
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -27,8 +28,10 @@ done
 """
 
 
-def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
-    """Return the manifests of the complete backups on each reachable host."""
+def manifests_by_host(
+    run: Run, names: Collection[str] | None = None
+) -> HostResults[list[Manifest]]:
+    """Return the manifests of the complete backups on these hosts (default: all)."""
 
     def read(host: Host) -> list[Manifest]:
         text = host.run(
@@ -40,7 +43,7 @@ def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
                 manifests.append(Manifest.load(document.encode(), name))
         return manifests
 
-    return run.fleet.try_all(read)
+    return run.fleet.try_all(read, names)
 
 
 def copy(

@@ -1,4 +1,4 @@
-"""The ``snapshot.list`` task: show the backups in the store."""
+"""The ``snapshot.list`` task: show the backups in the store and on the hosts."""
 
 from __future__ import annotations
 
@@ -33,9 +33,15 @@ from etcdops.recovery.repository.unreadable_files import (
     describe_cold_file,
     undecryptable_backups,
 )
+from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.archive.file_names import ARCHIVE_DIR
-from etcdops.recovery.store.manifest import describe_age, is_future_dated
+from etcdops.recovery.store.manifest import (
+    Manifest,
+    by_age,
+    describe_age,
+    is_future_dated,
+)
 from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
@@ -43,7 +49,7 @@ from etcdops.tasks.backup.window_chart import Bar, draw
 
 
 def list_(run: Run) -> None:
-    """List the stored backups, newest first, and warn about damaged ones."""
+    """List the backups, newest first, and warn about damaged ones."""
     now = datetime.now(UTC)
     repository = Repository(run)
     store = repository.store
@@ -76,12 +82,13 @@ def list_(run: Run) -> None:
             wal = f", including {format_size(wal_size)} of WAL" if wal_size else ""
             run.ui.result(f"store size: {format_size(total_size)}{wal}")
         _show_window(run, catalog, damage, window)
-    back_to = _earliest_restore_time(run, catalog, damage)
+    back_to, on_hosts = _query_hosts(run, catalog, damage)
     document = {
         "store": store.where,
         "store_size": total_size,
         "wal_size": wal_size,
         "backups": backups,
+        "on_hosts": [{**backup.fields(), "host": host} for host, backup in on_hosts],
         "damaged": store.damaged,
         "back_to": back_to and back_to.isoformat(),
         "stored_log": window_document(window),
@@ -90,11 +97,13 @@ def list_(run: Run) -> None:
         ],
     }
 
-    def show_earliest_time() -> None:
+    def show_hosts() -> None:
+        if on_hosts:
+            _show_on_hosts(run, on_hosts)
         if not window and (manifests or back_to):
             run.ui.result(describe_earliest_time(back_to))
 
-    run.emit(plain_document(document), show_earliest_time)
+    run.emit(plain_document(document), show_hosts)
 
 
 def _measure_store(store: Store) -> tuple[int, int]:
@@ -112,16 +121,40 @@ def _measure_store(store: Store) -> tuple[int, int]:
     return total, wal_size
 
 
-def _earliest_restore_time(
+def _query_hosts(
     run: Run, catalog: Catalog, damage: Damage
-) -> datetime | None:
-    """Return the earliest time to which the cluster can be restored, if known."""
+) -> tuple[datetime | None, list[tuple[str, Manifest]]]:
+    """Return the earliest restorable time, and the backups that only a host has.
+
+    The backups are (host name, manifest) pairs, newest first.
+    """
     try:
         views = query_members(run, queries="status", also=(SCHEDULE, WALS))
-    except OpsError:  # e.g. a wrong password, which must not fail the listing
-        return None
+        by_host = manifests_by_host(run, list(views))
+    except OpsError as error:  # e.g. a wrong password, which must not fail the listing
+        run.ui.line(f"could not list the backups on the hosts: {error}")
+        return None, []
+    if failed := [*views.errors, *by_host.errors]:
+        run.ui.line(f"could not list the backups on {', '.join(failed)}")
+    stored = {backup.name for backup in catalog.listing.backups}
+    on_hosts = [
+        (host, backup)
+        for host, backups in by_host.items()
+        for backup in backups
+        if backup.name not in stored
+    ]
+    on_hosts.sort(key=lambda pair: by_age(pair[1]), reverse=True)
     catalog = with_hosts(catalog, views, [], known_loss(run.config), run.now())
-    return earliest_restore_time(catalog, views, damage)
+    return earliest_restore_time(catalog, views, damage), on_hosts
+
+
+def _show_on_hosts(run: Run, on_hosts: Sequence[tuple[str, Manifest]]) -> None:
+    run.ui.result("only on the hosts, and lost with them; latest does not use these:")
+    rows = [
+        (backup.name, describe_age(run.now() - backup.taken), host, backup.cluster_id)
+        for host, backup in on_hosts
+    ]
+    run.ui.table(("name", "age", "host", "timeline"), rows)
 
 
 def _show(

@@ -193,7 +193,8 @@ def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
 
 
 def backup_line(backup: ScheduleStatus) -> str:
-    return f"backup: {describe_schedule(backup)}"
+    label = "newest backup on a host" if backup.newest else "backup"
+    return f"{label}: {describe_schedule(backup)}"
 
 
 def describe_schedule(backup: ScheduleStatus) -> str:

@@ -119,6 +119,13 @@ def backup(cluster: Inspection) -> FindingsAndSummary:
         yield Finding(
             "warning", f"there is no backup in {cluster.store}", hint=BACKUP_HINT
         )
+    elif schedule and schedule.newest and not newest:
+        yield Finding(
+            "warning",
+            f"there is no backup in {cluster.store}, only on the hosts",
+            hint="to store one now: `inv backup`; to collect the hosts' backups"
+            " regularly: `inv upkeep.schedule`",
+        )
     elif not schedule and age > MAX_AGE:
         yield Finding(
             "warning",

@@ -25,7 +25,7 @@ from etcdops.formats.etcd.key_format import (
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.output import MIB
 from etcdops.recovery.execution.executor import Executor, history_includes
-from etcdops.recovery.execution.latest import latest_backup, warn_if_stale_or_foreign
+from etcdops.recovery.execution.latest import latest_backup
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import (
@@ -169,7 +169,7 @@ def read_from(
         ), OTHER_SOURCE_HINT
     if not source or isinstance(source, Latest):
         backups.repository.require_store()
-    if not source and not backups.repository.manifests():
+    if not (source or backups.repository.manifests() or backups.everywhere):
         raise OpsError(
             f"{backups.store.where}: there is no backup",
             hint=(
@@ -182,7 +182,6 @@ def read_from(
     else:
         executor = Executor.of_store(backups)
         latest = latest_backup(executor)
-        warn_if_stale_or_foreign(backups, latest.name, latest)
         with executor.attempt():
             snapshot = executor.fetch(latest)
         if executor.damage.files:  # fall back to an older backup plus the WAL

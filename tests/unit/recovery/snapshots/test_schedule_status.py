@@ -67,10 +67,14 @@ TIMER_STOPPED = TIMER_RUNS.replace("active", "inactive", 1)
 WHY = "; for the cause, on the hosts: `journalctl -u etcdops-backup`"
 
 SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
-    "in time": ([view_of_host(age=2)], "backup: 2 h ago on etcd02, revision 123", []),
+    "in time": (
+        [view_of_host(age=2)],
+        "newest backup on a host: 2 h ago on etcd02, revision 123",
+        [],
+    ),
     "one unit active, one idle": (
         [view_of_host(age=2, units=TIMER_RUNS + IDLE)],
-        "backup: 2 h ago on etcd02, revision 123",
+        "newest backup on a host: 2 h ago on etcd02, revision 123",
         [],
     ),
     "the newest of all hosts": (
@@ -79,27 +83,27 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
             view_of_host(age=2, member="etcd03"),
             view_of_host(age=None),
         ],
-        "backup: 2 h ago on etcd03, revision 123",
+        "newest backup on a host: 2 h ago on etcd03, revision 123",
         [],
     ),
     "a little late": (
         [view_of_host(age=6.9)],
-        "backup: 6 h ago on etcd02, revision 123",
+        "newest backup on a host: 6 h ago on etcd02, revision 123",
         [],
     ),
     "too late": (
         [view_of_host(age=7.1)],
-        "backup: 7 h ago on etcd02, revision 123",
+        "newest backup on a host: 7 h ago on etcd02, revision 123",
         [f"the newest backup is 7 h old, and one is due every 6 h{WHY}"],
     ),
     "too late, of 15 minutes": (
         [view_of_host(age=0.32, every=0.25)],
-        "backup: 19 min ago on etcd02, revision 123",
+        "newest backup on a host: 19 min ago on etcd02, revision 123",
         [f"the newest backup is 19 min old, and one is due every 15 min{WHY}"],
     ),
     "old, but only just scheduled": (
         [view_of_host(age=700, since=6)],
-        "backup: 29 d ago on etcd02, revision 123",
+        "newest backup on a host: 29 d ago on etcd02, revision 123",
         [],
     ),
     "none yet": (
@@ -119,7 +123,7 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
     ),
     "not on all hosts": (
         [view_of_host(), asked(View(), SCHEDULE)],
-        "backup: 60 min ago on etcd02, revision 123",
+        "newest backup on a host: 60 min ago on etcd02, revision 123",
         [
             "etcd02: takes no scheduled backups, but other hosts do;"
             " `inv snapshot.schedule`"
@@ -127,7 +131,7 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
     ),
     "timer stopped": (
         [view_of_host(units=TIMER_STOPPED)],
-        "backup: 60 min ago on etcd02, revision 123",
+        "newest backup on a host: 60 min ago on etcd02, revision 123",
         ["etcd01: its backup timer is not active; `inv snapshot.schedule`"],
     ),
     "dated in the future, on one of two": (
@@ -137,7 +141,7 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
             ),
             view_of_host(age=30),
         ],
-        "backup: 30 h ago on etcd02, revision 123",
+        "newest backup on a host: 30 h ago on etcd02, revision 123",
         [
             (
                 "etcd01: its backup etcd-cluster-29990101T000000Z-r9 is dated in the"
@@ -150,7 +154,7 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
     ),
     "failed": (
         [view_of_host(units=TIMER_RUNS + FAILED)],
-        "backup: 60 min ago on etcd02, revision 123",
+        "newest backup on a host: 60 min ago on etcd02, revision 123",
         [
             "etcd01: its last scheduled backup failed; for the cause, on the host:"
             " `journalctl -u etcdops-backup`"

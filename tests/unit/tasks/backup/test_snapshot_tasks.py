@@ -12,16 +12,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.errors import HostError, OpsError, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import MIB, format_size
-from etcdops.output.markup import plain
-from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
+from etcdops.recovery.execution.restored_snapshot import latest_in_store
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, parse_snapshot_ref
+from etcdops.recovery.snapshots.snapshot_ref import Latest, parse_snapshot_ref
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
@@ -340,31 +339,46 @@ def test_latest_is_unchanged_if_the_local_clock_is_behind(
     assert f"warning: {new.name} is dated in the future; check the clocks" in err
 
 
-HOSTS = (
-    "the hosts may have newer ones: `inv ssh all ls /var/backups/etcd`; then specify"
-    " one by name"
-)
-
-
-def test_restore_warns_that_hosts_may_have_newer_backups(
-    run: Run, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_latest_in_an_empty_store_names_a_backup_on_a_host(run: Run) -> None:
     with pytest.raises(OpsError, match="the directory does not exist"):
         latest_in_store(backups(run), Latest())
     run.config.resolve("store").mkdir()
+    run._fleet = Answering({"etcd01": [manifest()]})
     with pytest.raises(OpsError, match="has no backup of 'prod'") as caught:
         latest_in_store(backups(run), Latest())
-    assert HOSTS in caught.value.hint
-    old = store(run, 7)
+    assert manifest().name in caught.value.hint
+
+
+@pytest.mark.parametrize(
+    ("difference", "is_newer"),
+    [
+        ({}, False),
+        ({"revision": 99}, True),
+        ({"taken": datetime.now(UTC)}, True),
+        ({"revision": 1}, False),
+        ({"revision": 99, "cluster_id": "b"}, False),
+    ],
+)
+def test_latest_warns_of_a_newer_backup_on_a_host(
+    run: Run, capsys: pytest.CaptureFixture[str], difference: dict, is_newer: bool
+) -> None:
+    stored = store(run, 7, cluster_id="a")
+    on_host = stored.model_copy(update=difference)
+    run._fleet = Answering({"etcd01": [on_host]})
     latest_in_store(backups(run), Latest())
-    assert f"warning: {old.name} is 7 h old; " in (said := capsys.readouterr().err)
-    assert plain(HOSTS) in said
-    without_wal(backups(run), backups(run).find(Backup(old.name)))
-    # verify omits that warning, because it changes nothing and may run every night.
     verify(run, "latest")
-    store(run, 5)
-    latest_in_store(backups(run), Latest())
-    assert plain(HOSTS) not in capsys.readouterr().err
+    verify(run, stored.name)
+    warning = f"newer backup than the store; specify {on_host.name} instead"
+    assert capsys.readouterr().err.count(warning) == (2 if is_newer else 0)
+
+
+def test_latest_works_without_the_hosts(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run, 7)
+    run._fleet = Answering({"etcd01": HostError("no answer")})
+    verify(run, "latest")
+    assert "is 7 h old, and etcd01 could not be checked" in capsys.readouterr().err
 
 
 def test_latest_names_the_clusters_that_the_store_has(run: Run) -> None:
@@ -500,7 +514,7 @@ def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
 def test_verify_prints_the_test_restore_result(
     config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    new = store(run := Run(config, json=True))
+    new = store(run := Run(config, json=True, _fleet=Answering({})))
     monkeypatch.setattr(
         "etcdops.tasks.backup.verify_backup.drill",
         lambda sites, source, keys: {"path": source.path.name},
