@@ -145,6 +145,20 @@ class WrongRuntime(Refused):
     """A refusal because the task does not support the runtime, such as kubeadm."""
 
 
+class OtherCluster(Refused):
+    """A refusal because a host's identity names a different cluster."""
+
+    HINT = "correct the members' addresses or cluster.name in config.yaml"
+
+    def __init__(self, cluster: str, host: str) -> None:
+        super().__init__(
+            f"is a member of another cluster, {cluster}",
+            kind="other-cluster",
+            hint=f"{self.HINT}; see docs/commands.md#the-cluster-check",
+            host=host,
+        )
+
+
 class Locked(Refused):
     """A refusal because another run holds the cluster lock."""
 

@@ -118,7 +118,8 @@ ETCDCTL = _member_script("client", "while-connected")
 JOURNAL = _script("pod-log", "while-connected")
 LEAVE_KUBEADM = _member_script("leave-kubeadm").after("set -eu")
 
-# The cluster lock
+# The cluster check and the cluster lock
+CHECK_CLUSTER = HostScript(("check-cluster",))
 LOCK = _script("lock")
 CHECK_LOCK = _script("check-lock")
 

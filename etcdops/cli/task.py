@@ -32,6 +32,7 @@ from etcdops.recovery.project_dir.policy import Sync
 if TYPE_CHECKING:
     from etcdops.remote.runs.client_impact import Effect
     from etcdops.remote.runs.run import Run as Run
+    from etcdops.remote.ssh.cluster_check import Policy
     from etcdops.tasks.applications.hooks import ApplicationHooks
 else:
     # A placeholder for annotations. Importing the real class would slow down --list and
@@ -122,6 +123,7 @@ def task(
     creates_config: bool = False,
     read_only: bool = False,
     unless: Collection[str] = (),
+    on_other_cluster: Policy | None = None,
     sync: Sync | None = None,
     help: Mapping[str, str] = {},
 ) -> Callable[[Callable[..., str | None]], Task[Any]]:
@@ -148,6 +150,8 @@ def task(
         creates_config: The task can start without a config.yaml, and writes one.
         read_only: The task changes nothing, so it may run under Invoke's ``--dry``.
         unless: The arguments that cause a read-only task to make changes after all.
+        on_other_cluster: What to do if a host is in a different cluster. By default, a
+            read-only task warns, and any other is refused.
         sync: How the task syncs the project directory with the store. By default, a
             task with a mutating flag uses ``Sync.DEFAULT``, and others do not sync.
         help: The help text for each of the function's own parameters.
@@ -159,6 +163,7 @@ def task(
     if changes:
         defaults["break_lock"] = False
         sync = sync or Sync.DEFAULT
+    cluster_policy = on_other_cluster or ("warn" if read_only else "refuse")
     if canary is not None:
         defaults |= {"canary": canary, "max_gap": MAX_GAP}
 
@@ -195,6 +200,7 @@ def task(
                 words=arguments_after_dashes(),
                 command=program_name.typed_command(),
                 task=task_.runtime_support_key,
+                on_other_cluster=cluster_policy,
                 listener=applications,
                 **{flag: arguments.pop(flag) for flag in flags},
             )

@@ -24,6 +24,7 @@ MAKE_REFUSALS = {
     "Locked",
     "WrongRuntime",
     "refused",
+    "__init__",  # of a subclass
 }
 TWO_REASONS = Refused(
     "nothing was changed",

@@ -12,6 +12,7 @@ from etcdops.recovery.project_dir.policy import Sync
 
 @task(
     "json",
+    on_other_cluster="warn",
     help={
         "file": "Also write the backup to this new file, or into this directory.",
         "follow": "Run the WAL archiver, which archives new writes until Ctrl-C.",

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 @task(
     variadic=True,
     creates_config=True,
+    on_other_cluster="warn",
     help={
         "hosts": (
             "The members' addresses, such as 10.0.0.11,10.0.0.12,10.0.0.13,"

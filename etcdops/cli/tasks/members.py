@@ -80,6 +80,7 @@ def _split_login(address: str, ssh: str) -> tuple[str, str]:
     "dry_run",
     "yes",
     sync=Sync.NEVER_BLOCKED,
+    on_other_cluster="skip",
     help={"name": "The name, ID or address of the member."},
 )
 def remove_member(run: Run, name: str) -> None:
@@ -102,6 +103,7 @@ def remove_member(run: Run, name: str) -> None:
     "yes",
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
+    on_other_cluster="skip",
     help={
         "old": "The name of the member to replace.",
         "with": "The name of the new member (default: unchanged).",

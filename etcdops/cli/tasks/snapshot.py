@@ -176,6 +176,7 @@ def sizes(
 
 
 @task(
+    on_other_cluster="warn",
     help={
         "data": "etcd's data directory, part of it, or a tar or zip archive of it.",
         "to": "The snapshot file to create.",

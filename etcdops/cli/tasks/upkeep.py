@@ -10,6 +10,7 @@ from etcdops.recovery.project_dir.policy import Sync
     "dry_run",
     "json",
     sync=Sync.REPORTS_STALE | Sync.OBSERVES,
+    on_other_cluster="skip",
     help={
         "test_notification": (
             "Run no jobs; send a test failure from this machine to notify.url and"

@@ -18,16 +18,16 @@ def record(
 ) -> None:
     """Record an event's ``values`` on the hosts ``names``, or on all hosts if None.
 
-    Hosts that are unreachable or do not export metrics are skipped.
+    Hosts that are unreachable or do not export metrics are skipped. So are those of
+    another cluster, where the event would hide a missing backup.
     """
     numbers = [
         str(int(value.timestamp()) if isinstance(value, datetime) else value)
         for value in values
         if value is not None
     ]
-    run.fleet.try_all(
-        lambda host: host.run(host_scripts.RECORD_METRICS, event, *numbers), names
-    )
+    script = host_scripts.RECORD_METRICS.after('[ -z "${other_cluster:-}" ] || exit 0')
+    run.fleet.try_all(lambda host: host.run(script, event, *numbers), names)
 
 
 def exporting_members(views: Views) -> list[str]:

@@ -44,6 +44,7 @@ class Interrupts:
         self.has_touched_hosts = False  # a host command ran after planning
         self.is_terminated = False  # received SIGTERM or SIGHUP
         self.was_signaled = False
+        self.is_rolling_back = False
         self._is_prompting = False
         self._defer_depth = 0
         self._stop_requested = False
@@ -109,21 +110,32 @@ class Interrupts:
             self.progress = _describe_progress(outcome, names, ())
 
     @contextlib.contextmanager
-    def defer(self, activity: str = "") -> Iterator[None]:
-        """Defer the first Ctrl-C until after the block.
-
-        ``activity`` is reported as the progress if a second Ctrl-C interrupts the
-        block.
-        """
-        previous = self.progress
-        self.progress = activity or previous
+    def defer(self) -> Iterator[None]:
+        """Defer the first Ctrl-C until after the block."""
         self._defer_depth += 1
         try:
             yield
         finally:
             self._defer_depth -= 1
-        if activity:
-            self.progress = previous
+
+    @contextlib.contextmanager
+    def rolling_back(self, activity: str) -> Iterator[None]:
+        """Protect a rollback from the first Ctrl-C and from a dropped connection.
+
+        ``Host.run`` retries the block's commands, so they must be safe to repeat.
+        ``activity`` is reported as the progress if a second Ctrl-C interrupts the
+        block.
+        """
+        progress = self.progress
+        was_rolling_back = self.is_rolling_back
+        self.progress = activity
+        self.is_rolling_back = True
+        try:
+            with self.defer():
+                yield
+        finally:
+            self.is_rolling_back = was_rolling_back
+        self.progress = progress
 
     @contextlib.contextmanager
     def allow(self, activity: str) -> Iterator[None]:

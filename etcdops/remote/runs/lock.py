@@ -31,10 +31,10 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from etcdops import host_scripts
-from etcdops.errors import HostError, LockLost, OpsError
+from etcdops.errors import HostError, LockLost, OpsError, OtherCluster
 from etcdops.remote.runs.lock_owner import HeldLock, LockOwner, refusal
 from etcdops.remote.runs.record import RunRecord
-from etcdops.remote.ssh import Fleet, Host, Session, echo, line_splitter
+from etcdops.remote.ssh import Fleet, Host, Session, cluster_check, echo, line_splitter
 from etcdops.remote.ssh.clock import boot_time_seconds
 
 HEARTBEAT_INTERVAL = 5.0  # seconds
@@ -239,6 +239,8 @@ class Lock:
                 )
             case ["lost", run, *fields]:
                 raise self.lost(host, LockOwner.parse(run, fields))
+            case [cluster_check.MARKER, cluster]:
+                raise OtherCluster(cluster, host.name)
             case _:
                 lock.end("")
                 raise HostError(
@@ -277,6 +279,9 @@ class HostLock:
         """Start lock.sh in the given ``mode``: "first", "again" or "break"."""
         self.host = host.name
         self._session = session
+        self._script = host_scripts.LOCK.text
+        if host.cluster_check:  # --break-lock must not stop another cluster's run
+            self._script = host.cluster_check.guard(self._script, is_relayed=True)
         self._input: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._responses: queue.SimpleQueue[list[str]] = queue.SimpleQueue()
         # The send times of the heartbeats that are not yet acknowledged.
@@ -352,7 +357,7 @@ class HostLock:
         echo.announce(self.host, host_scripts.LOCK, args)
         try:
             self._session.execute(
-                host_scripts.LOCK.text, args, self._stdin(owner), MAX_RUN_SECONDS, relay
+                self._script, args, self._stdin(owner), MAX_RUN_SECONDS, relay
             )
         except HostError as error:
             self._stderr = self._stderr or str(error).encode()
@@ -384,7 +389,7 @@ class HostLock:
         if line:
             fields = line.split("\t")
             self._responses.put(fields)
-            if fields[0] in ("held", "lost"):
+            if fields[0] in ("held", "lost", cluster_check.MARKER):
                 self._input.put(b"")  # lock.sh is exiting, so close its input
         elif self._sent:  # an empty line acknowledges a heartbeat
             with self._changed:

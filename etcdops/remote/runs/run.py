@@ -37,6 +37,7 @@ from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import forget_followed_advice
 from etcdops.remote.ssh import Clock, Fleet
 from etcdops.remote.ssh.background import Activity
+from etcdops.remote.ssh.cluster_check import ClusterCheck, Policy
 
 if TYPE_CHECKING:
     from etcdops.pki.keystore import Keystore
@@ -72,6 +73,7 @@ class Run:
     trusts_wal: bool = False  # continue a replay even if a witness contradicts it
     takes_over: bool = False  # a restore may supersede a cluster that is still running
     is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder
+    on_other_cluster: Policy = "refuse"
     # The comma-separated members to skip, or None if the task does not support
     # --without.
     without: str | None = None
@@ -148,6 +150,8 @@ class Run:
             shared=shared,
             clock=self._clock,
             task=self.task,
+            cluster_check=self._cluster_check,
+            is_rolling_back=lambda: self.interrupts.is_rolling_back,
         )
         self._fleets.append(fleet)
         self.interrupts.raise_if_swallowed()  # loading config.yaml imports modules
@@ -166,6 +170,14 @@ class Run:
                 )
         self._fleet = fleet
         return fleet
+
+    @cached_property
+    def _cluster_check(self) -> ClusterCheck | None:
+        if self._base:  # a derived run may have the name of a backup's cluster
+            return self._base._cluster_check
+        if not self.is_cluster_named:
+            return None
+        return ClusterCheck(self.config, self.on_other_cluster, self.ui.warn)
 
     def now(self) -> datetime:
         """Return the current time according to the hosts' clocks.

@@ -15,6 +15,7 @@ from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
 from etcdops.formats.etcd.credentials import Credentials, Denied
 from etcdops.host_results import HostResults
 from etcdops.remote.ssh.clock import Clock
+from etcdops.remote.ssh.cluster_check import ClusterCheck
 from etcdops.remote.ssh.host import CommandHooks, Host, HostAccess
 
 if TYPE_CHECKING:
@@ -49,6 +50,8 @@ class Fleet:
             in common. They stay open when this fleet is closed.
         clock: Receives the hosts' clock offsets.
         task: The task's key in hosts/runtime_support.py.
+        cluster_check: Protects the hosts of other clusters.
+        is_rolling_back: Returns whether the run is undoing a change.
     """
 
     def __init__(
@@ -63,10 +66,13 @@ class Fleet:
         shared: Fleet | None = None,
         clock: Clock | None = None,
         task: str = "",
+        cluster_check: ClusterCheck | None = None,
+        is_rolling_back: Callable[[], bool] = lambda: False,
     ) -> None:
         self.ssh = ssh
         self.credentials = credentials
         self.hooks = hooks
+        self.cluster_check = cluster_check
         self.password = SudoPasswords(ask)
         self.dns_names = frozenset(
             name for member in members for name in member.dns_names
@@ -84,6 +90,8 @@ class Fleet:
             hooks,
             clock or Clock(),
             task,
+            cluster_check,
+            is_rolling_back,
         )
         self._hosts = {member.name: self._host(member) for member in members}
 
@@ -146,13 +154,16 @@ class Fleet:
                 fleet.close()
                 fleet = fleet._shared
             raise
-        return HostResults(
+        answers = HostResults(
             {
                 host.name: _raise_if_fatal(host, results[host.name])
                 for host in hosts
                 if host.name in results
             }
         )
+        if self.cluster_check:
+            self.cluster_check.refuse(answers.errors.values())
+        return answers
 
     def all(
         self,

@@ -18,6 +18,7 @@ from etcdops.formats.etcd.credentials import Credentials
 from etcdops.host_scripts import HostScript
 from etcdops.remote.ssh import echo
 from etcdops.remote.ssh.clock import Clock
+from etcdops.remote.ssh.cluster_check import ClusterCheck
 from etcdops.remote.ssh.command_result import CommandResult, last_lines, output_suffix
 from etcdops.remote.ssh.sudo import Session, become_root
 from etcdops.remote.ssh.timeouts import Timeout, TimeoutPolicy
@@ -95,6 +96,8 @@ class HostAccess:
     hooks: CommandHooks | None
     clock: Clock
     task: str
+    cluster_check: ClusterCheck | None
+    is_rolling_back: Callable[[], bool]
 
 
 class Host:
@@ -114,6 +117,7 @@ class Host:
         self.dns_names = dns_names
         self.credentials = access.credentials
         self.task = access.task
+        self.cluster_check = access.cluster_check
         self._access = access
         self._hooks = access.hooks
         self._lock = threading.Lock()
@@ -133,7 +137,8 @@ class Host:
         """Run ``sh -c SCRIPT etcdops ARGS...`` as root and wait for it to exit.
 
         Raise ``HostError`` if the host is unreachable, root access is denied, the
-        connection breaks, or the script is killed or times out.
+        connection breaks, or the script is killed or times out. During a rollback, the
+        script is retried once if the connection breaks.
 
         Args:
             stdin: Sent on a separate thread while the output is read, so that neither
@@ -151,26 +156,31 @@ class Host:
         limit, stall_timeout = self._resolve_timeouts(timeout)
         is_fixed = not isinstance(timeout, TimeoutPolicy)
         program = HostScript().then(script) if isinstance(script, str) else script
-        with self._tag_errors_with_host():
+
+        def execute(session: Session, text: str) -> CommandResult:
+            if self.cluster_check:
+                text = self.cluster_check.guard(text, is_relayed=bool(relay))
+            return session.execute(text, args, stdin, limit, relay, stall_timeout)
+
+        def attempt() -> CommandResult:
             session = self.open()
             echo.announce(self.name, program, args)
-            execute = partial(
-                session.execute,
-                args=args,
-                stdin=stdin,
-                limit=limit,
-                relay=relay,
-                stall_timeout=stall_timeout,
-            )
+            send = partial(execute, session)
+            if self._hooks:
+                return self._hooks.run(self, session, program, args, send)
+            return send(program.text)
+
+        is_streamed = relay or not isinstance(stdin, bytes)
+        may_retry = self._access.is_rolling_back() and not is_streamed
+        with self._tag_errors_with_host():
             try:
-                if self._hooks:
-                    output = self._hooks.run(self, session, program, args, execute)
-                else:
-                    output = execute(program.text)
+                output = retry_if_lost(attempt) if may_retry else attempt()
             except CommandTimeout as error:
                 if is_fixed:
                     error.hint = SLOW_HOST_HINT
                 raise
+            if self.cluster_check:
+                output = self.cluster_check.evaluate(self.name, output)
             if output.was_killed and output.seconds >= limit and not stall_timeout:
                 raise CommandKilled(
                     f"stopped, because it took longer than {limit:g} s",

@@ -453,8 +453,10 @@ class TlsChange:
         if not alone:
             self._set_peer_url(name, stage)
         self.facts = HostResults({**self.facts, name: run.fleet.on(name, read_facts)})
+        # Check this first: systemd may start the member once its files are back.
+        was_never_restarted = self._can_commit(name, stage)
         host_changes.push(run, {name: self.config_changes(name, stage)})
-        if not self._can_commit(name, stage):  # if it can, it was never restarted
+        if not was_never_restarted:
             restart_and_wait(run, name)
         if alone:  # a sole member must be running to change its own URL
             self._set_peer_url(name, stage)

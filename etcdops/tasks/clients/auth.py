@@ -274,7 +274,7 @@ def _roll_back_auth(run: Run, rescue: Credentials) -> str:
     Each member is tried with both the normal and the rescue login until one succeeds.
     """
     task_user = run.credentials.user
-    with run.interrupts.defer("authentication was being turned off again"):
+    with run.interrupts.rolling_back("authentication was being turned off again"):
         run.reconnect()  # Ctrl-C may have closed every connection
         for name in run.names:
             for user in (run.credentials, rescue):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import re
 import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -42,12 +43,19 @@ PASSWORD_FLAGS = {
 }
 # These are followed by a value, or by a command that etcdctl runs.
 DATA_COMMANDS = {"put", "elect", "lock", "--"}
+# The commands that change nothing, after any flags such as --name=value or -w json.
+READ_ONLY_COMMAND = re.compile(
+    r"(-\S+=\S* |-w \w+ )*(get|watch|version|help|endpoint|snapshot (save|status)"
+    r"|(alarm|auth|lease|member|role|user) (get|list|status|timetolive))( |$)"
+)
 
 
 def etcdctl(run: Run) -> int:
     """Run an etcdctl command, stream its output, and return its exit code."""
     if not run.words:
         raise UsageError("no command for etcdctl", hint="`inv etcdctl member list`")
+    if READ_ONLY_COMMAND.match(shlex.join(run.words)):
+        run.on_other_cluster = "warn"
     return _forward(run, mark_secrets(run.words))
 
 

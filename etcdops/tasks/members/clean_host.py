@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
-from etcdops.errors import HostsFailed, cause
+from etcdops.errors import HostsFailed, OpsError, OtherCluster, cause
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
@@ -150,8 +150,11 @@ def facts_after(fact: HostFacts) -> HostFacts:
     )
 
 
-def warn_unreachable(run: Run, name: str) -> None:
-    """Explain how to clean up an unreachable host manually if it comes back."""
+def warn_not_cleaned(run: Run, name: str, error: OpsError) -> None:
+    """Explain what is left to do on a host that ``error`` kept from being inspected."""
+    if isinstance(error, OtherCluster):
+        run.ui.line(f"{name} {error.message}, so its host was not changed")
+        return
     run.ui.warn(
         f"{name} did not respond, so etcd is still installed on its host; when the"
         f" host is back, run these commands on it: {MANUAL_CLEANUP}"

@@ -286,7 +286,9 @@ class Join:
         try:
             run_steps(joining)
         except BaseException as error:
-            with self.run.interrupts.defer(f"adding {self.name} was being rolled back"):
+            with self.run.interrupts.rolling_back(
+                f"adding {self.name} was being rolled back"
+            ):
                 outcome = self._roll_back(rollback_message)
             if isinstance(error, OpsError):
                 failure = cause(error)

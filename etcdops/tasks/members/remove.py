@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from etcdops.config import edit_config
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Config
-from etcdops.errors import Refused, UsageError
+from etcdops.errors import OtherCluster, Refused, UsageError
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.output import count
@@ -81,8 +81,10 @@ class Removal:
             lines = clean_host.lines(name, fact)
             steps.append(Step(lines, lambda: clean_host.clean(run, name, fact)))
             steps.append(ports.remove_all_rules(run, name))
-        elif name in self.survey.facts.errors:
-            steps.append(Step([], lambda: clean_host.warn_unreachable(run, name)))
+        elif error := self.survey.facts.errors.get(name):
+            steps.append(
+                Step([], lambda: clean_host.warn_not_cleaned(run, name, error))
+            )
         remaining = run.only([other for other in run.names if other != name])
         firewall = ports.plan_rules(remaining, self.others)
         steps.append(
@@ -250,6 +252,8 @@ def _cleanup_skip_reason(
     config: Config, survey: member_list.ClusterSurvey, name: str
 ) -> str:
     if error := survey.facts.errors.get(name):
+        if isinstance(error, OtherCluster):
+            return error.message
         return f"is not responding ({error.message})"
     return clean_host.skip_reason(config, survey.facts[name])
 

@@ -17,7 +17,7 @@ from etcdops.config.edit_config import Edit
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
-from etcdops.errors import HostsFailed, Refused
+from etcdops.errors import HostsFailed, OtherCluster, Refused
 from etcdops.formats.etcd import why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
@@ -146,13 +146,13 @@ class Replacement:
         """Clean up the old member's host, if it is reachable and safe to change."""
         run = self.old_run
         name = self.old.name
-        fact = run.fleet.try_all(read_facts, [name]).get(name)
-        if fact is None:
-            clean_host.warn_unreachable(run, f"{name} at {self.old.address}")
-        elif why := self.cleanup_skip_reason(fact):
+        facts = run.fleet.try_all(read_facts, [name])
+        if error := facts.errors.get(name):
+            clean_host.warn_not_cleaned(run, f"{name} at {self.old.address}", error)
+        elif why := self.cleanup_skip_reason(facts[name]):
             run.ui.warn(f"{name}: {why}; skipping the cleanup of its host")
         else:
-            clean_host.clean(run, name, fact)
+            clean_host.clean(run, name, facts[name])
 
 
 def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None:
@@ -214,6 +214,8 @@ def _plan(
     survey = member_list.survey_cluster(run, member.name)
     run, survey = add.without_pending_members(run, survey, member.name)
     if error := survey.facts.errors.get(member.name):
+        if isinstance(error, OtherCluster):
+            raise error
         hint = f"to use a different host: `inv replace-member {old.name} ADDRESS`"
         raise HostsFailed([error], hint=hint)
     fact = survey.facts[member.name]

@@ -250,7 +250,9 @@ class Recovery:
         try:
             swap = self._start_new_cluster(new_keys)
         except BaseException:
-            with self.run.interrupts.defer("etcd was being restarted on the survivors"):
+            with self.run.interrupts.rolling_back(
+                "etcd was being restarted on the survivors"
+            ):
                 restart_survivors(self.reachable_run, self.hosts)
             raise
         swap.commit(self.backups.repository, "recover")

@@ -410,7 +410,7 @@ def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
             snapshot, _ = save_survivors(member_run, [name], backups, runtime)
             return snapshot
         finally:
-            with run.interrupts.defer(f"etcd was being restarted on {name}"):
+            with run.interrupts.rolling_back(f"etcd was being restarted on {name}"):
                 restart_survivors(member_run, OldCluster(member_facts))
     run.ui.step(f"Save the data of {name}")
     path = backups.work / f"{name}.db"
@@ -542,7 +542,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
     start_error = None
     # Defer Ctrl-C: once the data is back, nothing on the hosts records that etcd still
     # has to be started.
-    with run.interrupts.defer(ROLLBACK_ACTIVITY):
+    with run.interrupts.rolling_back(ROLLBACK_ACTIVITY):
         undone = swap_data.roll_back_data(run, id_)
         try:
             facts = run.fleet.all(read_facts, list(undone))

@@ -226,7 +226,9 @@ class DataSwap:
         try:
             yield
         except BaseException:
-            with self.run.interrupts.defer("the staged files were being deleted"):
+            with self.run.interrupts.rolling_back(
+                "the staged files were being deleted"
+            ):
                 self._discard()
             raise
 
@@ -265,7 +267,7 @@ class DataSwap:
             else:
                 record_joined(run, self.old.facts, views, self.token)
         except BaseException as error:
-            with run.interrupts.defer("the old data was being put back"):
+            with run.interrupts.rolling_back("the old data was being put back"):
                 outcome = self._roll_back()
             if isinstance(error, HostsFailed):
                 raise HostsFailed(error.reasons, hint=outcome) from None

@@ -95,6 +95,11 @@ def test_supported_tasks_work_before_the_first_deploy(
     # The cluster does not require client certificates, and upkeep is not allowed to
     # replace its certificates.
     assert failed_tasks(ours, AdoptedUnit) == {"auth-enable": 3, "upkeep": 5}
+    reread(ours)
+    with ours.changed("cluster", name="staging"):
+        for task in (("del", "/a"), ("compact",), ("adopt",)):
+            ours.refuses(3, task=task, kind="other-cluster")
+        ours.inv("get", "/a").ok()
 
 
 def test_guide_cluster_is_taken_over_without_lost_writes(

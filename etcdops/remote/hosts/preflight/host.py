@@ -9,7 +9,7 @@ from itertools import pairwise
 from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import is_ip_address
-from etcdops.errors import Refused
+from etcdops.errors import OtherCluster, Refused
 from etcdops.formats.etcd.releases import (
     SUPPORTED_MINORS,
     architecture,
@@ -202,14 +202,7 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
     cluster = facts.identity.get("cluster")
     name = facts.identity.get("name")
     if cluster != config.cluster.name:
-        hint = (
-            "a host can run only one member: use another host, or correct cluster.name"
-        )
-        if not facts.is_running:
-            hint += f"; to abandon that member: `rm {paths.IDENTITY}`; {MOVE_DATA_HINT}"
-        yield facts.refused(
-            f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
-        )
+        yield OtherCluster(str(cluster), facts.name)
     elif name != facts.name:
         yield facts.refused(
             f"already belongs to member {name} of this cluster",

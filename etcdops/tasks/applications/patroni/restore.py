@@ -139,7 +139,7 @@ def paused(run: Run, kept: Sequence[PreservedCluster]) -> Iterator[None]:
             _wait_until_paused(run, to_pause)
         yield
     except BaseException:  # also after Ctrl-C: a paused Patroni does not fail over
-        with run.interrupts.defer("Patroni was being resumed"):
+        with run.interrupts.rolling_back("Patroni was being resumed"):
             run.reconnect()  # Ctrl-C has closed every connection
             for cluster in to_pause.values():
                 _set_pause(run, cluster, pause=False)

@@ -20,7 +20,7 @@ from etcdops.formats.etcd.credentials import Credentials
 from etcdops.remote import ssh
 from etcdops.remote.runs.run import Run
 
-RUN = Run(Path(os.environ["ETCDOPS_VERIFY"]))
+RUN = Run(Path(os.environ["ETCDOPS_VERIFY"]), on_other_cluster="warn")
 # No check needs an etcd password, and pytest could not prompt for one.
 RUN.credentials = Credentials()
 CONFIG = RUN.config

@@ -334,7 +334,7 @@ def one(etcd: Etcd, directory: Path) -> Any:
         announce=lambda *effects: None,
         confirm=lambda words: None,
         reconnect=lambda: None,
-        interrupts=SimpleNamespace(defer=lambda activity: nullcontext()),
+        interrupts=SimpleNamespace(rolling_back=lambda activity: nullcontext()),
         ui=SimpleNamespace(step=lambda words: None),
     )
 

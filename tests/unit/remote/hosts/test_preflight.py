@@ -564,8 +564,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd01: is a member of another cluster, other; a host can run only one"
-            " member: use another host, or correct cluster.name"
+            "etcd01: is a member of another cluster, other; correct the members'"
+            " addresses or cluster.name in config.yaml; see"
+            " docs/commands.md#the-cluster-check"
         ],
     ),
     "a release that may read the log of 3.4 amiss": (
@@ -774,10 +775,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             cut_short("etcd02", identity=identity("etcd02") | {"cluster": "other"}),
         ),
         [
-            "etcd02: is a member of another cluster, other; a host can run only one"
-            " member: use another host, or correct cluster.name; to abandon that"
-            " member: rm"
-            f" /etc/etcd/identity.json; {ASIDE}"
+            "etcd02: is a member of another cluster, other; correct the members'"
+            " addresses or cluster.name in config.yaml; see"
+            " docs/commands.md#the-cluster-check"
         ],
     ),
     "another member's host": (

@@ -159,7 +159,7 @@ def test_undo_completes_after_the_second_ctrl_c(interrupts: Interrupts) -> None:
         ctrl_c()
         ctrl_c()
     interrupts.stop_if_interrupted()
-    with interrupts.defer("the old data was being put back"):
+    with interrupts.rolling_back("the old data was being put back"):
         interrupts.stop_if_interrupted()
 
 
@@ -168,7 +168,7 @@ def test_undo_after_an_error_is_not_stopped_by_the_first_ctrl_c(
     interrupts: Interrupts, planned: bool
 ) -> None:
     interrupts.planned = interrupts.has_touched_hosts = planned
-    with interrupts.defer("the old data was being put back"):
+    with interrupts.rolling_back("the old data was being put back"):
         ctrl_c()
         interrupts.stop_if_interrupted()
     assert interrupts.progress == ""
@@ -178,7 +178,7 @@ def test_second_ctrl_c_stops_an_undo_and_says_so(interrupts: Interrupts) -> None
     interrupts.planned = interrupts.has_touched_hosts = True
     with (
         pytest.raises(KeyboardInterrupt) as caught,
-        interrupts.defer("the old data was being put back"),
+        interrupts.rolling_back("the old data was being put back"),
     ):
         ctrl_c()
         ctrl_c()

@@ -278,6 +278,7 @@ class FakeHost:
 
     def __init__(self, name: str, machine: Machine, lock: Lock) -> None:
         self.name = self.key = name
+        self.cluster_check = None
         self.machine = machine
         self.lock = lock
         self.connection = Connection(machine)

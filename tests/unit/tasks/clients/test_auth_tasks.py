@@ -61,7 +61,7 @@ class Cluster:
             dry_run=False,
             keystore=Mock(directory=directory),
             fleet=Hosts(self._host),
-            interrupts=Mock(defer=lambda activity: nullcontext()),
+            interrupts=Mock(rolling_back=lambda activity: nullcontext()),
         )
         monkeypatch.setattr(auth, "etcdctl", self._etcdctl)
         monkeypatch.setattr(auth, "read_facts", self._read_facts)

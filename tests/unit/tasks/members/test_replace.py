@@ -8,9 +8,10 @@ from unittest.mock import ANY, Mock, call
 
 import pytest
 
-from etcdops.errors import Refused, UsageError
+from etcdops.errors import Refused, Unreachable, UsageError
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
+from etcdops.host_results import HostResults
 from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.steps import Step, run_steps
@@ -194,7 +195,7 @@ def test_replacement_is_done_once_both_members_have_changed(
 @pytest.mark.parametrize(
     ("old_host", "expected"),
     [
-        (None, ["warn_unreachable"]),
+        (None, ["warn_not_cleaned"]),
         (fresh("etcd03"), ["skip_reason", "clean"]),
         (fresh("etcd03", identity={"member_id": "1a"}), []),
     ],
@@ -206,13 +207,14 @@ def test_old_host_is_inspected_again_before_it_is_cleaned(
     survey = Mock(facts={"etcd04": fresh("etcd04")}, members=[member("etcd26")])
     join, run = Mock(survey=survey), Mock()
     join.name = "etcd04"
-    run.fleet.try_all.return_value = {"etcd03": old_host}
+    error = Unreachable("no answer")
+    run.fleet.try_all.return_value = HostResults({"etcd03": old_host or error})
     clean_host = Mock(**{"skip_reason.return_value": ""})
     monkeypatch.setattr(replace, "clean_host", clean_host)
     replace.Replacement(run, config().member("etcd03"), None, None, join).clean()
     run.fleet.try_all.assert_called_once_with(replace.read_facts, ["etcd03"])
     args = {
-        "warn_unreachable": (run, "etcd03 at 192.0.2.13"),
+        "warn_not_cleaned": (run, "etcd03 at 192.0.2.13", error),
         "skip_reason": (join.run.config, old_host),
         "clean": (run, "etcd03", old_host),
     }

@@ -1,0 +1,54 @@
+"""The check that precedes every host script."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import Refused, refusal_kinds
+from etcdops.recovery.repository.source_cluster import source_config
+from etcdops.remote.runs.run import Run
+from tests.unit.build import NAMES, config
+from tests.unit.fake_host import FakeHosts
+
+OURS = config().cluster.name
+EVERYWHERE = dict.fromkeys(NAMES, "ran\n")
+
+
+def outputs(run: Run) -> dict[str, str]:
+    return run.fleet.try_all(lambda host: host.run("echo ran").stdout)
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        (paths.IDENTITY, '{\n  "cluster": "NAME",\n  "cluster_id": "ab"\n}\n'),
+        (paths.IDENTITY, '{"cluster_id":"ab","cluster":"NAME"}'),
+        (paths.ADOPTED, "CLUSTER_ID=ab\nCLUSTER=NAME\n"),
+    ],
+)
+def test_only_a_different_name_is_refused(
+    fake_hosts: FakeHosts, path: str, text: str
+) -> None:
+    fake_hosts["etcd01"].put(path, text.replace("NAME", OURS))
+    fake_hosts["etcd02"].put(path, text.replace("NAME", f"{OURS}2"))
+    fake_hosts["etcd03"].put(path, text[:16])  # truncated
+    with pytest.raises(Refused) as caught:
+        outputs(fake_hosts.run())
+    assert refusal_kinds(caught.value) == {"other-cluster": ["etcd02"]}
+    assert outputs(fake_hosts.run(on_other_cluster="warn")) == EVERYWHERE
+
+
+def test_only_a_minority_is_skipped(fake_hosts: FakeHosts) -> None:
+    run = fake_hosts.run(on_other_cluster="skip")
+    fake_hosts["etcd03"].put(paths.ADOPTED, "CLUSTER=other\n")
+    assert [*outputs(run)] == ["etcd01", "etcd02"]
+    fake_hosts["etcd02"].put(paths.ADOPTED, "CLUSTER=other\n")
+    with pytest.raises(Refused):
+        outputs(run)
+
+
+def test_backup_of_another_cluster_can_use_our_hosts(fake_hosts: FakeHosts) -> None:
+    fake_hosts["etcd01"].put(paths.ADOPTED, f"CLUSTER={OURS}\n")
+    run = fake_hosts.run()
+    assert outputs(run.with_config(source_config(run.config, "other"))) == EVERYWHERE
