@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import shutil
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -14,17 +15,22 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from cryptography import x509
 
 from etcdops import paths
 from etcdops.errors import Refused
-from etcdops.pki import revocation
+from etcdops.pki import revocation, serial_numbers
+from etcdops.pki.ca import _key_pem
+from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.keystore import Keystore
+from etcdops.pki.read_certificate import to_pem
 from etcdops.remote.cluster import certificates, host_changes, revoke_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.remote.ssh import Clock
 from tests.unit.build import NAMES, config, fresh, path, serving
-from tests.unit.keystore import make_ca, make_leaves
+from tests.unit.certificates import IS_CA, KEY, certificate
+from tests.unit.keystore import DAY, make_ca, make_leaves
 
 NOW = datetime.now(UTC)
 LISTS = dict.fromkeys(
@@ -81,11 +87,86 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     revoke_member.revoke(run, "etcd03")
     assert len(revocation.read(pki)) == 1
     words = (
-        "etcd03 had a certificate that is shared with others, so it still grants"
-        " access; only new CAs can revoke that access, and every client will then"
+        "etcd03 had a certificate that etcdops did not issue for it and that others may"
+        " use, so it is not revoked, and still grants access until it expires or its CA"
+        " is replaced; only new CAs can revoke that access, and every client will then"
         " need new files: `inv rotate-ca`"
     )
     assert run.said == [words]
+    revoke_member.revoke(run, "etcd01")  # the last member that has it
+    assert not revocation.is_revoked(pki, shared)
+
+
+def adopt(run: Any, serials: Sequence[int]) -> None:
+    """Recreate pki.dir as adopt and deploy of any release leave it."""
+    pki = run.keystore.directory
+    shutil.rmtree(pki)
+    for name, serial in zip(NAMES, serials, strict=True):
+        (pki / "members" / name).mkdir(parents=True)
+        (pki / "members" / name / "serials").write_text(f"{serial:X}\n")
+    ca = certificate("CN=etcd peer CA", IS_CA, start=NOW - DAY)  # named like ours
+    (pki / "ca.pem").write_bytes(to_pem([ca]))
+    (pki / "ca-key.pem").write_bytes(_key_pem(KEY))
+    make_leaves(run.keystore, run.config.members, NOW)
+
+
+def without_serial_marks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Issue random serial numbers, as etcdops 0.1.0 and external CAs do."""
+    monkeypatch.setattr(
+        serial_numbers, "next_serial", lambda replaced: x509.random_serial_number()
+    )
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "later"])
+@pytest.mark.parametrize("serials", [(7, 7, 7), (0, 1, 2)], ids=["shared", "separate"])
+def test_inherited_certificates_outlive_all_members(
+    run: Any, monkeypatch: pytest.MonkeyPatch, serials: Sequence[int], release: str
+) -> None:
+    if release == "0.1.0":
+        without_serial_marks(monkeypatch)
+    adopt(run, serials)
+    revoke_lost_hosts(run, [fresh(name) for name in NAMES])
+    revoked = revocation.read(run.keystore.directory)
+    assert len(revoked) == 3 * len(NAMES) and revoked.isdisjoint(serials)
+    assert [warning.split()[0] for warning in run.said] == [*NAMES]
+
+
+@pytest.mark.parametrize("is_still_trusted", [False, True])
+def test_inherited_certificate_is_reported_only_while_its_ca_is_trusted(
+    run: Any, is_still_trusted: bool
+) -> None:
+    adopt(run, (1, 2, 3))
+    pki = run.keystore.directory
+    rollover = CaRollover(run.keystore)
+    rollover.add_new_cas(NOW)
+    rollover.issue_with_new_cas()
+    rollover.trust_only_new_cas()
+    retired = rollover.retire_old_cas(NOW)
+    if is_still_trusted:
+        (pki / "trusted").mkdir()
+        shutil.copy(retired / "ca.pem", pki / "trusted")
+    revoke_member.revoke(run, "etcd03")
+    assert 3 not in revocation.read(pki)
+    assert bool(run.said) == is_still_trusted
+
+
+def test_certificate_that_someone_put_on_the_host_is_not_revoked(run: Any) -> None:
+    pem = to_pem([certificate("CN=shared")])
+    own = serving("etcd03", certificates={paths.SERVER: pem.decode()})
+    revoke_member.revocation_step(run, ["etcd03"], own).do()
+    assert not revocation.is_revoked(run.keystore.directory, pem)
+    assert len(run.said) == 1
+
+
+def test_replaced_certificates_without_a_mark_are_revoked_if_never_adopted(
+    run: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    without_serial_marks(monkeypatch)
+    for later in (NOW + DAY, NOW + 2 * DAY):
+        make_leaves(run.keystore.for_rotation(later), run.config.members, later)
+    revoke_member.revoke(run, "etcd03")
+    assert len(revocation.read(run.keystore.directory)) == 3 * 3
+    assert run.said == []
 
 
 def test_revoking_a_member_without_certificates_only_warns(run: Any) -> None:
