@@ -28,12 +28,15 @@ FOR_PEERS = "trusted-peers"
 _BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
 
 
-def read_all(pki: PkiDir, directory: str) -> list[x509.Certificate]:
+def files_in(pki: PkiDir, directory: str) -> list[Path]:
     files = sorted((pki.directory / directory).glob("[!.]*"))
+    return [path for path in files if path.suffix in {".pem", ".crt"}]
+
+
+def read_all(pki: PkiDir, directory: str) -> list[x509.Certificate]:
     return [
         ca
-        for path in files
-        if path.suffix in {".pem", ".crt"}
+        for path in files_in(pki, directory)
         for ca in parse_file(pki.read(path) or b"", path)
     ]
 

@@ -6,6 +6,7 @@ A run inspects the same certificates several times, so the slow functions are ca
 from __future__ import annotations
 
 import ipaddress
+import warnings
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
@@ -28,6 +29,9 @@ Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
 CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)  # supported by Go
 PARSE_ERRORS = (ValueError, UnsupportedAlgorithm)
+
+# Several Kubernetes installers create CAs with the serial number 0, which etcd accepts.
+warnings.filterwarnings("ignore", "Parsed a serial number which wasn't positive")
 
 
 class PemError(UsageError):

@@ -19,12 +19,10 @@ variable ETCD_ADVERTISE_CLIENT_URLS
 ENDPOINT=${value%%,*} # not 127.0.0.1, which the user's own certificate may not cover
 SECURE="--cacert=$ssl/ca.pem --cert=$pair.pem --key=$pair-key.pem"
 [ -e $pair.pem ] || SECURE= # the cluster has no TLS
-certificate=$ssl/server.pem
 if is_adopted; then # it uses its old certificates until `inv deploy` replaces them
     ENDPOINT=$(member_setting ENDPOINT)
     SECURE=$(member_setting SECURE | sed "s|=/|=$member_root/|g")
     PATH=$PATH:$(member_file BIN_DIR)
-    [ -z "$member_root" ] || certificate=$(member_file CERTIFICATE)
 fi
 CLIENT="etcdctl --endpoints=${ENDPOINT:-https://127.0.0.1:2379} $SECURE --dial-timeout=4s"
 client() { $CLIENT "$@"; }

@@ -1,7 +1,6 @@
 # What the etcd on this host says about itself and its cluster, through its own endpoint. If it does not serve, also what
 # is true of its service: etcdops/formats/etcd/why_down.py finds the reason in that.
-#   QUERIES  any of: health status members, all asked at the same time; listens, which is read from the process;
-#            certificate, which is read from its file
+#   QUERIES  any of: health status members, all asked at the same time; listens, which is read from the process
 #   WAIT     seconds that etcd gets for an answer; on a slow host it gets more
 set -u
 # Facts about a service that does not serve, as "service", NAME, VALUE.
@@ -247,10 +246,6 @@ if [ -n "$QUERIES" ]; then
     for query in $QUERIES; do
         case $query in
         listens) report_variables ETCD_LISTEN_ "answer${tab}listens" ;;
-        certificate)
-            [ ! -f "$certificate" ] ||
-                sed -n "/BEGIN CERT/,/END CERT/s/^/line${tab}answer${tab}certificate$tab/p" "$certificate"
-            ;;
         esac
     done
     ask_patiently

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from etcdops import paths
@@ -18,14 +19,19 @@ from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import MANAGED_UNIT
 from etcdops.formats.etcd.why_down import ServiceFacts
 from etcdops.host_results import HostResults
+from etcdops.pki.keystore import Keystore
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
+from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, UnitFact
+from etcdops.remote.hosts.member_certificates import CERTIFICATES, MemberCertificates
 from etcdops.remote.hosts.restart_state import RestartState
+from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications.api_server import API_SERVER
-from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection
+from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection, Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS
+from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
 
@@ -195,12 +201,30 @@ def examined(
     **known: Any,
 ) -> HostInspection:
     """Return an inspection with results for every probe of doctor, check and upkeep."""
-    answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
+    answers: dict[Any, Any] = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
+    answers[CERTIFICATES] = _member_certificates(facts)
+    answers[tls_stage.STAGE] = tls_stage.of_host(facts)
     answered = asked(
         facts.view, *rollback.PROBES, WALS, API_SERVER, CONNECTED, REJECTIONS
     )
     answered = replace(answered, probed={**answered.probed, **answers})
     return HostInspection(**vars(replace(facts, view=answered)), **known)
+
+
+def _member_certificates(facts: HostFacts) -> MemberCertificates:
+    files = {**facts.certificates, **facts.ca_files}
+    by_role = {Path(file).stem: file for file in files}
+    pems = {role: files[file].encode() for role, file in by_role.items()}
+    by_role["server"] = facts.runtime.certificate or paths.SERVER
+    return MemberCertificates(facts.runtime, by_role, pems)
+
+
+def with_certificates(state: Inspection) -> Inspection:
+    """Add the certificates of the inspected hosts, as if pki.dir were missing."""
+    run = Run(Path("config.yaml"))
+    run.config = state.config
+    run.keystore = Keystore(Path("/nonexistent"), state.config.pki)
+    return replace(state, certificates=expiry.in_use(run, state.answers))
 
 
 def three(

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from cryptography import x509
 
 from etcdops import host_scripts
+from etcdops.formats.etcd.runtime import Runtime
 from etcdops.pki.read_certificate import PARSE_ERRORS, signed_by
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
@@ -38,11 +39,20 @@ class ApiServer:
     pid: str = ""
     has_read_ca: bool = True
 
+    @property
+    def description(self) -> str:
+        """The certificate as the subject of a message about the server's host."""
+        return f"its API server's certificate, {self.certificate_file},"
+
     def trusts(self, ca: x509.Certificate) -> bool:
         return ca in _load_certificates(self.cas)
 
     def is_signed_by(self, ca: x509.Certificate) -> bool:
         return any(signed_by(leaf, ca) for leaf in _load_certificates(self.certificate))
+
+
+def renew_hint(runtime: Runtime) -> str:
+    return RENEW_IN_POD_HINT if runtime.in_container else RENEW_HINT
 
 
 def _load_certificates(pem: bytes) -> list[x509.Certificate]:

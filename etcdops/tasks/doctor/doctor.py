@@ -17,7 +17,6 @@ from etcdops.recovery.repository.store_health import lost_cluster_reason
 from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.applications.api_server import API_SERVER
 from etcdops.tasks.deploy import unused_settings
 from etcdops.tasks.doctor import inspection
 from etcdops.tasks.doctor.check_hosts import HOST_RULES, _host_row
@@ -75,7 +74,7 @@ DEPLOY_ONLY_RULES = {"machine", "boot", "config", "trust", "pki"}
 def doctor(run: Run, *, show_all: bool = False) -> None:
     """Check the cluster, and raise an error if any rule reports an error or warning."""
     cluster = inspection.collect(
-        run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, API_SERVER, CONNECTED
+        run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, CONNECTED
     )
     cluster = replace(cluster, unused_settings=unused_settings.find(run, cluster.hosts))
     cluster = inspection.with_applications(run, cluster)

@@ -67,6 +67,7 @@ from etcdops.tasks.certificates.rotate_ca import CaRotation, find_pending
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.deploy.unused_settings import UnusedSetting
 from etcdops.tasks.doctor.etcd_metrics import Metrics, parse_metrics
+from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.monitoring.prometheus_files import renewal_reason
 
 MAX_RESPONSE_BYTES = 16 << 20  # limits the size of an HTTP response
@@ -215,6 +216,7 @@ class Inspection:
     hosts: HostResults[HostInspection]
     now: datetime
     desired: Mapping[str, DesiredHost] = field(default_factory=dict)
+    certificates: Sequence[expiry.Certificate] = ()
     pki_items: Sequence[FileAction] = ()
     # The pending actions for each application's certificate, by application name.
     client_items: Mapping[str, Sequence[FileAction]] = field(default_factory=dict)
@@ -314,16 +316,23 @@ class Inspection:
             for fact in self.hosts.values()
         )
 
+    def expiring(self, *kinds: expiry.Kind) -> list[expiry.Certificate]:
+        """Return the certificates of these kinds that have expired or are due."""
+        due = expiry.expiring(self.certificates, self.now)
+        return [certificate for certificate in due if certificate.kind in kinds]
+
 
 def collect(run: Run, *also: Probe[Any]) -> Inspection:
     """Inspect every host, and work out its desired state from config.yaml and pki.dir.
 
     ``also`` lists extra probes to run on each host.
     """
-    hosts = run.fleet.try_all(lambda host: inspect_host(host, run.config, also))
+    probes = (*expiry.PROBES, *also)
+    hosts = run.fleet.try_all(lambda host: inspect_host(host, run.config, probes))
     state = Inspection(
         run.config, hosts, run.now(), last_upkeep=UpkeepRecord.read(run.config)
     )
+    state = replace(state, certificates=expiry.in_use(run, state.answers))
     try:
         return _with_pki(run, state)
     except OpsError as error:

@@ -5,7 +5,6 @@ The files are written to a local directory. No host is contacted.
 
 from __future__ import annotations
 
-import re
 from datetime import datetime
 from pathlib import Path
 
@@ -22,6 +21,7 @@ from etcdops.remote.hosts.render import templates
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients import application, certificate
 from etcdops.tasks.clients.application import Application
+from etcdops.tasks.monitoring.metrics_listener import metrics_port, needs_certificate
 
 DEFAULT_DIR = "monitoring"  # relative to the project directory
 EXPORTER_PORT = 9100  # node-exporter's default
@@ -128,22 +128,11 @@ def targets(config: Config) -> dict[str, str]:
     Use the dedicated metrics port if other hosts can reach it, and otherwise the client
     port.
     """
-    port = _metrics_port(config)
+    port = metrics_port(config)
     return {
         member.name: str(HostPort(member.address, port or member.client_endpoint.port))
         for member in config.members
     }
-
-
-def needs_certificate(config: Config) -> bool:
-    return config.cluster.tls and not _metrics_port(config)
-
-
-def _metrics_port(config: Config) -> int:
-    """Return the port of an externally reachable HTTP metrics listener, or 0."""
-    urls = str(config.cluster.settings.get("listen-metrics-urls", ""))
-    match = re.search(r"http://(0\.0\.0\.0|\[::\]|\{address\}):(\d+)", urls)
-    return int(match[2]) if match else 0
 
 
 def render_files(

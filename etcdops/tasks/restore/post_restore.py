@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from etcdops import paths
-from etcdops.errors import OpsError, Reason
+from etcdops.errors import OpsError, Reason, reason_lines
+from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import Repository
@@ -23,7 +24,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.backup import schedule
-from etcdops.tasks.monitoring import export_metrics
+from etcdops.tasks.monitoring import expiry, export_metrics
 
 APPLICATIONS_UNCHECKED = Reason("the applications were not checked", "`inv doctor`")
 NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
@@ -78,10 +79,11 @@ def steps(
         follow_ups.insert(0, NO_ARCHIVE)
 
     def back_up() -> None:
+        """Take a backup; its query of the members also finds expiring certificates."""
         restored = run.without_password()
-        manifest = new_backup.backup_without_pruning(
-            restored, query_members(restored), repository
-        )
+        views = query_members(restored, also=expiry.PROBES)
+        run.left_to_do += _renewals(run, views)
+        manifest = new_backup.backup_without_pruning(restored, views, repository)
         run.ui.line(manifest.file)
         send_records(repository)  # the store may have been empty until now
 
@@ -137,6 +139,13 @@ def was_scheduled(backups: Sequence[Manifest]) -> bool:
     if newest is None:
         return False
     return newest.scheduled or legacy_manifests.is_scheduled_backup(newest)
+
+
+def _renewals(run: Run, views: Views) -> list[Reason]:
+    now = run.now()
+    due = expiry.expiring(expiry.in_use(run, views), now)
+    lines = reason_lines(certificate.reason(now) for certificate in due)
+    return [Reason(line) for line in lines]
 
 
 def _follow_ups(run: Run, *, were_empty: bool) -> Iterator[Reason]:

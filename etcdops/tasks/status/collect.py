@@ -26,7 +26,7 @@ from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, is_non_member
 from etcdops.host_results import HostResults
-from etcdops.pki import ca_rollover, read_certificate
+from etcdops.pki import ca_rollover
 from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.catalog import Listing, catalog_of
 from etcdops.recovery.plan.coverage import NO_DAMAGE
@@ -42,14 +42,12 @@ from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts
-from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.restart_state import NEXT_START
-from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.remote.ssh.background import in_background
+from etcdops.tasks.monitoring import expiry
 
 if TYPE_CHECKING:
     from etcdops.tasks.certificates.rotate_ca import CaRotation
@@ -57,13 +55,7 @@ if TYPE_CHECKING:
 
 STORE_TIMEOUT = 15.0  # seconds of silence, counted once the hosts have responded
 
-
-def _parse_certificate(report: Report) -> bytes:
-    return report.texts("answer").get("certificate", "").encode()
-
-
-CERTIFICATE = Probe(_parse_certificate, query="certificate")
-PROBES = (*rollback.PROBES, WALS, STAGE, CERTIFICATE, NEXT_START)
+PROBES = (*rollback.PROBES, *expiry.PROBES, WALS, NEXT_START)
 
 
 @dataclass(frozen=True)
@@ -74,7 +66,7 @@ class Situation:
         split: The reasons why the hosts are not a single cluster, if any.
         store: The state of the store, which is empty if it could not be read.
         store_error: The error from reading the store, if any.
-        expired_ca: The file name of an expired CA, or ''.
+        expiring: The certificates that have expired or are due for renewal.
         recovery_hint: A line with the command that recreates the project directory from
             the store, or ''.
         warnings: Problems with the control machine's project directory and timer.
@@ -89,7 +81,7 @@ class Situation:
     known_loss: HighWaterMark | None
     store: StoreHealth
     store_error: OpsError | None
-    expired_ca: str
+    expiring: Sequence[expiry.Certificate]
     ca_rotation: CaRotation | None
     upkeep: UpkeepRecord | None
     recovery_hint: str = ""
@@ -129,7 +121,7 @@ def collect_situation(run: Run) -> Situation:
         known_loss=known_loss(config),
         store=store,
         store_error=error,
-        expired_ca=_expired_ca(run),
+        expiring=expiry.expiring(expiry.in_use(run, views), run.now()),
         ca_rotation=_ca_rotation(run),
         upkeep=upkeep and upkeep.after_restore(restored_at),
         recovery_hint=recovery_hint,
@@ -237,17 +229,6 @@ def _with_moved_hosts(run: Run, views: Views) -> Views:
             for name in views.names
         }
     )
-
-
-def _expired_ca(run: Run) -> str:
-    directory = run.config.resolve(run.config.pki.dir)
-    for path in (directory / "ca.pem", directory / "peer-ca.pem"):
-        # status must work even if pki.dir is missing or unreadable.
-        with suppress(OSError, UsageError):
-            authority = read_certificate.inspect(path.read_bytes())
-            if run.config.cluster.tls and authority.days_left(run.now()) < 0:
-                return path.name
-    return ""
 
 
 def _ca_rotation(run: Run) -> CaRotation | None:

@@ -25,6 +25,8 @@ from etcdops.formats.etcd.releases import unsupported_release_reason
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.pki import read_certificate
+from etcdops.pki.layout import CLIENT_CA
+from etcdops.pki.renewal import valid_until
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import (
     earliest_restore_time,
@@ -35,10 +37,11 @@ from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight, tls_stage
+from etcdops.remote.hosts.member_certificates import CERTIFICATES
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.tasks.status import quota
-from etcdops.tasks.status.collect import CERTIFICATE, Situation
+from etcdops.tasks.status.collect import Situation
 from etcdops.tasks.status.health import with_applicable_hint
 
 Row = dict[str, Any]  # one member, as printed by --json
@@ -73,7 +76,7 @@ def evaluate(situation: Situation) -> Verdict:
     rows = _rows(situation)
     reasons = [
         with_applicable_hint(reason, views)
-        for reason in situation.split or _reasons(situation, rows)
+        for reason in situation.split or _reasons(situation)
     ]
     scheduled = schedule_status.summarize(views)
     catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
@@ -93,6 +96,7 @@ def evaluate(situation: Situation) -> Verdict:
     if lost:
         reasons = _advise_restore(views, lost, rows)
     warnings = [*_warnings(views), *situation.warnings]
+    warnings += _expiring(situation, is_outage=False)
     backup_reasons = [*scheduled.reasons] if scheduled else []
     backup_reasons += _too_new(situation)
     continuous = situation.config.backup.continuous
@@ -130,7 +134,7 @@ def _too_new(situation: Situation) -> list[Reason]:
     return [*filter(None, map(unsupported_release_reason, versions))][:1]
 
 
-def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
+def _reasons(situation: Situation) -> Iterator[Reason]:
     """Yield the reasons why the cluster is unhealthy or about to become so.
 
     Risks to the data come first, because their hints warn against harmful actions.
@@ -140,7 +144,7 @@ def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
     risks = [*preflight.restart_safety.risks(views.map(NEXT_START.of), len(names))]
     yield from (risk.reason for risk in risks if risk.endangers_data)
     yield from situation.lost_writes
-    yield from _expired_certificates(situation.expired_ca, rows)
+    yield from _expiring(situation, is_outage=True)
     yield from check_health(names, views).reasons
     yield from _unfinished_restores(views)
     yield from (risk.reason for risk in risks if not risk.endangers_data)
@@ -177,25 +181,18 @@ def _unfinished_restores(views: Views) -> Iterator[Reason]:
             )
 
 
-def _expired_certificates(expired_ca: str, rows: Sequence[Row]) -> Iterator[Reason]:
-    """Yield a reason for each expired certificate; etcd only reports a timeout.
+def _expiring(situation: Situation, *, is_outage: bool) -> Iterator[Reason]:
+    """Yield the expired certificates that the members need, or all other due ones.
 
-    If the CA has expired, report only that, since renewing certificates cannot help.
+    For an expired certificate, etcd itself only reports a timeout.
     """
-    if expired_ca:
-        yield Reason(
-            f"{expired_ca} has expired",
-            (
-                "to replace the CA, after which every client needs new files:"
-                " `inv rotate-ca`"
-            ),
+    now = situation.now
+    for certificate in situation.expiring:
+        stops_members = certificate.is_needed_by_members and certificate.has_expired(
+            now
         )
-        return
-    for row in rows:
-        if row.get("certificate_days_left", 0) < 0:
-            yield Reason(
-                "its certificate has expired", "`inv distribute`", row["member"]
-            )
+        if stops_members == is_outage:
+            yield certificate.reason(now)
 
 
 def _rows(situation: Situation) -> list[Row]:
@@ -240,8 +237,9 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
             "lag": max(0, newest_index - status.applied),
         }
     if pem := _certificate_in_use(member.name, views):
+        cas = CERTIFICATES.of(view).pems.get(CLIENT_CA, b"")
         try:
-            row["certificate_days_left"] = read_certificate.inspect(pem).days_left(now)
+            row["certificate_days_left"] = (valid_until(pem, cas) - now).days
         except read_certificate.PemError:
             errors.append(DAMAGED_CERTIFICATE.text)
     return row
@@ -251,7 +249,7 @@ def _certificate_in_use(name: str, views: Views) -> bytes:
     """Return the member's certificate, or b'' if it is unreachable or uses no TLS."""
     if name not in views or STAGE.of(views[name]) is tls_stage.TlsStage.PLAIN:
         return b""
-    return CERTIFICATE.of(views[name])
+    return CERTIFICATES.of(views[name]).pems.get("server", b"")
 
 
 def damaged_certificates(views: Views, rows: Sequence[Row]) -> Iterator[Reason]:

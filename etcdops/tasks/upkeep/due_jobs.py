@@ -26,8 +26,6 @@ from etcdops.formats.etcd.quota_and_defrag import (
     describe_members_near_quota,
 )
 from etcdops.output import count, format_duration
-from etcdops.pki.read_certificate import inspect
-from etcdops.pki.renewal import renew_from
 from etcdops.recovery.lost_writes.rollback import RECORD
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.timeline import Timeline
@@ -70,10 +68,6 @@ DAY = timedelta(days=1)
 # The reason given for a job that is part of every run. Such a job is reported only if
 # it fails.
 ROUTINE = "read and check the stored files"
-MANUAL_RENEWAL_HINT = (
-    "to replace a CA, after which every client needs new files: `inv rotate-ca`;"
-    " otherwise see docs/upkeep.md#jobs"
-)
 
 
 @dataclass(frozen=True)
@@ -224,22 +218,13 @@ def unmanaged_files_due(state: UpkeepState) -> str:
 def expiring_due(state: UpkeepState) -> str:
     """Fail if a certificate that upkeep cannot renew is about to expire.
 
-    That is either a CA, or a certificate whose CA key is not on this machine.
+    That is a CA, a certificate whose CA key is not on this machine, or an API server's.
     """
-    if not state.config.cluster.tls:
-        return ""
     # The "certificates" job has failed, and has already reported why.
     if any(item.action == "renew" for item in state.pki_items):
         return ""
-    expiring = []
-    for name, host in state.hosts.items():
-        for path, pem in {**host.certificates, **host.ca_files}.items():
-            info = inspect(pem.encode())
-            if state.now >= renew_from(info):
-                expiring.append(f"{name}: {path} expires on {info.not_after:%Y-%m-%d}")
-    if expiring:
-        raise Unhealthy(summarize_first(expiring), hint=MANUAL_RENEWAL_HINT)
-    return ""
+    due = state.expiring("ca", "member", "operator", "extra ca", "api server")
+    return _require_operator(certificate.reason(state.now) for certificate in due)
 
 
 def clients_due(state: UpkeepState) -> str:

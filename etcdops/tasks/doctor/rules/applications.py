@@ -46,22 +46,15 @@ def applications(cluster: Inspection) -> FindingsAndSummary:
             continue
         if not server.pid:
             yield Finding("note", "its API server is not running", name, "read its log")
-        renew = (
-            api_server.RENEW_IN_POD_HINT
-            if host.runtime.in_container
-            else api_server.RENEW_HINT
-        )
-        what = f"its API server's certificate, {server.certificate_file},"
         if info := certificates.read(server.certificate.decode(errors="replace")):
-            yield from certificates.validity_findings(
-                info, what, name, cluster.now, renew
-            )
             days = info.days_left(cluster.now)
             summaries.append(
                 f"the API server certificate on {name} is valid for {days} more days"
             )
         else:
-            yield Finding("error", f"{what} cannot be read", name, renew)
+            renew = api_server.renew_hint(host.runtime)
+            yield Finding("error", f"{server.description} cannot be read", name, renew)
+    yield from certificates.validity_findings(cluster, "api server")
     if cluster.postgres is not None and cluster.hosts:
         yield (
             "; ".join(summaries)

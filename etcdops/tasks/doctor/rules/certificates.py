@@ -10,18 +10,18 @@ from etcdops import paths
 from etcdops.errors import NoForwarding, Reason
 from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.pki.read_certificate import PemError, general_name, inspect, san_texts
-from etcdops.pki.renewal import renew_from
 from etcdops.remote.hosts import preflight, tls_stage
 from etcdops.remote.hosts.desired import CLIENT_CRL_VARIABLE, revocation_list
 from etcdops.remote.hosts.resources import File, diff
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.tasks.doctor.inspection import Inspection
-from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, Level, findings
+from etcdops.tasks.monitoring import expiry
+from etcdops.tasks.monitoring.expiry import RENEW_HINT
 
 if TYPE_CHECKING:
     from etcdops.pki.read_certificate import CertInfo
 
-RENEW_HINT = "to issue a new one: `inv distribute`; no restart is needed"
 TRUST_CHECKS = (
     preflight.trusted_cas.pki_of_other_cluster,
     preflight.trusted_cas.stale_pki,
@@ -33,7 +33,7 @@ CA_FILES = {f"{CLIENT_CA}.pem", f"{PEER_CA}.pem"}  # in pki.dir
 
 def certificates(cluster: Inspection) -> FindingsAndSummary:
     """Check the validity dates and names of the certificates and CAs on the hosts."""
-    days = []
+    yield from validity_findings(cluster, "ca", "member", "operator", "extra ca")
     for name, host in cluster.hosts.items():
         # A member without TLS does not use its certificates.
         if tls_stage.of_host(host) is TlsStage.PLAIN:
@@ -42,11 +42,6 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
         names = [*san_texts(map(general_name, cluster.config.pki.names_for(member)))]
         runtime = host.runtime
         renew = runtime.change_hint if runtime.in_container else RENEW_HINT
-        # An adopted member keeps its server and peer certificates at other paths.
-        port_certificates = {
-            paths.SERVER: runtime.certificate,
-            paths.PEER: runtime.peer_certificate,
-        }
         for path, pem in host.certificates.items():
             info = read(pem)
             if info is None:
@@ -54,12 +49,9 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
                     "error", f"{path} does not contain a certificate", name, renew
                 )
                 continue
-            days.append(info.days_left(cluster.now))
-            where = port_certificates.get(path) or path
-            yield from validity_findings(info, where, name, cluster.now, renew)
             missing = ", ".join(wanted for wanted in names if wanted not in info.sans)
             # A client that connects by a missing name will reject the certificate.
-            if path in port_certificates and missing:
+            if path != paths.CLIENT and missing:
                 actual = ", ".join(info.sans) or "no address"
                 yield Finding(
                     "error",
@@ -67,18 +59,11 @@ def certificates(cluster: Inspection) -> FindingsAndSummary:
                     name,
                     RENEW_HINT,
                 )
-        for path, pem in host.ca_files.items():
-            if ca := read(pem):
-                yield from validity_findings(
-                    ca,
-                    path,
-                    name,
-                    cluster.now,
-                    (
-                        "to replace it without downtime, after which every client"
-                        " needs new files: `inv rotate-ca`"
-                    ),
-                )
+    days = [
+        certificate.info.days_left(cluster.now)
+        for certificate in cluster.certificates
+        if certificate.is_needed_by_members
+    ]
     yield f"at least {min(days)} days left" if days else _no_tls_summary(cluster)
 
 
@@ -182,7 +167,9 @@ def pki(cluster: Inspection) -> FindingsAndSummary:
             ),
         )
     elif not cluster.is_new:
-        invalid += missing
+        # The first deploy creates an adopted cluster's certificates.
+        if not any(host.runtime.is_adopted for host in cluster.hosts.values()):
+            invalid += missing
         cas = [item for item in missing if item.path in CA_FILES]
         if cas:  # without the CAs, no task can renew the other files
             names = " and ".join(f"{where}/{item.path}" for item in cas)
@@ -265,20 +252,22 @@ def clients(cluster: Inspection) -> FindingsAndSummary:
 
 
 def application_reasons(cluster: Inspection) -> Iterator[Reason]:
+    """Yield the applications' files that expire, or need renewal for another reason."""
+    due = {item.file: item for item in cluster.expiring("application")}
+    yield from (certificate.reason(cluster.now) for certificate in due.values())
     for name, items in cluster.client_items.items():
         for item in items:
-            yield Reason(
-                f"{cluster.config.pki.dir}/{item.path}: {item.why}",
-                f"`inv client.renew {name}`; then copy its files to its host",
-            )
+            file = f"{cluster.config.pki.dir}/{item.path}"
+            if file not in due:
+                hint = expiry.APPLICATION_HINT.format(name=name)
+                yield Reason(f"{file}: {item.why}", hint)
 
 
 def prometheus_reasons(cluster: Inspection) -> Iterator[Reason]:
-    if cluster.prometheus_expiry:
-        yield Reason(
-            f"{cluster.config.pki.dir}/{cluster.prometheus_expiry}",
-            "`inv monitoring`; then copy all its files to Prometheus, and reload it",
-        )
+    if due := cluster.expiring("prometheus"):
+        yield due[0].reason(cluster.now)
+    elif why := cluster.prometheus_expiry:
+        yield Reason(f"{cluster.config.pki.dir}/{why}", expiry.PROMETHEUS_HINT)
 
 
 def days_left(pem: str, now: datetime) -> int | None:
@@ -286,32 +275,21 @@ def days_left(pem: str, now: datetime) -> int | None:
     return info.days_left(now) if info else None
 
 
-def validity_findings(
-    info: CertInfo, what: str, name: str, now: datetime, hint: str
-) -> Iterator[Finding]:
-    """Yield a finding if a certificate is expired, not yet valid or due for renewal.
-
-    ``what`` describes the certificate in the message, and ``name`` is its host.
-    """
-    if info.not_after <= now:
-        yield Finding(
-            "error", f"{what} expired on {info.not_after:%Y-%m-%d}", name, hint
-        )
-    elif info.not_before > now:
-        yield Finding(
-            "error",
-            f"{what} is not valid before {info.not_before:%Y-%m-%d %H:%M} UTC",
-            name,
-            f"check the clocks of the hosts; {hint}",
-        )
-    elif now >= renew_from(info):
-        yield Finding(
-            "warning",
-            f"{what} expires on {info.not_after:%Y-%m-%d}, days left:"
-            f" {info.days_left(now)}",
-            name,
-            hint,
-        )
+def validity_findings(cluster: Inspection, *kinds: expiry.Kind) -> Iterator[Finding]:
+    """Report certificates of these kinds that are expired, due, or not yet valid."""
+    now = cluster.now
+    for certificate in cluster.expiring(*kinds):
+        level: Level = "error" if certificate.has_expired(now) else "warning"
+        yield from findings([certificate.reason(now)], level=level)
+    for certificate in cluster.certificates:
+        start = certificate.info.not_before
+        if certificate.kind in kinds and start > now:
+            yield Finding(
+                "error",
+                f"{certificate.file} is not valid before {start:%Y-%m-%d %H:%M} UTC",
+                certificate.host,
+                f"check the clocks of the hosts; {certificate.hint}",
+            )
 
 
 def read(pem: str) -> CertInfo | None:

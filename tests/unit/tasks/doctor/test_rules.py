@@ -66,6 +66,7 @@ from tests.unit.build import (
     silent,
     status,
     view,
+    with_certificates,
 )
 from tests.unit.probes import answer_lines, asked
 from tests.unit.tasks.doctor.samples import DAY, FIGURES, GOOD, NOW, histogram, leaf
@@ -163,12 +164,13 @@ def cluster(
             checkup = other if isinstance(other, HostInspection) else host(other)
             states[checkup.name] = checkup
     backup = snapshots.manifest(taken=NOW - timedelta(hours=2))
-    return Inspection(
+    state = Inspection(
         config,
         HostResults(states),
         NOW,
         **{"newest_backup": backup, "store": "backups", "postgres": [], **known},
     )
+    return with_certificates(state)
 
 
 def hosts(*others: HostInspection | HostFacts | HostError, **known: Any) -> Inspection:
@@ -374,10 +376,7 @@ def scheduled(name: str, armed: str = "active") -> HostFacts:
 
 BOTH = frozenset({address("etcd01"), address("etcd02")})
 RENEW = "to issue a new one: inv distribute; no restart is needed"
-REPLACE = (
-    "to replace it without downtime, after which every client needs new files: inv"
-    " rotate-ca"
-)
+REPLACE = "to replace the CA, after which every client needs new files: inv rotate-ca"
 PUT_BACK = (
     "use the newest copy of this cluster's pki directory; if it is lost:"
     " docs/certificates.md#recover-a-lost-pki"
@@ -1409,6 +1408,14 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             "warning -: pki/client-key.pem: other users can access it, so mode 0644"
             " becomes 0600; to correct it: inv distribute"
         ],
+    ),
+    "certificates are missing before the takeover": (
+        "pki",
+        cluster(
+            healthy("etcd02", runtime=runtime.AdoptedUnit()),
+            pki_items=[FileAction("client.pem", "make", "there is none yet")],
+        ),
+        [],
     ),
     "an application certificate expires": (
         "clients",

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -13,8 +15,9 @@ from etcdops.formats.etcd import quota_and_defrag
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
-from etcdops.pki.ca import CA
+from etcdops.pki.read_certificate import CertInfo
 from etcdops.recovery.store.local import LocalStore
+from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status import collect, status, verdict
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, silent, view
@@ -27,45 +30,23 @@ NOW = datetime.now(UTC)
 
 
 @pytest.mark.parametrize(
-    ("authority", "days", "reasons"),
+    ("kind", "days", "is_outage"),
     [
-        (30, 12, []),
-        (30, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
-        (
-            -2,
-            364,
-            [
-                (
-                    "ca.pem has expired; to replace the CA, after which every client needs"
-                    " new files: `inv rotate-ca`"
-                )
-            ],
-        ),
-        (None, -1, ["etcd01: its certificate has expired; `inv distribute`"]),
+        ("member", 1, False),
+        ("member", -1, True),
+        ("ca", 1, False),
+        ("ca", -1, True),
+        ("application", -1, False),
     ],
-    ids=["valid", "a member's", "the CA's", "no pki directory"],
 )
-def test_expired_certificate_is_reported(
-    tmp_path: Path, authority: int | None, days: int, reasons: list[str]
+def test_only_an_expired_certificate_of_the_members_is_an_error(
+    kind: expiry.Kind, days: int, is_outage: bool
 ) -> None:
-    run = run_of(Fleet(ended("")))
-    run.config._path = tmp_path / "config.yaml"
-    if authority is not None:
-        (tmp_path / "pki").mkdir()
-        made = CA.create(
-            "ca",
-            "ecdsa-p256",
-            timedelta(days=30),
-            datetime.now(UTC) + timedelta(days=authority - 30),
-        )
-        (tmp_path / "pki/ca.pem").write_bytes(made.certificate_pem)
-    assert [
-        str(reason)
-        for reason in verdict._expired_certificates(
-            collect._expired_ca(run),
-            [{"member": "etcd01", "certificate_days_left": days}],
-        )
-    ] == reasons
+    info = CertInfo("name", 1, NOW, NOW + timedelta(days=days), ())
+    due = expiry.Certificate(kind, "a.pem", info, "renew it")
+    situation: Any = SimpleNamespace(now=NOW, expiring=[due])
+    assert [*verdict._expiring(situation, is_outage=is_outage)] == [due.reason(NOW)]
+    assert not [*verdict._expiring(situation, is_outage=not is_outage)]
 
 
 def test_unreadable_pki_directory_is_not_an_error(
@@ -113,10 +94,8 @@ def test_quota_is_read_from_the_settings(value: object, quota: int) -> None:
 
 
 def test_damaged_certificate_is_reported_in_the_members_row() -> None:
-    report = answer_lines(
-        certificate="-----BEGIN CERTIFICATE-----\nMIIB",
-        listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
-    )
+    report = answer_lines(listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379")
+    report += "line\tin_use\tserver:/server.pem\t-----BEGIN CERTIFICATE-----\n"
     cut = asked(view("etcd01"), *collect.PROBES, report=report)
     views = HostResults({"etcd01": cut})
     row = verdict._status_row(config().member("etcd01"), views, 0, NOW)

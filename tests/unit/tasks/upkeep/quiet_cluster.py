@@ -9,7 +9,7 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.upkeep.due_jobs import UpkeepState
-from tests.unit.build import NAMES, config, examined, serving
+from tests.unit.build import NAMES, config, examined, serving, with_certificates
 from tests.unit.snapshots import NOW, manifest
 from tests.unit.stored_log import ID, health
 
@@ -35,6 +35,7 @@ def look(
     settings = usual.model_copy(update=changed)
     hosts = HostResults({name: examined(serving(name)) for name in NAMES})
     state = Inspection(settings, **{"hosts": hosts, "now": NOW, **(cluster or {})})
+    state = with_certificates(state)
     backups = known.get("backups", [at(1)])
     done = {"drill": NOW - HOUR}
     known = {"stored": [backup.name for backup in backups], "done": done, **known}
