@@ -17,5 +17,6 @@ ssh:
 #   clients: [192.168.40.0/24]
 pki:
   dir: pki                    # the CAs and private keys; keep a secure copy
+  leaf_lifetime: 87600h       # ten years; shorten it once upkeep is scheduled
 backup:
   dir: backups                # the directory for backups

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from cryptography import x509
@@ -23,6 +23,7 @@ def certificate(
     public_key: Any = None,
     critical: bool = True,
     start: datetime = NOW,
+    lifetime: timedelta = YEAR,
 ) -> x509.Certificate:
     """Return a certificate; ``subject`` and ``issuer`` are names like "CN=root"."""
     builder = x509.CertificateBuilder(
@@ -31,7 +32,7 @@ def certificate(
         public_key or KEY.public_key(),
         x509.random_serial_number(),
         start,
-        start + YEAR,
+        start + lifetime,
     )
     for extension in extensions:
         builder = builder.add_extension(extension, critical)

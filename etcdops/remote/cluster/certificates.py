@@ -10,6 +10,7 @@ from etcdops.errors import UsageError
 from etcdops.output import MANY_CHANGES, count
 from etcdops.pki.keystore import MISSING, FileAction
 from etcdops.pki.layout import MEMBERS
+from etcdops.pki.renewal import issuers_of, valid_until
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
@@ -126,3 +127,22 @@ def show_progress(run: Run, items: Sequence[FileAction]) -> None:
         return
     for item in items:
         run.ui.line(f"{item.action:<6} {item.path}  ({item.why})")
+
+
+def show_expiry(run: Run) -> None:
+    """Print when the members' certificates expire, and how to renew them."""
+    keystore = run.keystore
+    cas = keystore.all_ca_pems()
+    stems = keystore.requests(run.config.members)
+    pems = [*filter(None, (keystore.read(f"{stem}.pem") for stem in stems))]
+    if not (run.config.cluster.tls and pems):  # start works without pki.dir
+        return
+    first = min(pems, key=lambda pem: valid_until(pem, cas))
+    end = valid_until(first, cas)
+    if any(ca.not_after == end for ca in issuers_of(first, cas)):
+        hint = "to renew them and their CA before then: `inv rotate-ca`"
+    elif revoke_member.can_issue(run):
+        hint = "to renew them automatically: `inv upkeep.schedule`"
+    else:
+        hint = "to request new ones when they are due: `inv gen-server-cert --requests`"
+    run.ui.line(f"the certificates expire on {end:%Y-%m-%d}; {hint}")

@@ -152,19 +152,22 @@ class Adoption:
         for ca in self.certificates.cas:
             purpose = " and ".join(CA_PURPOSES[role] for role in ca.roles)
             key = f"{self.config.pki.dir}/{ca.stem}-key.pem"
-            place, _, path = ca.key_location.partition(":")
-            if not place:
+            on_hosts = [
+                place for place in ca.key_locations if not place.startswith("pki.dir:")
+            ]
+            if not ca.key_locations:
                 yield (
                     f"the key of the CA for {purpose} was not found: the current"
                     " certificates stay in use, and expire on"
                     f" {min(self.certificates.kept.values()):%Y-%m-%d}; put the key"
                     f" into {key}, so that deploy can issue new ones"
                 )
-            elif place != "pki.dir":
+            elif on_hosts:
                 yield (
-                    f"the key of the CA for {purpose} is now in {key}; {place} still"
-                    f" has it in {path}: leave it there if another program uses it, as"
-                    " Kubernetes and Kubespray may; otherwise keep no copy on a host"
+                    f"the key of the CA for {purpose} is now in {key}, and still in"
+                    f" {', '.join(on_hosts)}; delete it there only if no other tool"
+                    " uses it: without it, Kubespray creates a new CA and locks its"
+                    " clients out"
                 )
 
     def document(

@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 
+from etcdops.config.settings import PkiSection
 from etcdops.config.types import ANY_ADDRESS, certificate_name
 from etcdops.errors import Refused
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA, CertPair, LeafRequest, Role
 from etcdops.pki.layout import CLIENT_CA, MEMBERS, PEER_CA
 from etcdops.pki.read_certificate import PemError, inspect
+from etcdops.pki.renewal import valid_until
 from etcdops.pki.revocation import SERIALS
 from etcdops.tasks.adopt.running_etcd import (
     CA_SETTINGS,
@@ -27,15 +29,19 @@ class DiscoveredCa:
 
     Attributes:
         stem: The base name of its files in pki.dir.
-        key_location: Where its key was found, as MEMBER:PATH or pki.dir:PATH; '' if it
-            was not found.
+        key_locations: Where its key was found, as pki.dir:PATH or MEMBER:PATH.
         roles: The kinds of certificates that it issues.
     """
 
     stem: str
     ca: CA
-    key_location: str
+    key_locations: Sequence[str]
     roles: Sequence[Role]
+
+    @property
+    def key_location(self) -> str:
+        """The location of the key that is used, or '' if none was found."""
+        return self.key_locations[0] if self.key_locations else ""
 
 
 @dataclass(frozen=True)
@@ -91,7 +97,7 @@ def find(
                     )
                 copy(stem, pair)
                 in_use = pki.get(f"{stem}.pem", pair.certificate_pem)
-                kept[f"{stem}.pem"] = inspect(in_use).not_after
+                kept[f"{stem}.pem"] = valid_until(in_use, issuer.ca.certificate_pem)
         # The server certificate doubles as etcdctl's client certificate, as is common
         # with cfssl.
         if "server" in issuer.roles:
@@ -170,8 +176,8 @@ def _issuance_refusals(
                 host=member.name,
                 hint=(
                     "to keep the current certificates, move the CA's key"
-                    f" ({issuer.key_location}) to another machine, then run adopt"
-                    " again"
+                    f" ({', '.join(issuer.key_locations)}) to another machine, then"
+                    " run adopt again"
                 ),
                 kind="cannot-issue-certificate",
             )
@@ -189,6 +195,28 @@ def extra_sans(member: RunningMember, members: Sequence[RunningMember]) -> list[
     for other in members:  # all hosts may share one certificate
         names -= LeafRequest("server", other.name, other.own_addresses).sans
     return sorted(filter(_is_valid_san, names))
+
+
+def lifetime_settings(
+    members: Sequence[RunningMember], pki: PkiSection
+) -> dict[str, str]:
+    """Return the settings with which new certificates last as long as the members'.
+
+    A setting is omitted if its default is long enough, or if config.yaml has it.
+    """
+    days = 0
+    for member in members:
+        for certificate, _ in CERTIFICATE_SETTINGS.values():
+            with suppress(PemError):
+                info = inspect(member.file_content(certificate))
+                lifetime = info.not_after - info.not_before
+                days = max(days, round(lifetime / timedelta(days=1)))
+    # A later CA must last as long too, because no certificate outlives its CA.
+    return {
+        f"pki.{key}": f"{days * 24}h"
+        for key in ("leaf_lifetime", "ca_lifetime")
+        if key not in pki.model_fields_set and days > getattr(pki, key).days
+    }
 
 
 def _is_valid_san(name: str) -> bool:
@@ -225,12 +253,13 @@ def _find_cas(
 
 def _load_ca_with_key(
     certificate_pem: bytes, keys: Mapping[str, bytes]
-) -> tuple[CA, str]:
-    """Return the CA with its matching key, and the key's location ('' if none)."""
+) -> tuple[CA, list[str]]:
+    """Return the CA with its matching key, if any, and every location of that key."""
+    matches = {}
     for place, key in keys.items():
         with suppress(PemError):
-            return CA.load(certificate_pem, key), place
-    return CA.load(certificate_pem, None), ""
+            matches[place] = CA.load(certificate_pem, key)
+    return next(iter(matches.values()), CA.load(certificate_pem, None)), [*matches]
 
 
 def _pair(member: RunningMember, role: Role) -> CertPair:

@@ -1,6 +1,7 @@
 """Write the config.yaml of an adopted cluster.
 
-adopt generates the ``cluster`` and ``members`` sections, and keeps all others.
+adopt generates the ``cluster`` and ``members`` sections, and keeps all others, except
+that it may add the certificates' lifetime to ``pki``.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from etcdops.config.values import Values, plain
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import minor, parse_version
-from etcdops.tasks.adopt import inferred_config
+from etcdops.tasks.adopt import certificates, inferred_config
 from etcdops.tasks.adopt.imported_settings import (
     common_limits,
     common_settings,
@@ -141,7 +142,7 @@ def describe(
         sections["ssh"] = {"user": ssh_user}
     text = old.with_sections(sections)
     try:
-        return text, parse_config(text, old.path)
+        config = parse_config(text, old.path)
     except ConfigError as error:
         what = "config.yaml cannot describe the running cluster"
         reasons = [
@@ -152,6 +153,11 @@ def describe(
             for problem in error.problems
         ]
         raise Refused("nothing was changed", reasons=reasons, kind="summary") from None
+    if lifetimes := certificates.lifetime_settings(running, config.pki):
+        draft = Draft.parse(text.encode(), old.path).with_values(lifetimes)
+        text = draft.render("keep the certificates' lifetime").decode()
+        config = draft.valid_config
+    return text, config
 
 
 def _cluster_values(cluster: ClusterSection) -> Values:

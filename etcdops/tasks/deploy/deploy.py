@@ -669,6 +669,12 @@ def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> N
             f": {count(len(run.names), 'member')} healthy, etcd"
             f" {run.config.cluster.version}"
         )
+        # This run has created the cluster, or taken over its last member.
+        hosts = plan.facts.values()
+        if not any(fact.has_data for fact in hosts) or any(
+            fact.runtime.is_adopted and plan.changes.get(fact.name) for fact in hosts
+        ):
+            certificates.show_expiry(run)
     document = {
         "changes": lines,
         "started": [*plan.start],
