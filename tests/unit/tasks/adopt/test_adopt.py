@@ -909,7 +909,7 @@ def test_with_the_key_of_the_ca_no_certificate_is_copied() -> None:
         {},
         NOW,
     )
-    # The serials are recorded so that they can be revoked when a member leaves.
+    # The serials are recorded for the warning when a member leaves.
     noted = {f"members/{name}/serials" for name in NAMES}
     assert set(made.files) == {"ca.pem", "ca-key.pem", *noted}
     assert [(ca.stem, ca.key_location) for ca in made.cas] == [

@@ -11,6 +11,7 @@ import pytest
 from etcdops import paths
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
+from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Clock
@@ -243,6 +244,7 @@ def test_every_json_field_is_documented(
     run: Any = SimpleNamespace(
         now=Clock().now,
         config=config(tls=False),
+        keystore=Keystore(Path("/nonexistent"), config().pki),
         fleet=Answering(exams),
         emit=lambda value, show: seen.append(value),
     )
