@@ -26,6 +26,7 @@ HELPERS = {
     "next-start",
     "old-wal",
     "other-etcd",
+    "outvoted",
     "pack",
     "pod-log",
     "reach",
@@ -167,7 +168,7 @@ REPLAY = _script("temporary-etcd", "pack", "replay")
 REPLAY_SITE = _member_script("replay-site")
 SEND_WAL_FILE = _script("find-wal-file", "pack", "send-wal-file")
 FOLLOW_WAL = _member_script(
-    "client", "member-metric", "wal-files", "find-wal-file", "follow-wal"
+    "client", "member-metric", "outvoted", "wal-files", "find-wal-file", "follow-wal"
 )
 WAL_SINCE = _member_script("wal-files", "pack", "wal-since")
 
@@ -195,7 +196,7 @@ HOST_REMAINS = _script("data-folder", "wal-folder", "host-remains")
 
 # These are installed on the hosts and run by systemd. After a change to their text, the
 # hosts keep running the old version until it is reinstalled.
-BACKUP = _member_script("client", "backup")
+BACKUP = _member_script("client", "outvoted", "backup")
 METRICS = _member_script("api-server", "client", "metrics")
-RECORD_TIMES = _member_script("client", "old-wal", "record-times")
+RECORD_TIMES = _member_script("client", "old-wal", "outvoted", "record-times")
 NOTIFY = HostScript(("notify",))

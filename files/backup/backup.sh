@@ -62,6 +62,8 @@ fi
 notice() { [ ! -r /usr/local/lib/etcdops/notify ] || sh /usr/local/lib/etcdops/notify "$@" || :; } # EVENT [TEXT]
 notice start
 
+statuses=$(endpoint_statuses | of_cluster "$(echo "$status" | field ClusterID)")
+
 # What must not be older than what the cluster has acknowledged.  An election may be going on.
 agreed() { client get etcdops --keys-only --write-out=fields 2>/dev/null | field Revision; }
 asked=
@@ -76,6 +78,9 @@ alarms=$(client endpoint status --write-out=fields 2>/dev/null) || fail 'its etc
 case $(echo "$alarms" | grep '^"Errors"') in
 *alarm:CORRUPT*) fail 'the alarm CORRUPT is on: its members differ, and the backups stay as they are; inv status' ;;
 esac
+if has_different_data "$statuses" "$asked" "$(echo "$status" | field MemberID)"; then
+    fail 'this member holds different data from the others; inv check-data'
+fi
 
 dir=$ETCDOPS_DIR
 [ -d "$dir" ] || fail "$dir is not there"

@@ -1,6 +1,7 @@
 # Answers questions about the member's WAL, one on each line of standard input, until
 # that ends. An empty line ends each answer. archiver/remote_wal.py asks
-# them. client.sh, member-metric.sh, wal-files.sh and find-wal-file.sh come before this.
+# them. client.sh, member-metric.sh, outvoted.sh, wal-files.sh and find-wal-file.sh
+# come before this.
 trap '[ $? = 0 ] || echo failed' EXIT
 
 ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its warnings
@@ -11,9 +12,19 @@ ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its w
     report "$key" "$(printf '%s\n' "$answer" | tail -n 1)"
 }
 
+is_compared=
 look() {
+    statuses=
+    [ -n "$is_compared" ] || statuses=$(endpoint_statuses)
     # A linearizable read: after it, this member has applied all that was acknowledged.
     ask read get etcdops --keys-only
+    # The revisions and hashes of such a member would contradict every replay.
+    if [ -n "$statuses" ] && echo "$statuses" |
+        of_cluster "$(echo "$answer" | number cluster_id)" |
+        is_outvoted revision -gt "$(echo "$answer" | number revision)"; then
+        give_up 'it is missing writes that the other members have'
+    fi
+    is_compared=1
     ask status endpoint status
     # rounded up, so that nothing in that revision was written later
     report time $(($(date +%s) + 1))

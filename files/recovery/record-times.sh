@@ -37,7 +37,11 @@ now=$(date -u -d "@$(($(date +%s) + 1))" +%Y-%m-%dT%H:%M:%SZ) # rounded up, so t
 reached='' behind_since=''
 read -r _ reached behind_since 2>/dev/null <"$file.reached"
 if [ -z "$behind_since" ]; then
-    [ "$revision" -ge "${reached:-0}" ] && reached=$revision || behind_since=" $now"
+    if [ "$revision" -ge "${reached:-0}" ]; then
+        reached=$revision
+    elif ! endpoint_statuses | of_cluster "$cluster" | is_outvoted revision -ge "$reached"; then
+        behind_since=" $now" # not if only this member has lost writes
+    fi
     echo "$cluster $reached$behind_since" >"$file.reached"
 fi
 lines() { # TEST: the lines of $file whose revision passes it, compared with the first one of the history

@@ -39,6 +39,7 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.manifest import Manifest, is_future_dated
 from etcdops.remote.cluster import certificates, host_changes
+from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.cluster.handshake import (
     HandshakeResult,
     client_context,
@@ -425,7 +426,10 @@ def with_newest_backup(run: Run, state: Inspection) -> Inspection:
         rollback=missing,
         lingering=LocalUnits.of(run.config).linger_warning(),
         has_upkeep_timer=os.access(LocalUnits.of(run.config).timer, os.F_OK),
-        diverged_members=[*diverged_member.find_in_former_members(run, state.answers)],
+        diverged_members=[
+            *filter(None, [find_skipped_writes(run, state.answers)]),
+            *diverged_member.find_in_former_members(run, state.answers),
+        ],
     )
 
 

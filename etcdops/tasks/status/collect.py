@@ -37,6 +37,7 @@ from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.factory import wait_for_store
+from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
@@ -157,6 +158,8 @@ def _store_health(
 def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
     if missing := rollback.find(repository, views):
         return [missing.reason]
+    if differing := find_skipped_writes(repository.run, views):
+        return [differing]
     return [*diverged_member.find_in_former_members(repository.run, views)]
 
 
