@@ -164,7 +164,10 @@ class StoreComparison:
             theirs = tuple(age.recipients) if age else None
         base = self.history.find(self.directory.origin.path)
         is_own_change = base and base.record.recipients == theirs
-        if not theirs or (is_own_change and RECIPIENTS not in self.conflicts):
+        is_doubted = RECIPIENTS in self.conflicts
+        if is_doubted and self.update.git_error:  # that alone must not stop backups
+            is_doubted = RECIPIENTS in self.update.returning()
+        if not theirs or (is_own_change and not is_doubted):
             return False
         ours = self.directory.keys.public_keys
         return not ours or not {*ours} <= {*theirs}
@@ -333,6 +336,11 @@ class StoreComparison:
             outdated = self.outdated_reason
             missing = f"{outdated.message}; " if outdated else ""
             return Reason(missing + stale.message, stale.hint)
+        if self.is_synced and (lost := self.update.lost):
+            return Reason(
+                f"this directory is missing {describe(lost)}",
+                f"to fetch that again: `inv {init_command(self.directory.config)}`",
+            )
         if self.outdated_reason or not self.is_synced or self.directory.is_missing_pki:
             return self.outdated_reason
         if self.update.changed:
@@ -374,6 +382,12 @@ class StoreComparison:
 def conflict_reason(update: Update, init: str) -> Reason:
     """Describe the conflicts; ``init`` is the ``init --from`` command for the store."""
     conflicts = "; ".join(map(update.describe_conflict, sorted(update.merge.conflicts)))
+    if update.git_error:
+        return Reason(
+            f"cannot tell whether an edit comes from an outdated commit ({conflicts}):"
+            f" {update.git_error}",
+            "correct Git's error, and try again; or decide in a terminal without --yes",
+        )
     hint = "undo the edit; or to keep it, run the task in a terminal without --yes"
     if update.stored:
         hint = (

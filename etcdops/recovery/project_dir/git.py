@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import subprocess
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 TIMEOUT = 20  # seconds
@@ -11,36 +13,75 @@ TIMEOUT = 20  # seconds
 HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 
 
-def commits(path: Path) -> dict[str, int]:
-    """Return the time of each commit that changed a file, newest first.
+@dataclass
+class FileHistory:
+    """The commits of a file, which has none if it is outside a repository.
 
-    Return none if Git fails.
+    Attributes:
+        error: Git's message if a query has failed. The results are then incomplete.
     """
-    # By default, Git omits the side of a merge whose version was discarded.
-    options = ("--full-history", "--topo-order", "--timestamp")
-    output = _git(path, "rev-list", *options, "HEAD", "--", path.name)
-    lines = map(str.split, output.decode().splitlines())
-    return {commit[:16]: int(time) for time, commit in lines}
 
+    path: Path
+    error: str = ""
 
-def content(path: Path, commit: str) -> bytes:
-    return _git(path, "cat-file", "blob", f"{commit}:./{path.name}")
+    @cached_property
+    def commits(self) -> dict[str, int]:
+        """The time of each commit that changed the file, newest first."""
+        if not any(map(_is_work_tree, self.path.parents)) or not self._exists("HEAD"):
+            return {}
+        # By default, Git omits the side of a merge whose version was discarded.
+        lines = self._rev_list("--full-history", "--topo-order", "--timestamp")
+        return {commit[:16]: int(time) for time, commit in map(str.split, lines)}
 
+    @cached_property
+    def position(self) -> str:
+        """A value that changes when the file is committed, pulled or checked out."""
+        if not self.commits:
+            return ""
+        # The reflog reveals a commit that was followed by a checkout of its parent.
+        visited = set(self._rev_list("--walk-reflogs"))
+        return f"{next(iter(self.commits))}+{len(visited)}"
 
-def _git(path: Path, *args: str) -> bytes:
-    if not any((directory / ".git").exists() for directory in path.parents):
+    def content(self, commit: str) -> bytes:
+        """Return the file as a checkout would write it, or b'' if it did not exist."""
+        name = f"{commit}:./{self.path.name}"
+        return self._git("cat-file", "--filters", name) if self._exists(name) else b""
+
+    def _exists(self, name: str) -> bool:
+        return bool(self._git("rev-parse", "--quiet", "--verify", name))
+
+    def _rev_list(self, *options: str) -> list[str]:
+        output = self._git("rev-list", *options, "HEAD", "--", self.path.name)
+        return output.decode().splitlines()
+
+    def _git(self, *args: str) -> bytes:
+        if self.error:
+            return b""
+        names = os.environ.keys() - HOOK_VARIABLES
+        try:
+            return subprocess.run(
+                ["git", "-C", str(self.path.parent), *args],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                timeout=TIMEOUT,
+                env={name: os.environ[name] for name in names},
+                check=True,
+            ).stdout
+        except subprocess.CalledProcessError as error:
+            is_unknown_name = error.returncode == 1 and not error.stderr
+            if not is_unknown_name:
+                message = error.stderr.decode(errors="replace") or str(error)
+                self.error = " ".join(message.split())
+        except (OSError, subprocess.TimeoutExpired) as error:
+            self.error = str(error)
         return b""
-    environment = {
-        name: value for name, value in os.environ.items() if name not in HOOK_VARIABLES
-    }
+
+
+def _is_work_tree(directory: Path) -> bool:
+    """Return whether ``directory`` has a .git other than an empty directory."""
     try:
-        return subprocess.run(
-            ["git", "-C", str(path.parent), *args],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=TIMEOUT,
-            env=environment,
-            check=False,
-        ).stdout
-    except (OSError, subprocess.TimeoutExpired):
-        return b""
+        return any((directory / ".git").iterdir())
+    except FileNotFoundError:
+        return False
+    except OSError:  # it is a linked worktree's file, or only its owner can read it
+        return True

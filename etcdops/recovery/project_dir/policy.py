@@ -17,9 +17,10 @@ class Sync(Flag):
         LOCAL: The task does not use the hosts, so a machine that only reads the store
             may run it.
         DEPLOYS: On success, the hosts have the settings and CAs of this directory.
-        NEW_CAS: The task replaces the CAs, so it may supersede an unrelated copy.
-        NEW_MEMBERS: The task makes the cluster match an edited member list, so an
-            earlier list is deliberate.
+        NEW_CAS: The task replaces the CAs, so it may supersede an unrelated copy. It
+            deploys no settings.
+        NEW_MEMBERS: The task makes the cluster match an edited member list, so the list
+            is deliberate even if it matches an outdated commit.
     """
 
     DEFAULT = 0

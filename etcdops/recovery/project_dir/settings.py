@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 
 from etcdops import file_encoding
@@ -81,6 +82,7 @@ def is_per_machine(key: Key) -> bool:
     return any(is_within(".".join(key[1:]), section) for section in PER_MACHINE)
 
 
+@lru_cache(maxsize=8)  # a merge reads the same few files many times
 def _parse(content: bytes, path: Path) -> Mapping[Key, str]:
     values = parse_values(file_encoding.decode(content), path) if content else {}
     return dict(_flatten(values))

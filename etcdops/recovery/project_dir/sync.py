@@ -6,7 +6,8 @@ unusable copy remains, the directory is stale and the task is refused, unless it
 received changes that the directory has not seen.
 
 The directory is stored before the hosts change, and again after the task. A failure to
-store it is only a warning, because the hosts record its version too.
+store it is only a warning, because the hosts record its version too. Hand edits to
+``cluster`` are stored only after the task, since it may yet roll them back.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from etcdops import atomic_file
+from etcdops import atomic_file, paths
 from etcdops.config import edit_config
 from etcdops.config.keys import full_key
 from etcdops.config.load import load_config
 from etcdops.config.values import is_within
-from etcdops.errors import OpsError, Reason, Refused, UsageError
+from etcdops.errors import NeedsAttention, OpsError, Reason, Refused, UsageError
 from etcdops.pki import passwords
 from etcdops.recovery.project_dir import received, save, versions
 from etcdops.recovery.project_dir.comparison import StoreComparison
@@ -38,10 +39,24 @@ from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG, Files
-from etcdops.recovery.project_dir.update import Copy, Update, values_of
-from etcdops.recovery.project_dir.versions import Decisions, Version, describe, is_file
+from etcdops.recovery.project_dir.update import (
+    DELETION_HINT,
+    RELEASE,
+    VERSION,
+    Copy,
+    Update,
+    values_of,
+)
+from etcdops.recovery.project_dir.versions import (
+    Decisions,
+    Values,
+    Version,
+    describe,
+    is_file,
+)
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.factory import store_of, wait_for_store
+from etcdops.remote.runs.interrupts import Interrupted
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 
@@ -89,10 +104,21 @@ def syncing(
         has_observed = Sync.OBSERVES in policy and not isinstance(
             error, Refused | UsageError | KeyboardInterrupt
         )
-        if has_observed or run.interrupts.has_touched_hosts or syncer.has_changed:
+        # etcd's validation of the settings touches the hosts too, and then refuses.
+        has_acted = syncer.is_changing_hosts or (
+            run.interrupts.has_touched_hosts and not isinstance(error, Refused)
+        )
+        if not (run.restarted or isinstance(error, NeedsAttention)):
+            run.sync.sent.clear()  # no member is known to use these files
+        if has_observed or has_acted or syncer.has_changed:
             syncer.push(observes=has_observed)
+        if run.sync.sent and isinstance(error, OpsError | Interrupted):
+            with suppress(OpsError):
+                syncer.record_on_hosts()
         raise
-    if syncer.has_changed or syncer.has_compared or (setting and syncer.has_copies):
+    has_applied = syncer.drafts and (run.sync.sent or Sync.DEPLOYS in policy)
+    has_decided = has_applied or (setting and syncer.has_copies)
+    if syncer.has_changed or syncer.has_compared or has_decided:
         observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
         syncer.push(observes=observes, has_succeeded=True)
     # A task such as upgrade edits config.yaml after it has changed the hosts.
@@ -171,6 +197,7 @@ class Syncer:
         self._earlier_edits = len(edit_config.EDITS)
         self._warned: set[str] = set()
         self._version: Version = {}
+        self.drafts: Values = {}  # as they were when the task started
         self.is_changing_hosts = False
         self._supersedes_store = False
         self.has_compared = False
@@ -214,6 +241,7 @@ class Syncer:
                     comparison = replace(comparison, decisions=decisions)
                 stale = self._stale_reason(comparison)
                 if not (stale and self._is_blocking):
+                    self._inspect_edits(comparison)
                     # An edit is normally recorded when it is stored, so that it can
                     # simply be undone if the task stops before that.
                     records = bool(comparison.decisions.ours or run.sync.store_error)
@@ -233,6 +261,21 @@ class Syncer:
         self._set_stale(stale)
         if outdated := comparison.outdated_reason:
             self._warn(outdated.message if stale else outdated.text)
+
+    def _inspect_edits(self, comparison: StoreComparison) -> None:
+        """Note the drafts and lost files, and warn about what cannot be synced."""
+        if not comparison.is_synced:
+            return
+        update = comparison.update
+        self.drafts = update.pending
+        self._run.sync.lost = {*map(comparison.directory.path_of, update.lost)}
+        if update.git_error and not update.merge.conflicts:
+            self._warn(update.git_error)
+        if any(map(is_file, self.drafts)):
+            self._warn(
+                f"could not fetch the missing {describe(update.lost)} again, so this"
+                f" directory may not be stored until you copy it back; {DELETION_HINT}"
+            )
 
     def _compare(self, *, reads_store: bool = True) -> StoreComparison | None:
         """Compare with the store, which counts as empty if it cannot be read."""
@@ -344,6 +387,9 @@ class Syncer:
             return
         directory = ProjectDir(run.config)
         version, unseen = received.compare(run, self._version)
+        for name in unseen.keys() & self.drafts.keys():
+            if versions.latest(unseen[name]) == self.drafts[name]:  # already deployed
+                version = {**version, name: version[name] | unseen.pop(name)}
         if unseen and directory.is_missing_pki:  # it has no files to send
             unseen = {name: unseen[name] for name in unseen if not is_file(name)}
         if unseen:
@@ -413,7 +459,7 @@ class Syncer:
                 if has_succeeded and self._advance_password_counts(comparison):
                     directory = ProjectDir(comparison.directory.config)
                     comparison = replace(comparison, directory=directory)
-                comparison = self._with_decisions(comparison, has_succeeded)
+                comparison = self._with_decisions(comparison, has_succeeded, is_final)
                 has_changed = fingerprint_of(run.path) != self._at_start
                 comparison = self._merge(comparison, changes_files=is_final)
                 self._synced = fingerprint_of(run.path)
@@ -440,7 +486,7 @@ class Syncer:
                 self._set_stale(conflict)
 
     def _with_decisions(
-        self, comparison: StoreComparison, has_succeeded: bool
+        self, comparison: StoreComparison, has_succeeded: bool, is_final: bool
     ) -> StoreComparison:
         """Add what the task has decided, as opposed to what someone did meanwhile."""
         if not comparison.is_synced or Sync.REPORTS_STALE in self._policy:
@@ -448,7 +494,8 @@ class Syncer:
         path = self._run.path
         before = (self._at_start and self._at_start.files) or {}
         files = comparison.directory.files
-        made = {*filter(is_file, _differences(before or files, files, path))}
+        changed = _differences(before or files, files, path)
+        made = {*filter(is_file, changed)}
         made |= comparison.decisions.made
         for old, new in edit_config.EDITS[self._earlier_edits :]:
             made |= _differences({CONFIG: old}, {CONFIG: new}, path)
@@ -456,12 +503,29 @@ class Syncer:
             versions.MEMBERS in made and self._run.interrupts.has_touched_hosts
         )
         has_deployed = has_succeeded and Sync.DEPLOYS in self._policy
-        accepts_members = self.is_changing_hosts or has_changed_members or has_deployed
-        if accepts_members:
-            made.add(versions.MEMBERS)
         ours = self._chosen(comparison) if has_succeeded else set()
-        decisions = Decisions(made, ours, accepts_members=accepts_members)
+        accepted = made | ours
+        if is_final:
+            # The task has not used what someone saved while it was running.
+            drafts = self.drafts.keys() - changed
+            accepted |= {name for name in drafts if self._applied(name, has_succeeded)}
+        if self.is_changing_hosts or has_changed_members or has_deployed:
+            accepted.add(versions.MEMBERS)
+        else:
+            accepted.discard(versions.MEMBERS)
+        decisions = Decisions(made | accepted, ours, accepted=accepted)
         return replace(comparison, decisions=decisions)
+
+    def _applied(self, draft: str, has_succeeded: bool) -> bool:
+        """Return whether the task has applied a hand edit."""
+        if is_file(draft):
+            return False
+        if has_succeeded and (self._policy == Sync.DEPLOYS or draft == self._setting):
+            return True
+        if draft.startswith("cluster.unit."):
+            return paths.UNIT in self._run.sync.sent
+        is_release = draft.startswith((VERSION, RELEASE))
+        return (paths.CURRENT if is_release else paths.CONF) in self._run.sync.sent
 
     def _chosen(self, comparison: StoreComparison) -> set[str]:
         """Return the conflicts that the task decides by setting a new value."""

@@ -28,8 +28,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Refused
 from etcdops.output.text import one_line
 from etcdops.pki import revocation
+from etcdops.pki.extra_cas import FOR_CLIENTS, FOR_PEERS
 from etcdops.pki.layout import CLIENTS, MEMBERS, REVOKED
-from etcdops.recovery.project_dir import git, records, settings, versions
+from etcdops.recovery.project_dir import git, lost_files, records, settings, versions
 from etcdops.recovery.project_dir.directory import (
     ProjectDir,
     read_files,
@@ -61,6 +62,12 @@ from etcdops.recovery.store.age_keys import AgeKeys
 REVOCATION_LIST = f"{PKI}{REVOKED}"
 CA_KEYS = (f"{PKI}ca-key.pem", f"{PKI}peer-ca-key.pem")
 RECIPIENTS = name_of(settings.RECIPIENTS)
+TRUSTED = (f"{PKI}{FOR_CLIENTS}/", f"{PKI}{FOR_PEERS}/")
+# A hand edit to one of these is a *draft*, which stays local until a task applies it.
+DRAFTS = ("cluster.", versions.MEMBERS)
+RELEASE = "release."
+VERSION = "cluster.version"
+DELETION_HINT = "to delete a key on purpose, see docs/team.md#take-a-ca-key-offline"
 MAX_COMMITS = 50  # how many commits of config.yaml to read
 
 
@@ -82,6 +89,7 @@ class Update:
         stored: The copy's files; none if it is the origin and cannot be decrypted.
         base: The directory's version when it was last synced.
         theirs: The copy's version.
+        lost: The missing files that are in use. ``own`` has those that the copy has.
     """
 
     directory: ProjectDir
@@ -91,6 +99,7 @@ class Update:
     base: Version
     theirs: Version
     decisions: Decisions
+    lost: Names[str] = frozenset()
 
     @classmethod
     def plan(
@@ -121,7 +130,26 @@ class Update:
             {} if origin.kept_config else by_path.get(origin.path, {})
         )
         theirs = by_path[copy.path] if copy else {}
-        return cls(directory, copy, own, stored, base, theirs, decisions)
+        plan = cls(directory, copy, own, stored, base, theirs, decisions)
+        return plan._with_lost_files()
+
+    def _with_lost_files(self) -> Self:
+        """Return the plan in which a missing file that is in use is fetched again."""
+        stored = digests(self.stored)
+        # The origin's digests lag behind while there is a conflict.
+        before = self.directory.origin.files | {
+            file: digest
+            for file, digest in stored.items()
+            if self.base.get(entry_of(file)) == self.theirs.get(entry_of(file))
+        }
+        members = self.directory.config.names
+        missing = lost_files.find(before, digests(self.own), members)
+        undecided = self._edited - self.decisions.made
+        lost = {file for file in missing if entry_of(file) in undecided}
+        found = {
+            file: self.stored[file] for file in lost if stored.get(file) == before[file]
+        }
+        return replace(self, own={**self.own, **found}, lost=lost)
 
     def keeping(self, ours: Names[str] = set(), theirs: Names[str] = set()) -> Self:
         """Return the plan in which each side wins these entries."""
@@ -136,15 +164,57 @@ class Update:
         plan = self.keeping(
             {REVOCATION_LIST} & self.own.keys(), self._outdated_groups()
         )
+        chosen = dict(self.directory.origin.chosen.items() & self._values.items())
         return versions.merge(
             self.base,
             self._values,
             self.theirs,
-            plan.decisions,
-            lambda: self._log,
+            replace(plan.decisions, made=plan.decisions.made | chosen.keys()),
+            versions.Evidence(
+                self._held(), self.returning(), self._undoable(), lambda: self._log
+            ),
             # Directories that start from the same files get the same first version.
             signed if self.base else versions.ANONYMOUS,
         )
+
+    def _held(self) -> set[str]:
+        """Return the entries that can be drafts, and the groups that miss a file."""
+        names = self._values.keys() - self.decisions.accepted - self.decisions.theirs
+        shared = changes_of(self.base, VERSION) | changes_of(self.theirs, VERSION)
+        is_new_version = VERSION in names and self._values[VERSION] != latest(shared)
+        # A release's archive and checksum fit only its version.
+        drafts = (*DRAFTS, RELEASE) if is_new_version else DRAFTS
+        incomplete = {entry_of(file) for file in self.lost - self.own.keys()}
+        return incomplete | {name for name in names if name.startswith(drafts)}
+
+    def returning(self) -> set[str]:
+        """Return the entries that add a CA or recipient by reusing an old value."""
+        adding = {name for name in self._values if name.startswith(TRUSTED)}
+        stored_cas = self.copy.record.facts.cas if self.copy else ()
+        if {*self.directory.facts.cas} - {*stored_cas}:
+            adding.add(versions.CAS)
+        if not self._adds_no_recipient:
+            adding.add(RECIPIENTS)
+        return {
+            name
+            for name in adding & self._edited
+            for version in (self.base, self.theirs)
+            if self._values[name] != ABSENT
+            and versions.was_used(changes_of(version, name), self._values[name])
+        }
+
+    def _undoable(self) -> set[str]:
+        position = self.directory.origin.git_position
+        if position and position == self._git.position:
+            return self._edited  # Git has brought nothing since the last sync
+        return {RECIPIENTS} if self._adds_no_recipient else set()
+
+    @property
+    def _adds_no_recipient(self) -> bool:
+        age = self.directory.config.backup.age
+        text = self._settings_in(self.base).get(RECIPIENTS)
+        before = json.loads(text) if text else self.copy and self.copy.record.recipients
+        return bool(age and before and {*age.recipients} <= {*before})
 
     def _outdated_groups(self) -> set[str]:
         """Return the groups in which each file is from either the origin or the copy.
@@ -156,20 +226,30 @@ class Update:
         outdated = set()
         edited = set()
         for file in {*ours, *theirs} - {CONFIG, REVOCATION_LIST}:
-            name = name_of(_key_of(file))
+            name = entry_of(file)
             known = changes_of(self.base, name)
             other = changes_of(self.theirs, name)
             if ours.get(file) == theirs.get(file) or has_seen(known, other):
                 continue
             outdated.add(name)
             is_same = ours.get(file) == self.directory.origin.files.get(file)
-            if not (is_same and has_seen(other, known)):
+            if not ((is_same or file in self.lost) and has_seen(other, known)):
                 edited.add(name)
         return outdated - edited
 
-    @property
+    @cached_property
     def _values(self) -> Values:
-        return values_of(self.own, self._path)
+        """The local value of every entry that either side knows."""
+        absent = dict.fromkeys({*self.base, *self.theirs}, ABSENT)
+        return {**absent, **values_of(self.own, self._path)}
+
+    @cached_property
+    def _edited(self) -> set[str]:
+        return {
+            name
+            for name, value in self._values.items()
+            if value != latest(changes_of(self.base, name))
+        }
 
     @property
     def _path(self) -> Path:
@@ -178,6 +258,22 @@ class Update:
     def _settings(self, files: Files) -> dict[Key, str]:
         return settings.shared(files.get(CONFIG, b""), self._path)
 
+    def _settings_in(self, version: Version) -> dict[str, str]:
+        """Return the ``Origin.settings`` for ``version``, as far as they are known."""
+        remembered = self.directory.origin.settings
+        candidates = [
+            *((_setting_key(name), text) for name, text in remembered.items()),
+            *self._settings(self.stored).items(),
+            *self._settings(self.own).items(),
+        ]
+        return {
+            name: text
+            for key, text in candidates
+            for name, value in versions.values_of({key: text}).items()
+            if name.startswith((*DRAFTS, RELEASE, RECIPIENTS))
+            and value == latest(changes_of(version, name))
+        }
+
     def _config(self, files: Files) -> Config:
         text = file_encoding.decode(files[CONFIG])
         return parse_config(text, self.directory.config.path)
@@ -185,8 +281,15 @@ class Update:
     # Git
 
     @cached_property
-    def _commits(self) -> dict[str, int]:
-        return git.commits(self._path)
+    def _git(self) -> git.FileHistory:
+        return git.FileHistory(self._path)
+
+    @property
+    def git_error(self) -> str:
+        """Why Git could not answer the merge's queries, or ''."""
+        _ = self.merge, self._git.position
+        error = one_line(self._git.error)
+        return error and f"could not read the Git history of {self._path.name}: {error}"
 
     @property
     def _synced_commits(self) -> frozenset[str]:
@@ -194,9 +297,9 @@ class Update:
         return self.directory.origin.commits.union(stored)
 
     @cached_property
-    def _log(self) -> list[Commit]:
+    def _log(self) -> list[Commit] | None:
         log = []
-        for commit, time in islice(self._commits.items(), MAX_COMMITS):
+        for commit, time in islice(self._git.commits.items(), MAX_COMMITS):
             is_new = commit not in self._synced_commits
             is_recent = time >= self.directory.synced_at
             with suppress(OpsError):  # an old commit may not be valid YAML
@@ -207,16 +310,16 @@ class Update:
                 log.append(Commit(values, before, is_new, is_recent))
             if log and not log[0].is_new:
                 break  # no older commit can decide anything
-        return log
+        return None if self._git.error else log
 
     def _values_at(self, commit: str) -> Values:
-        return values_of({CONFIG: git.content(self._path, commit)}, self._path)
+        return values_of({CONFIG: self._git.content(commit)}, self._path)
 
     @property
     def commits(self) -> frozenset[str]:
         """The commits that are synced after this merge."""
         is_complete = not self.merge.conflicts and not self.merge.pending
-        return self._synced_commits.union(self._commits if is_complete else ())
+        return self._synced_commits.union(self._git.commits if is_complete else ())
 
     # What the merge means
 
@@ -224,7 +327,7 @@ class Update:
         """Return a sentence that shows both values of an entry."""
         text = f"{name} is {self._show(name, self.own)} here"
         theirs = changes_of(self.theirs, name)
-        if self.stored and latest(theirs) != self._values.get(name, ABSENT):
+        if self.stored and latest(theirs) != self._values[name]:
             return one_line(f"{text}, but {self._show(name, self.stored)} in the store")
         return one_line(f"{text}, which undoes a later change")
 
@@ -238,10 +341,14 @@ class Update:
 
     @property
     def changed(self) -> set[str]:
-        """The entries that ``apply`` changes."""
-        if self.own.get(REVOCATION_LIST) == self.directory.files.get(REVOCATION_LIST):
-            return self.merge.incoming
-        return self.merge.incoming | {REVOCATION_LIST}
+        """The entries and files that ``apply`` changes."""
+        repaired = dict(self.own.items() - self.directory.files.items())
+        return self.merge.incoming | (repaired.keys() - {CONFIG})
+
+    @property
+    def pending(self) -> Values:
+        """The values of the edits that stay local."""
+        return {name: self._values[name] for name in self.merge.pending}
 
     @property
     def new_executables(self) -> set[str]:
@@ -263,23 +370,31 @@ class Update:
     def _is_text_edited(self) -> bool:
         return digests(self.own)[CONFIG] != self.directory.origin.files.get(CONFIG)
 
-    def _combine(self, taken: Names[str], machine: bytes) -> Files:
+    def _combine(
+        self, taken: Names[str], machine: bytes, undone: Names[str] = set()
+    ) -> Files:
         """Return our files with the entries ``taken`` from the copy.
 
         config.yaml gets its per-machine settings from ``machine``. It has a newer
         copy's comments, unless the local file has been edited or is tracked by Git.
+        The drafts in ``undone`` get their last accepted values.
         """
         files = {}
         shared = {}
         for side, is_taken in ((self.own, False), (self.stored, True)):
             for name, content in side.items():
-                if (name_of(_key_of(name)) in taken) == is_taken:
+                if (entry_of(name) in taken) == is_taken:
                     files[name] = content
             for key, value in self._settings(side).items():
                 if (name_of(key) in taken) == is_taken:
                     shared[key] = value
+        for name in undone:
+            shared.pop(_setting_key(name), None)
+            if text := self._settings_in(self.merge.version).get(name):
+                shared[_setting_key(name)] = text
         is_newer = self.copy and self.copy.number > self.directory.origin.number
-        keeps_text = self._is_text_edited or self._commits or not is_newer
+        is_tracked = self._git.commits or self._git.error
+        keeps_text = self._is_text_edited or is_tracked or not is_newer
         template = (self.own if keeps_text else self.stored)[CONFIG]
         files[CONFIG] = settings.rewritten(template, shared, machine, self._path)
         return files
@@ -294,7 +409,13 @@ class Update:
     def _withheld(self) -> set[str]:
         """The entries for which a new copy repeats the previous one."""
         merge = self.merge
-        names = merge.conflicts | merge.pending
+        # A draft needs no previous copy if we know the value that it replaces.
+        names = merge.conflicts | {
+            name
+            for name in merge.pending
+            if latest(merge.version[name]) != ABSENT
+            and name not in self._settings_in(merge.version)
+        }
         if not self.directory.is_included:  # the last copy gets no new keys
             names |= {*filter(is_file, versions.unseen(self.theirs, merge.version))}
         return names
@@ -330,7 +451,8 @@ class Update:
         name = self.directory.name
         owner = (self.copy and self.stored and self.copy.record.owner) or name
         machine = self.own if owner == name else self.stored
-        return Copy(self._combine(taken, machine[CONFIG]), self._new_version, owner)
+        files = self._combine(taken, machine[CONFIG], self.merge.pending - taken)
+        return Copy(files, self._new_version, owner)
 
     # To the directory
 
@@ -349,6 +471,14 @@ class Update:
         """Save the directory's version, and any other ``fields`` of its origin."""
         origin = self.directory.origin
         fields |= {"version": version, "commits": self.commits}
+        fields["settings"] = self._settings_in(version)
+        fields["chosen"] = {
+            name: value
+            for name, value in self.pending.items()
+            if name in self.decisions.ours or origin.chosen.get(name) == value
+        }
+        if not (self.merge.conflicts or self.git_error):
+            fields["git_position"] = self._git.position
         if (new := origin.model_copy(update=fields)) != origin:
             new.write(self.directory.pki)
 
@@ -392,7 +522,12 @@ class Update:
         return aside
 
     def warnings(self, aside: Path | None) -> Iterator[str]:
-        """Yield a warning for each CA key that the update removed from pki.dir."""
+        """Yield warnings about files that were fetched again, and removed CA keys."""
+        if found := self.lost & self.files.keys():
+            yield (
+                "fetched missing files again, because they are still in use:"
+                f" {versions.describe(found)}; {DELETION_HINT}"
+            )
         for name in CA_KEYS:
             if aside and name in self.own and name not in self.files:
                 yield f"the store's copy has no {name}; yours is kept in {aside / name}"
@@ -465,6 +600,14 @@ def values_of(files: Files, path: Path) -> Values:
     contents = {_key_of(name): digest for name, digest in digests(files).items()}
     del contents[(CONFIG,)]
     return versions.values_of(contents | settings.shared(files[CONFIG], path))
+
+
+def entry_of(file: str) -> str:
+    return name_of(_key_of(file))
+
+
+def _setting_key(name: str) -> Key:
+    return (CONFIG, *name.split("."))
 
 
 def _key_of(name: str) -> Key:

@@ -29,6 +29,7 @@ Values = Mapping[str, str]  # by entry name
 ABSENT = ""  # the value of a missing entry
 MEMBERS = "members"
 INCLUDE = "backup.include_folder"
+CAS = "pki/*ca*.pem"
 
 
 class EntryChange(NamedTuple):
@@ -73,19 +74,36 @@ class Decisions:
     """What is known about the operator's intentions, as sets of entry names.
 
     Attributes:
-        made: The running task changed these, so an earlier value is deliberate.
+        made: The running task changed these, so any value is deliberate.
         ours: The local value wins, whatever it replaces.
         theirs: The store's value wins.
-        accepts_members: A task has checked the member list against the hosts.
+        accepted: A task has applied these, so a hand edit is no longer a draft.
     """
 
     made: Names[str] = frozenset()
     ours: Names[str] = frozenset()
     theirs: Names[str] = frozenset()
-    accepts_members: bool = False
+    accepted: Names[str] = frozenset()
 
 
 NO_DECISIONS = Decisions()
+
+
+class Evidence(NamedTuple):
+    """What the directory itself shows about its edits.
+
+    Attributes:
+        held: The entries whose edits must stay local for now.
+        returning: The entries that give access to a removed CA or recipient again.
+        undoable: The entries for which this directory may undo its own change, whatever
+            Git shows.
+        read_log: Returns the commits of config.yaml, newest first; None if Git fails.
+    """
+
+    held: Names[str]
+    returning: Names[str]
+    undoable: Names[str]
+    read_log: Callable[[], Sequence[Commit] | None]
 
 
 @dataclass
@@ -110,7 +128,7 @@ def name_of(key: Key) -> str:
     if key[0] != "pki":
         return ".".join(key[1:])
     if key[1] in (NEXT, OLD) or re.fullmatch(r"(peer-)?ca(-key)?\.pem", key[1]):
-        return "pki/*ca*.pem"
+        return CAS
     if re.fullmatch(r"client(-key)?\.pem", key[1]):
         return "pki/client*.pem"
     return "/".join(key[:3])
@@ -176,7 +194,7 @@ def merge(
     values: Values,
     theirs: Version,
     decisions: Decisions,
-    read_log: Callable[[], Sequence[Commit]],
+    evidence: Evidence,
     signed: EntryChange,
 ) -> Merge:
     """Decide for each entry whether to keep ours, take theirs, or ask.
@@ -184,7 +202,6 @@ def merge(
     Args:
         base: The directory's version when it was last synced.
         values: What the directory contains now.
-        read_log: Returns the commits of config.yaml, newest first.
         signed: Has the author and nonce for new changes.
     """
     result = Merge()
@@ -195,34 +212,24 @@ def merge(
         ours = values.get(name, ABSENT)
         newest = latest(known if has_seen(known, other) else other)
         is_edited = ours != latest(known)
-        is_unchecked = name == MEMBERS and both and not decisions.accepts_members
         if name in decisions.theirs:
             is_kept = ours == latest(other)
         elif name in decisions.ours or ours == newest:
             is_kept = True
-            if (
-                is_unchecked
-                and ours != newest
-                and _is_new(name, ours, both, read_log(), signed.author)
-            ):
-                # The conflict is decided, but only a task can check the new list.
-                known = both
-                result.pending.add(name)
         else:
-            log = () if is_file(name) else read_log()
-            is_deliberate = name in decisions.made or _is_new(
-                name, ours, both, log, signed.author
-            )
-            is_uncontested = is_edited and latest(known) == newest
-            is_kept = (is_uncontested and is_deliberate) or _is_committed(
-                name, newest, ours, both, log
-            )
-            if is_kept and is_unchecked:
-                result.pending.add(name)
-            elif not is_kept and (is_edited or not has_seen(other, known)):
+            is_kept = is_edited and latest(known) == newest
+            if is_kept and name not in decisions.made:
+                is_kept = _is_deliberate(name, ours, both, evidence, signed.author)
+            if not is_kept and not is_file(name):
+                log = evidence.read_log() or ()
+                is_kept = _is_committed(name, newest, ours, both, log)
+            if not is_kept and (is_edited or not has_seen(other, known)):
                 result.conflicts.add(name)
-        if name in result.pending or name in result.conflicts:
+        if name in result.conflicts:
             result.version[name] = known
+        elif is_kept and name in evidence.held and newest not in (None, ours):
+            result.version[name] = with_value(both, newest or ABSENT, signed)
+            result.pending.add(name)
         elif is_kept:
             result.version[name] = with_value(both, ours, signed)
         else:
@@ -231,23 +238,33 @@ def merge(
     return result
 
 
-def _is_new(
-    name: str, value: str, changes: Changes, log: Sequence[Commit], author: str
-) -> bool:
-    """Return whether an edit cannot have come from an older copy or commit.
+def was_used(changes: Changes, value: str) -> bool:
+    return any(change.value == value for change in changes)
 
-    Deleting a file counts as new: copying older files does not delete any, and an older
-    pki.dir as a whole brings its own version with it.
+
+def _is_deliberate(
+    name: str, value: str, changes: Changes, evidence: Evidence, author: str
+) -> bool:
+    """Return whether to believe an edit in an up-to-date directory.
+
+    Only returning access and a value that may come from an outdated commit are doubted.
     """
-    if is_file(name) and value == ABSENT:
-        return True
-    if any(change.value == value for change in changes):
+    if name in evidence.returning:
         return False
-    if not changes or not log or log[0].values.get(name, ABSENT) != value:
+    if is_file(name) or not changes:
+        return True
+    is_own = max(changes).author == author
+    if is_own and name in evidence.undoable:
+        return True
+    log = evidence.read_log()
+    if log is None:
+        return False
+    if not log or not log[0].values or log[0].values.get(name, ABSENT) != value:
         return True
     # The commit's author may not have seen the latest change, unless that was made
     # here, and before the commit.
-    return log[0].is_new and log[0].is_recent and max(changes).author == author
+    is_later = is_own and log[0].is_new and log[0].is_recent
+    return is_later and not was_used(changes, value)
 
 
 def _is_committed(
@@ -272,7 +289,7 @@ def _is_committed(
         return False
 
     # If no commit was ever synced, Git's history may be older than all of ``changes``.
-    if log[-1].is_new and any(change.value == new for change in changes):
+    if log[-1].is_new and was_used(changes, new):
         return False
 
     def count(oldest_first: Iterable[str]) -> int:

@@ -48,7 +48,7 @@ def add(
             f"--read-only cannot be used with {wanted.program}", hint="omit --read-only"
         )
     directory = application.client_dir(keystore, name)
-    request = _read_request(csr, directory) if csr else b""
+    request = _read_request(run, csr, directory) if csr else b""
     member, access = users_and_roles.read(run, [name])
     _require_matching_pki_dir(run, member)
     now = run.now()
@@ -146,7 +146,7 @@ def _choose_password(
     return stored, existing is not None and not existing.kind.uses_gateway
 
 
-def _read_request(name: str, directory: Path) -> bytes:
+def _read_request(run: Run, name: str, directory: Path) -> bytes:
     """Read the application's CSR; raise ``UsageError`` if it is unusable."""
     path = Path(name).expanduser()
     try:
@@ -158,6 +158,8 @@ def _read_request(name: str, directory: Path) -> bytes:
         ) from None
     read_key(request, str(path))
     key = directory / "client-key.pem"
+    if key.exists() and key in run.sync.lost:
+        atomic_file.remove(key)  # the operator had deleted it, as the hint below asks
     if key.exists():
         raise UsageError(
             f"{key}: this application already has a key that was generated here",

@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from etcdops import atomic_file
@@ -26,8 +27,8 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.recovery.project_dir.sync import Syncer, ask_about_conflicts, sync_lock
-from etcdops.recovery.project_dir.update import Update
-from etcdops.recovery.project_dir.versions import NO_DECISIONS, describe
+from etcdops.recovery.project_dir.update import Update, entry_of
+from etcdops.recovery.project_dir.versions import NO_DECISIONS, Decisions, describe
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.adapt_config import (
     with_hosts,
@@ -77,13 +78,16 @@ def fetch_directory(
         return source
     stored = Draft.parse(source.files[CONFIG], run.path)
     directory = ProjectDir(existing or with_pki_inside(stored).valid_config)
-    update = Update.plan(
-        directory, source.history, source.record, source.keys, NO_DECISIONS
-    )
+    plan = partial(Update.plan, directory, source.history, source.record, source.keys)
+    update = plan(NO_DECISIONS)
     if not existing:  # the file may be the unmodified sample
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
     conflicts = update.merge.conflicts
-    if keep == "mine":
+    # A decision on a conflict must not delete a key as a side effect.
+    if keep == "mine" and existing and update.lost and not conflicts:
+        run.ui.warn(f"this deletes {describe(update.lost)} in every directory")
+        update = plan(Decisions(made={*map(entry_of, update.lost)}))
+    elif keep == "mine":
         update = update.keeping(ours=conflicts)
     elif keep:
         update = update.keeping(theirs=conflicts)

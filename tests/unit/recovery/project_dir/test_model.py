@@ -3,6 +3,8 @@
 The invariants do not depend on versions. The model notes when someone deliberately
 chose each value, and watches the hosts and every directory that a task changes. None of
 them may return to an earlier value, unless that value was chosen again in the meantime.
+
+Conversely, a single operator without Git meets a conflict only when access returns.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ import subprocess
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from itertools import count
 from pathlib import Path
 from unittest import mock
@@ -27,6 +29,7 @@ from etcdops.recovery.project_dir import settings, sync, versions
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG, Files
+from etcdops.recovery.project_dir.update import RECIPIENTS
 from etcdops.recovery.store.local import LocalStore
 from tests.unit.machines import Machines, git, terminal
 
@@ -43,6 +46,15 @@ def contents_of(files: Files) -> Contents:
     shared = settings.shared(files[CONFIG], Path(CONFIG))
     texts = {".".join(key[1:]): text for key, text in shared.items()} | {**files}
     return {name: json.loads(texts.get(name, "null")) for name in ENTRIES}
+
+
+def edit(machines: Machines, name: str, entry: str, value: object) -> None:
+    if entry != CA:
+        machines.set(name, entry, value)
+    elif value:
+        machines.write(f"{name}/{CA}", str(value))
+    else:
+        (machines.root / name / CA).unlink(missing_ok=True)
 
 
 class Model:
@@ -128,12 +140,7 @@ class Model:
 
     def write(self, name: str, entry: str, value: int | None) -> None:
         self.choose(entry, value, self.contents(name)[entry])
-        if entry != CA:
-            self.machines.set(name, entry, value)
-        elif value:
-            self.machines.write(f"{name}/{CA}", str(value))
-        else:
-            (self.root / name / CA).unlink(missing_ok=True)
+        edit(self.machines, name, entry, value)
 
     def edit(self, name: str) -> None:
         self.write(name, self.random.choice(ENTRIES), next(self.clock))
@@ -148,11 +155,24 @@ class Model:
             self.saved[what].append(copy)
 
     def copy_old_files(self, name: str) -> None:
-        """Overwrite files with an older copy of any directory, but not its origin."""
+        """Overwrite files with an older copy of any directory, but not its origin.
+
+        The settings count as edits, but the CA must not return.
+        """
         old = self.random.choice(self.saved[self.random.choice(DIRECTORIES)])
-        for file in (CONFIG, CA):
-            if (old / file).exists():
-                self.machines.write(f"{name}/{file}", (old / file).read_text())
+        with self.choosing_settings(name):
+            for file in (CONFIG, CA):
+                if (old / file).exists():
+                    self.machines.write(f"{name}/{file}", (old / file).read_text())
+
+    @contextmanager
+    def choosing_settings(self, name: str) -> Iterator[None]:
+        before = self.contents(name)
+        yield
+        after = self.contents(name)
+        for entry in SETTINGS:
+            if after[entry] != before[entry]:
+                self.choose(entry, after[entry], before[entry])
 
     def restore_directory(self, name: str) -> None:
         shutil.rmtree(self.root / name / "pki")
@@ -171,20 +191,26 @@ class Model:
         self.git(name, "commit", "-qam", f"change {next(self.clock)}")
         self.git(name, "push", "-q", "origin", "HEAD:main")
 
+    def reset(self, name: str, commit: str) -> None:
+        """Check out a commit. If that only discards local changes, it is an undo."""
+        head = self.root / name / ".git/refs/heads/main"
+        position, before = head.read_text(), self.contents(name)
+        self.git(name, "reset", "-q", "--hard", commit)
+        for entry, value in self.contents(name).items():
+            if value != before[entry] and head.read_text() == position:
+                self.choose(entry, value, before[entry])
+
     def pull(self, name: str) -> None:
         self.git(name, "fetch", "-q")
-        self.git(name, "reset", "-q", "--hard", "origin/main")
+        self.reset(name, "origin/main")
 
     def check_out_old_commit(self, name: str) -> None:
-        self.git(name, "reset", "-q", "--hard", f"HEAD~{self.random.randint(0, 2)}")
+        self.reset(name, f"HEAD~{self.random.randint(0, 2)}")
 
     def revert(self, name: str) -> None:
         self.pull(name)
-        before = self.contents(name)
-        self.git(name, "checkout", "HEAD~1", "--", CONFIG)
-        for entry, value in self.contents(name).items():
-            if value != before[entry]:
-                self.choose(entry, value, before[entry])
+        with self.choosing_settings(name):
+            self.git(name, "checkout", "HEAD~1", "--", CONFIG)
         self.commit(name)
 
     def merge_older_branch(self, name: str) -> None:
@@ -318,3 +344,32 @@ def test_nothing_is_undone_and_all_converge(
         model.converge()
     finally:
         print("\n".join(model.log))
+
+
+@pytest.mark.exhaustive
+def test_single_operator_conflicts_only_when_access_returns(machines, seed) -> None:
+    choose = random.Random(seed).choice
+    (own,) = machines.run("first").config.backup.age.recipients
+    colleague = machines.new_key()
+    values = dict.fromkeys(ENTRIES, (None, 1, 2))
+    values[RECIPIENTS] = ([own], [own, colleague])
+    current = dict.fromkeys(ENTRIES) | {RECIPIENTS: [own]}
+    earlier = []
+    for _ in range(60):
+        entry = choose([*values])
+        value = choose([value for value in values[entry] if value != current[entry]])
+        grants = (entry == CA and value) or value == [own, colleague]
+        returning = {entry} if grants and (entry, value) in earlier else set()
+        earlier.append((entry, value))
+        current[entry] = value
+        edit(machines, "first", entry, value)
+        assert machines.stored("first").conflicts == returning, earlier
+        with (
+            choose([nullcontext, machines.store_down])(),
+            terminal("mine") if returning else nullcontext(),
+        ):
+            task = choose([machines.sync, machines.deploy])
+            task("first")
+    machines.deploy("first")
+    stored = contents_of(machines.stored("first").update.stored)
+    assert stored == {entry: current[entry] for entry in ENTRIES}

@@ -14,7 +14,7 @@ from etcdops.recovery.project_dir import records, update
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.sync import syncing
 from etcdops.recovery.store.local import LocalStore
-from tests.unit.keystore import NOW
+from tests.unit.keystore import NOW, make_ca
 from tests.unit.machines import Machines, change, commit, git, refusal, terminal
 
 LAST = "backup.keep.last"
@@ -123,14 +123,15 @@ def test_store_that_was_rolled_back_keeps_later_comments(machines: Machines) -> 
 
 
 def test_conflict_can_be_decided_after_the_store_was_rolled_back(machines) -> None:
-    for value in (3, 4):
-        change(machines, "first", LAST, value)
+    for text in ("old", "new"):
+        with machines.task("first"):
+            machines.write(f"first/{CA}", text)
     for record in machines.records[1:]:
         record.unlink()
-    machines.set("first", LAST, 3)
+    machines.write(f"first/{CA}", "old")
     assert "--keep=mine" in refusal(machines, "first").hint
     machines.fetch("first", keep="mine")
-    assert last(machines, "first") == stored_config(machines).backup.keep.last == 3
+    assert machines.stored("first").update.stored[CA] == b"old"
 
 
 def test_damaged_origin_is_reported_once_and_rebuilt(machines, capsys) -> None:
@@ -313,19 +314,21 @@ def test_member_list_that_a_task_writes_last_is_stored_and_recorded(machines) ->
     assert machines.sync("second").config.names == ["etcd01", "b"]
 
 
-def test_only_a_membership_task_accepts_an_earlier_member_list(machines) -> None:
-    machines.set("first", "members", MISTYPED)
-    machines.deploy("first")
+@pytest.mark.usefixtures("clones")
+def test_only_a_membership_task_accepts_an_old_commits_member_list(machines) -> None:
+    machines.set("second", "members", MISTYPED)
+    machines.deploy("second")
+    machines.sync("first")
     machines.write("first/config.yaml", machines.text)
     refusal(machines, "first")
     machines.deploy("first", Sync.NEW_MEMBERS)
     assert machines.sync("second").config.names == ["etcd01", "etcd02"]
 
 
-# An old value is not a new decision
+# An old value is doubted if it restores access or comes from Git
 
 
-def test_older_files_undo_nothing(machines: Machines) -> None:
+def test_older_files_do_not_restore_a_removed_ca(machines: Machines) -> None:
     machines.write(f"first/{CA}", "old")
     machines.sync("first")
     (machines.root / "first" / CA).unlink()
@@ -333,11 +336,11 @@ def test_older_files_undo_nothing(machines: Machines) -> None:
     machines.write(f"first/{CA}", "old")
     with machines.task("first", Sync.REPORTS_STALE):
         machines.write("first/config.yaml", machines.text)  # while the task runs
-    assert machines.sync("second").config.backup.keep.last == 3
+    assert machines.sync("second").config.backup.keep.last == 0
     assert "trusted/company.pem" not in machines.pki("second")
     with machines.store_down():
         message = refusal(machines, "first").message
-    assert LAST in message and CA in message
+    assert LAST not in message and CA in message
 
 
 def test_edit_can_be_undone_after_a_task_that_changed_nothing(machines) -> None:
@@ -498,6 +501,46 @@ def test_conflict_that_was_resolved_in_git_is_not_raised_again(machines) -> None
     assert stored_config(machines).backup.keep.last == 4
 
 
+@pytest.mark.usefixtures("clones")
+def test_checkout_of_the_previous_commit_is_not_an_undo(machines: Machines) -> None:
+    machines.configure("first", LAST, 3)
+    commit(machines.root / "first")
+    git(machines.root / "first", "checkout", "-q", "HEAD~1")
+    machines.sync("first", Sync.REPORTS_STALE)
+    assert LAST in refusal(machines, "first").message
+
+
+@pytest.mark.usefixtures("clones")
+def test_failing_git_is_reported_and_stops_only_edits(machines, capsys) -> None:
+    machines.write("first/.git/config", "[")
+    machines.deploy("first")
+    assert ".git/config" in capsys.readouterr().err
+
+    recipients = machines.run("first").config.backup.age.recipients
+    machines.set("first", "backup.age.recipients", [*recipients, machines.new_key()])
+    machines.set("first", LAST, 1)
+    refused = refusal(machines, "first")
+    assert ".git/config" in refused.message and "--keep" not in refused.hint
+    for policy in (Sync.REPORTS_STALE, Sync.NEVER_BLOCKED):
+        machines.sync("first", policy).sync.require_recipients()
+    assert machines.sync("second").config.backup.keep.last == 0
+
+    machines.write("first/.git/config", "")
+    machines.sync("first")
+    assert machines.sync("second").config.backup.keep.last == 1
+
+
+def test_retired_ca_does_not_return(machines: Machines) -> None:
+    pki = machines.root / "first/pki"
+    with machines.task("first") as run:
+        (pki / "retired-1").mkdir()
+        for path in [*pki.glob("*ca*.pem")]:
+            path.rename(pki / "retired-1" / path.name)
+        make_ca(run.keystore, NOW)
+    shutil.copytree(pki / "retired-1", pki, dirs_exist_ok=True)
+    assert "pki/*ca*.pem" in refusal(machines, "first").message
+
+
 def test_turning_copies_off_and_on_is_synced_like_any_setting(machines) -> None:
     machines.deploy("first")
     machines.write("first/pki/new-key.pem", "must stay here")
@@ -587,12 +630,12 @@ def test_directories_from_0_3_0_merge_their_changes(machines, is_store_down_at_f
 
 
 @pytest.mark.usefixtures("old_team")
-def test_value_that_0_3_0_reverted_is_an_old_value(machines: Machines) -> None:
-    for value in (3, None):
-        machines.set("first", LAST, value)
-        store_as_0_3_0(machines, "first")
-    machines.set("second", LAST, 3)
-    refusal(machines, "second")
+def test_ca_that_0_3_0_removed_does_not_return(machines: Machines) -> None:
+    (machines.root / "first" / CA).unlink()
+    store_as_0_3_0(machines, "first")
+    machines.sync("second")
+    machines.write(f"second/{CA}", "old")
+    assert CA in refusal(machines, "second").message
 
 
 def test_colleague_may_still_run_0_3_0(machines: Machines) -> None:

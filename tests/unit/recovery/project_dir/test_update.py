@@ -64,7 +64,8 @@ KEY = "pki/ca-key.pem"
         "added there": ({"theirs": NOTES}, NOTES, set()),
         "added here": ({"ours": NOTES}, NOTES, set()),
         "deleted there": ({"theirs": without(KEY)}, without(KEY), set()),
-        "deleted here": ({"ours": without(KEY)}, without(KEY), set()),
+        "deleted here": ({"theirs": NOTES, "base": NOTES}, FILES, set()),
+        "lost here": ({"ours": without(KEY)}, FILES, set()),
         "both changed": (
             {"ours": FILES | {KEY: b"new"}, "theirs": FILES | {"pki/ca.pem": b"new"}},
             FILES | {"pki/ca.pem": b"new"},
@@ -112,7 +113,8 @@ def test_no_revocation_is_lost(ours, theirs) -> None:
     },
 )
 def test_local_comments_are_kept(monkeypatch, ours, is_tracked, theirs, kept) -> None:
-    monkeypatch.setattr(git, "commits", lambda path: {"a": 0} if is_tracked else {})
+    monkeypatch.setattr(git.FileHistory, "commits", {"a": 0} if is_tracked else {})
+    monkeypatch.setattr(git.FileHistory, "_git", lambda *args: b"")
     base = configured("# base")
     update = plan(configured(ours), configured(f"{theirs}\n# theirs"), base=base)
     text = update.files[CONFIG].decode()

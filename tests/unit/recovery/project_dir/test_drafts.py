@@ -1,0 +1,114 @@
+"""A hand edit to ``cluster`` stays local until a task has applied it."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import HostError, OpsError, Refused
+from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.records import decrypt
+from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
+from tests.unit.machines import Machines, commit, git
+
+LEVEL = "cluster.settings.log-level"
+
+
+def shared_level(machines: Machines) -> str | None:
+    return machines.sync("second").config.cluster.settings.get("log-level")
+
+
+@pytest.fixture(autouse=True)
+def draft(machines: Machines) -> None:
+    machines.configure("first", LEVEL, "warn")
+    machines.set("first", LEVEL, "debug")
+
+
+@pytest.mark.parametrize(
+    "policy", [Sync.REPORTS_STALE, Sync.DEFAULT, Sync.DEPLOYS | Sync.NEW_CAS]
+)
+def test_task_that_sends_no_settings_stores_everything_else(machines, policy) -> None:
+    machines.write("first/pki/notes", "new")
+    machines.deploy("first", policy)
+    assert shared_level(machines) == "warn" and "notes" in machines.pki("second")
+    records = machines.records
+    machines.sync("first", Sync.REPORTS_STALE)
+    assert machines.records == records
+    machines.deploy("first")
+    assert shared_level(machines) == "debug"
+
+
+@pytest.mark.parametrize("problem", ["no secret key", "empty store"])
+def test_draft_is_withheld_without_the_previous_copy(machines, problem: str) -> None:
+    if problem == "no secret key":
+        machines.set("first", "backup.age.identity", None)
+    else:
+        for record in machines.records:
+            record.unlink()
+    machines.write("first/pki/notes", "new")
+    machines.sync("first", Sync.REPORTS_STALE)
+    stored = machines.stored("second")
+    files = decrypt(stored.copy, stored.directory.keys)
+    assert "pki/notes" in files and b"log-level: warn" in files["config.yaml"]
+
+
+def test_refused_task_stores_nothing(machines: Machines) -> None:
+    machines.set("first", "backup.compress", True)
+    records = machines.records
+    with pytest.raises(Refused), machines.task("first", Sync.DEPLOYS) as run:
+        run.interrupts.has_touched_hosts = True
+        raise Refused("no member was changed", kind="summary")
+    assert machines.records == records
+
+
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+def test_failed_deploy_shares_only_what_it_leaves_in_use(machines, is_rolled_back):
+    with pytest.raises(OpsError), machines.task("first", Sync.DEPLOYS) as run:
+        machines.hosts.lock(run)
+        machines.hosts.change(run)
+        run.sync.sent.add(paths.CONF)
+        run.restarted.add("etcd01")
+        if is_rolled_back:
+            rollback = Rollback(new="a", old="b", is_serving_new=bool, undo=bool)
+            raise roll_back(run, "etcd01", "did not start", "", rollback)
+        raise HostError("is unreachable", host="etcd02")
+    assert shared_level(machines) == ("warn" if is_rolled_back else "debug")
+    machines.deploy("second")
+
+
+def test_edit_during_a_deploy_remains_a_draft(machines: Machines) -> None:
+    with machines.task("first", Sync.DEPLOYS) as run:
+        run.path.write_text(run.path.read_text().replace("debug", "error"))
+    assert shared_level(machines) == "warn"
+
+
+def test_deploy_during_an_outage_is_recorded_and_stored_later(machines) -> None:
+    machines.sync("second")
+    machines.copy("same-edit")
+    with machines.store_down():
+        machines.deploy("first")
+        with pytest.raises(Refused, match=LEVEL):
+            machines.deploy("second")
+        machines.deploy("same-edit")
+    machines.set("first", LEVEL, "error")
+    machines.sync("first", Sync.REPORTS_STALE)
+    assert shared_level(machines) == "debug"
+
+
+def test_checksum_waits_for_its_version(machines: Machines) -> None:
+    machines.set("first", "cluster.version", "3.6.17")
+    machines.set("first", "release.sha256", "a" * 64)
+    machines.sync("first", Sync.REPORTS_STALE)
+    assert not machines.fetch("second").config.release.sha256
+    machines.deploy("first")
+    assert machines.stored("first").update.stored_config.release.sha256
+
+
+def test_pipeline_shares_its_commit_only_by_deploying_it(machines: Machines) -> None:
+    machines.deploy("second")
+    commit(machines.root / "first")
+    git(machines.root, "clone", "-q", "first", "pipeline")
+    machines.fetch("pipeline", keep="mine")
+    assert shared_level(machines) == "warn"
+    machines.deploy("pipeline")
+    assert shared_level(machines) == "debug"
