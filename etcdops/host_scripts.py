@@ -18,6 +18,7 @@ HELPERS = {
     "client",
     "common",
     "data-folder",
+    "dependents",
     "find-wal-file",
     "firewall",
     "leave-kubeadm",
@@ -114,6 +115,7 @@ def _member_script(*scripts: str) -> HostScript:
 COMMON = _script()
 MEMBER = _member_script()
 CLIENT = _member_script("client")
+DEPENDENTS = _member_script("dependents")
 PACK = _member_script("pack")
 ETCDCTL = _member_script("client", "while-connected")
 JOURNAL = _script("pod-log", "while-connected")
@@ -126,6 +128,7 @@ CHECK_LOCK = _script("check-lock")
 
 # Queries
 FACTS = _member_script(
+    "dependents",
     "data-folder",
     "reach",
     "host-facts",
@@ -174,6 +177,7 @@ WAL_SINCE = _member_script("wal-files", "pack", "wal-since")
 
 # Changes
 APPLY = _member_script(
+    "dependents",
     "selinux",
     "leave-kubeadm",
     "takeover",
@@ -182,8 +186,8 @@ APPLY = _member_script(
     "written-files",
     "apply",
 )
-SERVICE = _member_script("old-wal", "service")
-RESTORE = _member_script("selinux", "wal-folder", "pack", "restore")
+SERVICE = _member_script("dependents", "old-wal", "service")
+RESTORE = _member_script("dependents", "selinux", "wal-folder", "pack", "restore")
 KEEP_BINARIES = _member_script("keep-binaries")
 CANARY = _member_script("client", "canary")
 RAFT_LOG = _member_script("client", "raft-snapshot")  # for steps that query etcd
@@ -191,7 +195,7 @@ RAFT_SNAPSHOT = _script("raft-snapshot")  # for the other steps
 RECORD_METRICS = _script("record-metrics")
 REMOVE_METRICS = _script("remove-metrics")
 REMOVE_SCHEDULE = _member_script("remove-schedule")
-CLEAN_HOST = _script("remove-metrics", "clean-host")
+CLEAN_HOST = _member_script("dependents", "remove-metrics", "clean-host")
 HOST_REMAINS = _script("data-folder", "wal-folder", "host-remains")
 
 # These are installed on the hosts and run by systemd. After a change to their text, the

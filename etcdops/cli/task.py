@@ -230,7 +230,10 @@ def task(
                     run.set_canary(arguments.pop("canary") or is_implied, max_gap)
                 try:
                     with synced(run, sync, is_dry=changes and not locked_operation):
-                        next_task = function(run, **arguments)
+                        try:
+                            next_task = function(run, **arguments)
+                        finally:
+                            run.resume_dependents()
                         if applications.watch:
                             applications.watch.report(run)
                 finally:

@@ -35,7 +35,8 @@ UNIT_SECTIONS = ("Unit", "Service", "Install")
 UNQUOTED_PATH = re.compile(r"(/[A-Za-z0-9_][A-Za-z0-9._-]*)+")
 # Directories whose content is not persistent, and those that etcdops manages.
 RESERVED_DIRS = re.compile(
-    f"/(dev|proc|run|sys|tmp|var/tmp)/|({paths.STATE_DIR}|{paths.CONF_DIR}|{paths.RELEASES})/"
+    f"/(dev|proc|run|sys|tmp|var/tmp)/|({paths.STATE_DIR}|{paths.CONF_DIR})/"
+    rf"|{paths.RELEASES}/($|\d|current/)"
 )
 VARIABLE = r"\$[A-Za-z{(]"  # a shell variable, which config.yaml does not expand
 PLAIN_RECIPIENT_LENGTH = 62  # characters in an X25519 age public key

@@ -39,6 +39,16 @@ take_over_log() { # LOG DATA: a write-ahead log that is not in its data director
         link_log "$2" "$own"
     fi
 }
+forward_to_etcd() { # NAME ...: keeps the old unit's names valid for the services that require them
+    for name; do
+        [ "$name" != etcd.service ] || continue
+        rm -f -- "/etc/systemd/system/$name"
+        printf '%s\n' '# Written by etcdops for the services that require this unit, which etcd.service has replaced.' \
+            '[Unit]' Requires=etcd.service After=etcd.service \
+            '[Service]' Type=oneshot RemainAfterExit=yes ExecStart=/bin/true >"/etc/systemd/system/$name"
+        chmod 644 -- "/etc/systemd/system/$name"
+    done
+}
 take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     find_member
     unit=${member_unit:-etcd.service} # a container has none
@@ -53,6 +63,9 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     # shellcheck disable=SC2086 # paths without spaces
     keep "$fragment" $drop_ins /etc/etcd/*.conf /etc/etcd/ssl/* /etc/systemd/system/etcd.service \
         /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl
+    required_names=
+    [ -z "$(dependents)$(waiting_dependents)" ] || required_names=$(member_property Names)
+    remember_dependents
     for each in "$unit" etcd.service; do
         [ "$(systemctl show "$each" --property=LoadState --value)" = not-found ] || systemctl stop "$each"
     done
@@ -64,12 +77,17 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     *:/etc/systemd/system/*) rm -f -- "$fragment" ;;
     *) systemctl mask --quiet "$unit" ;;
     esac
+    # shellcheck disable=SC2086 # a list of words
+    forward_to_etcd $required_names
     [ ! -d "$data/member" ] || same "$data" "$new" || mv -T -- "$data/member" "$new/member"
     # etcd needs a folder of this name. So a unit or a pod that names the old place cannot start an empty member there.
     [ ! -d "$data" ] || [ -e "$data/member" ] || echo "etcdops has moved this folder to $new" >"$data/member"
     [ -z "$member_wal_dir" ] || take_over_log "$member_wal_dir" "$new"
     chown -R etcd:etcd -- "$new"
     chmod 700 -- "$new"
+    # Our link is about to take this name.
+    [ ! -L /opt/etcd/current.etcdops-new ] || [ ! -e /opt/etcd/current ] || [ -e /opt/etcd/current/archive.sha256 ] ||
+        mv -T -- /opt/etcd/current /opt/etcd/current.before-etcdops
 }
 taken_over() {
     sync -f /etc /var/lib/etcd

@@ -92,8 +92,9 @@ source_to() { # HOST, which may be a name: the address from which this host conn
     ip -o route get "$(getent ahosts "$1" | sed -n '1s/ .*//p')" 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p'
 }
 expect_no_etcd() { # gives up while an etcd of ours runs; temporary-etcd.sh names its own drill, salvage and replay
+    releases=$(readlink -f /opt/etcd) || return 0
     for each in /proc/[0-9]*; do
-        case $(inspect "${each#/proc/}" readlink "$each/exe") in /opt/etcd/*/etcd | '/opt/etcd/'*'/etcd (deleted)') ;; *) continue ;; esac
+        case $(inspect "${each#/proc/}" readlink "$each/exe") in "$releases"/[0-9]*/etcd | "$releases"/[0-9]*'/etcd (deleted)') ;; *) continue ;; esac
         case " $(tr '\0' ' ' <"$each/cmdline" 2>/dev/null)" in *' --name drill '* | *' --name salvage '* | *' --name replay '*) continue ;; esac
         give_up "an etcd still runs: pid ${each#/proc/}"
     done

@@ -93,7 +93,8 @@ stored_revision() {
         --write-out=json 2>/dev/null | number revision
 }
 
-# SECONDS: returns when it has ended. Pods have a limit of their own.
+# SECONDS [OPTION of systemctl]: returns when it has ended. Pods have a limit of their
+# own. This needs dependents.sh.
 stop_member() {
     case $member_kind in
     kubeadm) stop_pods ;;
@@ -102,7 +103,9 @@ stop_member() {
         # a new host has no unit yet
         case $(systemctl show "$member_unit" --property=LoadState,MainPID) in
         *loaded* | *MainPID=[1-9]*)
-            timeout "$1" systemctl stop "$member_unit" || give_up 'etcd does not stop'
+            remember_dependents
+            timeout "$1" systemctl stop "$member_unit" ${2:+"$2"} ||
+                give_up 'etcd does not stop'
             ;;
         esac
         ;;

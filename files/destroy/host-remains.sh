@@ -20,6 +20,7 @@ installed() {
     done
     [ ! -L /opt/etcd/current ] || echo /opt/etcd/current
     for digest in /opt/etcd/*/archive.sha256; do
+        [ ! -d "${digest%/*}/before-etcdops" ] || continue # shared; see apply.sh
         [ -L "${digest%/*}" ] || [ ! -f "$digest" ] || echo "${digest%/*}"
     done
 }
@@ -85,6 +86,7 @@ list)
 uninstall)
     expect_no_etcd
     rm -f /var/lib/etcd/restoring # of a run that has saved the data of this member
+    rm -f /var/lib/etcdops-dependents # see dependents.sh
     remove_if_empty /var/lib/etcd/restore-* /etc/systemd/system/etcd.service.d
     ! has_own_mount || move_data_folder /var/lib/etcd ''
     installed | while read -r path; do rm -rf -- "$path"; done

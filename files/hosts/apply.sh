@@ -37,6 +37,23 @@ release() { # VERSION SHA256 PROGRAMS, as the archive names them
         give_up "the etcd in the archive says it is $("$target.etcdops-new/etcd" --version 2>&1 | head -n 1), not $1"
 }
 
+# Another installation may have a directory with the name of our release, and keep its data or certificates there.
+is_shared_release() { # DIRECTORY
+    [ -d "$1/before-etcdops" ] || { [ -d "$1" ] && [ ! -e "$1/archive.sha256" ]; }
+}
+merge_release() { # DIRECTORY: replaces only the binaries, and keeps the old ones
+    make_folder "$1/before-etcdops"
+    for new in "$1.etcdops-new"/etcd* "$1.etcdops-new/archive.sha256"; do
+        name=${new##*/}
+        [ ! -e "$1/$name" ] || [ -e "$1/before-etcdops/$name" ] || ln -- "$1/$name" "$1/before-etcdops/$name"
+        mv -fT -- "$new" "$1/$name"
+    done
+    touch -- "$1/archive.sha256" # see is_overwritten
+    grep -rqIs 'PRIVATE KEY' -- "$1" || chmod a+rx -- "$1"
+    rmdir -- "$1.etcdops-new"
+    to_disk "$1/before-etcdops" "$1" /opt/etcd
+}
+
 # etcd only warns about a variable that it does not know, so a misspelt setting would have no effect.
 settings() { # FILE VERSION
     etcd=/opt/etcd/$2/etcd
@@ -108,12 +125,16 @@ for each in $late; do
     owner=${owner#*,}
     install -d -m "$mode" -o "${owner%:*}" -g "${owner#*:}" -- "$path"
 done
-parents=
+parents=/opt
 for path in $staged; do
     old=
     case $path in
     /opt/etcd/[0-9]*)
         rm -rf -- "$path.etcdops-old" # left by a run that was killed here
+        if is_shared_release "$path"; then
+            merge_release "$path"
+            continue
+        fi
         [ ! -d "$path" ] || old=$path.etcdops-old # from another archive, or incomplete
         ;;
     esac

@@ -117,7 +117,7 @@ report_second_log() {
         grep -oiE "(data|wal)[-_]dir[=: \"']+/[^ \"';]+" | sed 's|^[^/]*||'); do
         for log in "$folder" "$folder/member/wal"; do
             set -- "$log"/*.wal
-            [ ! -e "$1" ] || same "$log" "$member_wal" || found second_log yes
+            [ ! -e "$1" ] || same "$log" "$member_wal" || found second_log "$log"
         done
     done
 }

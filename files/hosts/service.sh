@@ -48,6 +48,7 @@ if [ "$1" = restart ]; then
     # The time that the old process takes to stop does not count: with an open client that may be all of TimeoutStopSec.
     # systemd completes the restart even if this script is killed.
     old=$(member_property MainPID)
+    remember_dependents
     timeout "$2" systemctl restart --no-block "$member_unit" 2>/dev/null
     waited=0
     while [ "${old:-0}" != 0 ] && [ -e "/proc/$old" ]; do
@@ -65,7 +66,7 @@ if [ "$1" = start ] && [ $failed = 1 ] && [ "${before:-0}" != 0 ]; then
     failed=$?
 fi
 case $failed in
-0) member_property Type && exit 0 ;;
+0) start_dependents && member_property Type && exit 0 ;;
 124) echo "not ready after $2 s" && exit 75 ;; # NOT_READY in apply.py
 esac
 exit 1

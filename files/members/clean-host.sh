@@ -7,6 +7,8 @@ home=/var/lib/etcd
 data=$home/default.etcd
 aside=$home/aside-$1
 shift
+find_member
+remember_dependents
 systemctl disable --quiet etcd.service 2>/dev/null || :
 timeout 100 systemctl stop etcd.service 2>/dev/null || : # the unit may be gone, if this was interrupted before
 expect_no_etcd

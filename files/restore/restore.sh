@@ -95,13 +95,17 @@ bar() { # ID: from here on etcd does not start, not even at boot
         to_disk "$home" || exit 1
 }
 
+# Services that require etcd keep running where systemd allows it. One that is slow to stop must not block a restore,
+# and Patroni, which is paused in the restored data, would not start PostgreSQL again.
+stop_only_member() { stop_member 100 --job-mode=ignore-dependencies; }
+
 halt() { # ID
     if [ -e "$home/restoring" ]; then
         read -r other <"$home/restoring"
         case $other in "$1" | recover) ;; *) give_up "another restore is under way here: $other" ;; esac
     fi
     bar "$1"
-    stop_member 100
+    stop_only_member
     expect_no_etcd
 }
 
@@ -136,7 +140,7 @@ undo() { # ID
         enter "$1"
         if [ ! -e "$home/restoring" ]; then : >served && to_disk served . || exit 1; fi
         bar "$1"
-        stop_member 100
+        stop_only_member
         read -r had boot <swapping
         if [ -d "$data" ] && { [ "$had" = nothing ] || [ -d old/$part ]; }; then
             delete_data new

@@ -36,6 +36,7 @@ def start_members(
         with_data: The members that already have data.
         size: The database size in bytes, if known. It extends the timeout.
     """
+    run.announce_stop(name for name, verb in verbs.items() if verb == "restart")
     # An upgrade that was killed may have left behind its temporary setting, which slows
     # etcd down.
     run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)

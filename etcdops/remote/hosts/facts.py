@@ -180,6 +180,8 @@ class HostFacts:
     # etcd. Both are empty once etcdops has configured or adopted a member here.
     other_data: tuple[str, ...] = field(default=(), kw_only=True)
     other_units: tuple[str, ...] = field(default=(), kw_only=True)
+    # The state of each unit that systemd stops with etcd; see runs/dependents.py.
+    dependents: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
     @property
     def running_version(self) -> str:
@@ -406,6 +408,7 @@ def read_facts(host: Host, *extra_paths: str, also: Probes = ()) -> HostFacts:
     """
     _, facts = read_output_and_facts(host, *extra_paths, also=also)
     host.record_facts(facts.digest)
+    host.on_facts(facts)
     if denied := host.credentials.denial(facts.view.error):
         raise denied
     return facts
@@ -563,6 +566,7 @@ def parse(
         },
         other_data=other_etcd.used_directories(report),
         other_units=tuple(unit for (unit,) in report.of_kind("other_unit")),
+        dependents=dict(report.of_kind("dependent")),
         package_manager=report.get("package_manager", ""),
     )
 

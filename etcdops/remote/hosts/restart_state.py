@@ -72,7 +72,8 @@ class RestartState:
     settings: EffectiveSettings = NO_SETTINGS  # for the next start
     dangerous: tuple[DangerousSetting, ...] = ()
     twice: tuple[str, ...] = ()  # settings given as both a flag and a variable
-    has_second_wal: bool = False  # whether its settings point to another WAL
+    second_wal: str = ""  # a WAL that its settings point to, in addition to ours
+    is_overwritten: bool = False  # whether another tool has replaced our settings
     has_seen_files: bool = False  # whether its open files could be inspected
     # The parts of its data that a start would not find: "log", "database", "snapshot".
     lost: tuple[str, ...] = ()
@@ -116,7 +117,9 @@ def parse(report: Report) -> RestartState:
             if unit and config is None
             else ()
         ),
-        has_second_wal="second_log" in known,
+        second_wal=known.get("second_log", ""),
+        is_overwritten=known.get("kind") == "own"
+        and "ETCDOPS_STARTED_WITH" not in variables,
         has_seen_files="seen" in known,
         lost=values_of("lost"),
         missing=(*values_of("missing"), *(path for path in absent if path in used)),

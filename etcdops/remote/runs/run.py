@@ -23,6 +23,7 @@ from etcdops.errors import (
     Refused,
     Unreachable,
     UsageError,
+    reason_lines,
 )
 from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.credentials import Credentials
@@ -30,7 +31,8 @@ from etcdops.host_results import HostResults
 from etcdops.output import Reporter, spinner
 from etcdops.remote.hosts.facts import HostFacts, changes_since, read_facts
 from etcdops.remote.runs import local_state
-from etcdops.remote.runs.client_impact import Effect
+from etcdops.remote.runs.client_impact import ClientImpact, Effect
+from etcdops.remote.runs.dependents import Dependents
 from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.operation import Operation
 from etcdops.remote.runs.sync_state import SyncState
@@ -101,6 +103,7 @@ class Run:
     # The members that this run has restarted. Shared with derived runs.
     restarted: set[str] = field(default_factory=set)
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    _dependents: Dependents = field(default_factory=Dependents)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
     # All fleets to close at the end, including those of derived runs.
@@ -150,6 +153,7 @@ class Run:
             shared=shared,
             clock=self._clock,
             task=self.task,
+            on_facts=self._dependents.observe,
             cluster_check=self._cluster_check,
             is_rolling_back=lambda: self.interrupts.is_rolling_back,
         )
@@ -398,8 +402,26 @@ class Run:
         Call this before clients are affected, even in a dry run. Raise ``Refused`` if
         an application would be harmed.
         """
+        if ClientImpact.RESTARTS in effects or ClientImpact.OUTAGE in effects:
+            self.announce_stop([*self._dependents.states])
         if self.listener and effects:
             self.listener.announce(self, {*effects})
+
+    def announce_stop(self, names: Iterable[str]) -> None:
+        """Name the services that stop together with the members ``names``."""
+        for line in reason_lines(self._dependents.warnings(names)):
+            self.ui.warn(line)
+
+    def resume_dependents(self) -> None:
+        """Start any service that is still down because a task has stopped etcd.
+
+        Only a run that holds the lock does so, and a failure is merely a warning.
+        """
+        names = [name for name in self._dependents.to_resume if name in self.names]
+        if names and self.operation:
+            with suppress(OpsError):
+                for reason in self._dependents.resume(self.fleet, names):
+                    self.warn_and_continue(reason.message, reason)
 
     def warn_and_continue(self, warning: str, to_do: Reason) -> None:
         """Warn once about a nonfatal failure, and add ``to_do`` to the final list."""

@@ -8,7 +8,7 @@ import queue
 import threading
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
@@ -52,6 +52,7 @@ class Fleet:
         task: The task's key in hosts/runtime_support.py.
         cluster_check: Protects the hosts of other clusters.
         is_rolling_back: Returns whether the run is undoing a change.
+        on_facts: Receives a host's facts whenever they are read.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class Fleet:
         task: str = "",
         cluster_check: ClusterCheck | None = None,
         is_rolling_back: Callable[[], bool] = lambda: False,
+        on_facts: Callable[[Any], None] = lambda facts: None,
     ) -> None:
         self.ssh = ssh
         self.credentials = credentials
@@ -92,6 +94,7 @@ class Fleet:
             task,
             cluster_check,
             is_rolling_back,
+            on_facts,
         )
         self._hosts = {member.name: self._host(member) for member in members}
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from etcdops import host_scripts
 from etcdops.config.settings import Member
@@ -98,6 +98,7 @@ class HostAccess:
     task: str
     cluster_check: ClusterCheck | None
     is_rolling_back: Callable[[], bool]
+    on_facts: Callable[[Any], None]
 
 
 class Host:
@@ -117,6 +118,7 @@ class Host:
         self.dns_names = dns_names
         self.credentials = access.credentials
         self.task = access.task
+        self.on_facts = access.on_facts
         self.cluster_check = access.cluster_check
         self._access = access
         self._hooks = access.hooks

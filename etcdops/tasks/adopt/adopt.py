@@ -592,6 +592,7 @@ def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]],
         deploy_plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
     except OpsError as error:
         return {}, "; ".join(output.error_lines(error))
+    run.announce_stop(deploy_plan.restart)
     here = {"here": deploy_plan.certificates} if deploy_plan.certificates else {}
     return {**here, **deploy_plan.host_lines()}, ""
 

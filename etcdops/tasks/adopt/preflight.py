@@ -113,7 +113,10 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         )
     elif etcd.manager:
         pass
-    elif not etcd.service:
+    # Without logind, the processes of a login stay in the SSH server's unit.
+    elif re.fullmatch(
+        r"|(sshd?|user|getty|crond?|rc-local)(@.*)?\.service", etcd.service
+    ):
         yield Refused(
             f"its etcd (pid {etcd.pid}) does not run as a systemd service",
             hint=(

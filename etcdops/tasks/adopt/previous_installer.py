@@ -7,12 +7,16 @@ from collections.abc import Sequence
 
 from etcdops.tasks.adopt.running_etcd import RunningMember
 
-# Keyed by a pattern to find in the unit or in etcd's configuration file. The first
-# match wins.
+# Keyed by a pattern to find in the unit or in etcd's settings. The first match wins.
 ADVICE_BY_MARKER = {
     r"EnvironmentFile=-?/etc/etcd\.env": (
-        "in Kubespray, add --skip-tags=etcd to every run of cluster.yml and"
-        " upgrade-cluster.yml; in KubeKey, set etcd.type to external"
+        "in Kubespray, add --skip-tags=etcd to every playbook, including cluster.yml,"
+        " scale.yml and upgrade-cluster.yml, and keep /etc/ssl/etcd/ssl on every host"
+        " (docs/adopt.md#kubespray); in KubeKey, set etcd.type to external"
+    ),
+    r"/etc/etcd/tls/server\.crt|etcd-postgres-cluster": (
+        "in Autobase, set dcs_exists: true and patroni_etcd_hosts, and with TLS also"
+        " etcd_tls_enable: true (docs/adopt.md#autobase)"
     ),
     "/opt/kube/bin/etcd": "in kubeasz, skip step 02 (etcd) from now on",
     "(?i)puppet": "in Puppet, remove the etcd class from these hosts",
@@ -26,7 +30,9 @@ GENERIC_ADVICE = (
 
 def advice(members: Sequence[RunningMember]) -> str:
     """Return a sentence on how to keep the previous tool from managing etcd."""
-    texts = "\n".join(member.unit_text + (member.config or "") for member in members)
+    texts = "\n".join(
+        f"{member.unit_text} {member.config} {member.environ}" for member in members
+    )
     matches = (
         text for marker, text in ADVICE_BY_MARKER.items() if re.search(marker, texts)
     )

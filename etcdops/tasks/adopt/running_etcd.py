@@ -273,7 +273,9 @@ class RunningMember(EtcdProcess):
     def data_path(self) -> str:
         """The ``data_dir`` for config.yaml that keeps the data on the same disk."""
         old = self.data_dir
-        return old if self._differ("device", old, paths.DATA_DIR) else paths.STATE_DIR
+        if not self._differ("device", old, paths.DATA_DIR):
+            return paths.STATE_DIR
+        return f"{old}/data" if old == paths.RELEASES else old
 
     @property
     def has_separate_wal(self) -> bool:

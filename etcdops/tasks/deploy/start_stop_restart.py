@@ -205,6 +205,8 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     """
     if not members:
         if run.can_confirm:  # otherwise confirm() refuses; no need to connect
+            if not run.yes:  # name the dependent services before the question
+                run.fleet.try_all(read_facts)
             run.announce(ClientImpact.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
@@ -218,6 +220,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
         name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
     ]
     preflight.refuse(preflight.restart_safety.data_at_risk(facts, names))
+    run.announce_stop(names)
     step = stop_step(run, names, facts)
     if execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION]) is None:
         return

@@ -173,6 +173,7 @@ def _remove(run: Run, removal: Removal) -> None:
     revoke_member.refuse_stale_crl(run, removal.others)
     revoke_member.warn_of_other_copy(run, name, removal.host_facts, removal.others)
     _warn(run, removal)
+    run.announce_stop([name])
     cluster = run.config.cluster.name
     question = f"Permanently remove member {name} from cluster {cluster}"
     elapsed = execute_plan(

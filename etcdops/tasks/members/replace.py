@@ -344,6 +344,7 @@ def _replace(plan: Replacement) -> None:
         run.ui.warn(f"another member is not healthy: {reason}")
     member_list.warn_unreachable_hosts(run, join.survey.facts)
     client_access.warn_of_lockouts(run, join.lockouts())
+    run.announce_stop([join.name])
     if not plan.keeps_keys:
         revoke_member.warn_of_other_copy(
             run, old.name, plan.old_host_facts, join.other_hosts

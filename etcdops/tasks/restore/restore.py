@@ -452,6 +452,7 @@ def undo(run: Run) -> None:
         else ""
     )
     what = _describe_undo(old.unfinished)
+    run.announce_stop(old.facts)
     execute_plan(
         run,
         [Step(list(_undo_plan_lines(old)), lambda: _undo_and_report(run, old))],

@@ -132,6 +132,7 @@ def warn_of_new_settings(run: Run, old: OldCluster) -> None:
     host_changes.warn_of_drift(run, old.facts)
     lockouts = client_access.find_lockouts(run, _reconfigured(run, old))
     client_access.warn_of_lockouts(run, lockouts)
+    run.announce_stop(old.facts)
 
 
 def _reconfigured(run: Run, old: OldCluster) -> dict[str, DesiredHost]:

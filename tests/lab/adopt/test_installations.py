@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
-from tests.support.cluster.adoption import reread, skeleton, taken_over
+from tests.support.cluster.adoption import reread, taken_over
 from tests.support.cluster.findings import findings
-from tests.support.cluster.releases import archives
-from tests.support.hosts import NAMES, VERSION, Hosts, Project, members
+from tests.support.hosts import BARE, NAMES, VERSION, Hosts, members
 from tests.support.phrases import phrase
 from tests.support.scenarios import guide, installations
 from tests.support.scenarios.installations import (
@@ -24,6 +22,7 @@ from tests.support.scenarios.installations import (
     KUBESPRAY,
     RPM,
     Installation,
+    built,
 )
 
 pytestmark = pytest.mark.slow
@@ -33,24 +32,6 @@ OUR_DATABASE = "/var/lib/etcd/default.etcd/member/snap/db"
 PID = "systemctl show -P MainPID etcd"
 STOPPED_ETCD = phrase("has the data of a stopped etcd")
 V2_WARNING = phrase("keys of the v2 API")
-
-
-@pytest.fixture
-def bare(hosts: Hosts) -> Iterator[Hosts]:
-    yield hosts
-    hosts.each(installations.CLEAN + guide.CLEAN)
-    hosts.bare()
-
-
-def built(
-    project: NewProject, hosts: Hosts, kind: Installation, names: Sequence[str]
-) -> Project:
-    """Build an installation with the key /before, and return an empty project."""
-    ours = project(version=kind.version, release=archives(hosts, kind.version))
-    skeleton(ours)
-    kind.build(hosts, names)
-    hosts.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
-    return ours
 
 
 def old_client_reads(hosts: Hosts, kind: Installation) -> bool:
@@ -123,6 +104,44 @@ def test_takeover_survives_kubespray_runs_before_and_after(
     taken_over(ours, bare, newer.version)
 
 
+def test_member_on_a_new_host_is_protected_from_kubespray(
+    project: NewProject, bare: Hosts
+) -> None:
+    ours = built(project, bare, KUBESPRAY, NAMES)
+    for task in (f"adopt {guide.ALL[0]}", "deploy", "backup"):
+        ours.inv(*task.split()).ok()
+
+    def run_kubespray_and_repair() -> None:
+        KUBESPRAY.write(bare, FIRST, NAMES)
+        bare.sh(FIRST, "systemctl restart etcd")
+        assert bare.sh(FIRST, DATABASES) == OUR_DATABASE
+        ours.inv("deploy").ok()
+        assert old_client_reads(bare, KUBESPRAY)
+
+    bare.sh(FIRST, BARE)
+    ours.inv("replace-member", FIRST, "--yes").ok()
+    run_kubespray_and_repair()
+    bare.each(BARE)
+    ours.inv("restore", "latest", "--yes").ok()
+    run_kubespray_and_repair()
+
+    # A member that joined under etcdops 0.4.0 has no guard.
+    unguard = f"rm {paths.GUARD}; systemctl daemon-reload"
+    bare.sh(FIRST, unguard)
+    assert ours.inv("deploy", "--json").ok().json()["restarted"] == []
+    bare.sh(FIRST, unguard)
+    KUBESPRAY.write(bare, FIRST, NAMES)
+    bare.sh(FIRST, "systemctl restart --no-block etcd")
+    bare.eventually(lambda: bare.sh(FIRST, "ls /var/lib/etcd/member/wal", check=False))
+    advice = ours.inv("deploy").failed(3).stderr
+    print(advice)
+    (set_aside,) = re.findall(r"[^:;\n]*mv [^;\n]*", advice)
+    assert paths.DATA_DIR not in set_aside
+    bare.sh(FIRST, set_aside)
+    ours.inv("deploy").ok()
+    assert old_client_reads(bare, KUBESPRAY)
+
+
 def test_tasks_warn_when_v2_keys_could_be_lost(
     project: NewProject, bare: Hosts
 ) -> None:
@@ -155,12 +174,9 @@ def test_advice_makes_a_default_single_member_adoptable(
     if has_no_name:
         rename = f"echo ETCD_NAME=etcd01 >>{kind.variables}"
         bare.sh(FIRST, f"{rename}; systemctl restart etcd")
-    opens_port = (
-        phrase("other hosts will also be able to reach it")
-        in ours.inv(*adopt).ok().stdout
-    )
+    opens_port = phrase("exposes its data") in ours.inv(*adopt).ok().stdout
     assert opens_port == (kind is HARD_WAY)
-    ours.inv("deploy").ok()
+    ours.inv("deploy", *(["--yes"] if opens_port else [])).ok()
     assert old_client_reads(bare, kind)
 
 

@@ -7,20 +7,25 @@ instead.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
 from etcdops.formats.etcd.flags import variable_for_flag
 from etcdops.pki.ca import CA, LeafRequest
-from tests.support.hosts import NAMES, Hosts
+from tests.support.cluster.adoption import skeleton
+from tests.support.cluster.releases import archives
+from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.scenarios import guide
 
 RELEASE = "/root/kubernetes/release"  # guide.CLEAN deletes it
 CLEAN = """
 systemctl disable --now etcd3 2>/dev/null
 rm -rf /etc/etcd.env /etc/etcd.yaml /etc/default/etcd /etc/ssl/etcd /etc/kubernetes \
-    /opt/kube /var/log/etcd.log /etc/systemd/system/etcd[23].service
+    /opt/kube /var/log/etcd.log /etc/systemd/system/etcd[23].service /etcd01.etcd
+systemctl stop 'test-*'
+rm -f /etc/systemd/system/test-* /etc/systemd/system/*.wants/test-*
+[ "$(stat -c %a:%u /opt/etcd)" = 755:0 ] && ! ls /opt/etcd/*/before-etcdops || rm -rf /opt/etcd*
 """
 OF_PACKAGE = "/usr/lib/systemd/system/etcd.service"
 NOTIFY = "Type=notify"
@@ -58,6 +63,7 @@ class Installation:
     tls: Sequence[str] = ()
     more_tls: Mapping[str, object] = field(default_factory=dict)
     head: str = ""  # first lines of the unit file
+    prepare: str = ""  # commands that adjust the certificates and directories
 
     @property
     def unit_name(self) -> str:
@@ -65,7 +71,9 @@ class Installation:
 
     def etcdctl(self, name: str) -> str:
         """Return the etcdctl command with which clients reach this host's member."""
-        url = self._settings(name, [name])["advertise-client-urls"]
+        url = self._settings(name, [name]).get(
+            "advertise-client-urls", "http://localhost:2379"
+        )
         command = f"{RELEASE}/etcdctl --endpoints={url}"
         if self.tls:
             ca, _, certificate, key = self.tls
@@ -82,7 +90,7 @@ class Installation:
         hosts.each(
             "useradd --system --user-group etcd; install -o etcd /dev/null"
             f" /var/log/etcd.log; install -d -o etcd -m 700 /var/lib/etcd"
-            f" '{directory}'",
+            f" '{directory}'; {self.prepare}",
             names,
         )
         for name in names:
@@ -142,6 +150,20 @@ class Installation:
         return settings | section | of_peers
 
 
+def built(
+    project: Callable[..., Project],
+    hosts: Hosts,
+    kind: Installation,
+    names: Sequence[str],
+) -> Project:
+    """Build an installation with the key /before, and return an empty project."""
+    ours = project(version=kind.version, release=archives(hosts, kind.version))
+    skeleton(ours)
+    kind.build(hosts, names)
+    hosts.sh(names[0], f"{kind.etcdctl(names[0])} put /before 1")
+    return ours
+
+
 def _certificates() -> tuple[bytes, ...]:
     now = datetime.now(UTC)
     ca = CA.create("by hand", "ecdsa-p256", timedelta(days=3650), now)
@@ -151,7 +173,7 @@ def _certificates() -> tuple[bytes, ...]:
     return ca.certificate_pem, ca.key_pem, pair.certificate_pem, pair.key_pem
 
 
-def _files(directory: str, names: str) -> list[str]:
+def files_in(directory: str, names: str) -> list[str]:
     return [f"{directory}/{name}" for name in names.split()]
 
 
@@ -178,7 +200,7 @@ KUBESPRAY = Installation(
     },
     service=(NOTIFY, "User=root", "Restart=always", "LimitNOFILE=40000"),
     variables="/etc/etcd.env",
-    tls=_files("/etc/ssl/etcd/ssl", "ca.pem ca-key.pem member.pem member-key.pem"),
+    tls=files_in("/etc/ssl/etcd/ssl", "ca.pem ca-key.pem member.pem member-key.pem"),
     more_tls={"client-cert-auth": "True"},
 )
 # Debian's package, with the settings that older Patroni guides add
@@ -239,7 +261,7 @@ INSTALLATIONS = {
         service=(*AS_ETCD, "WorkingDirectory=/var/lib/etcd/"),
         command=IN_BASH,
         variables="/etc/etcd/etcd.conf",
-        tls=_files("/etc/etcd/tls", "ca.crt ca.key server.crt server.key"),
+        tls=files_in("/etc/etcd/tls", "ca.crt ca.key server.crt server.key"),
         more_tls={"client-cert-auth": "true"},
     ),
     "kubeasz": Installation(
@@ -253,7 +275,7 @@ INSTALLATIONS = {
             "quota-backend-bytes": 8589934592,
         },
         programs="/opt/kube/bin",
-        tls=_files("/etc/kubernetes/ssl", "ca.pem ca-key.pem etcd.pem etcd-key.pem"),
+        tls=files_in("/etc/kubernetes/ssl", "ca.pem ca-key.pem etcd.pem etcd-key.pem"),
     ),
     # etcd's sample file with all keys filled in, as in Kubernetes guides
     "sample": Installation(
@@ -274,7 +296,7 @@ INSTALLATIONS = {
         },
         unit=OF_PACKAGE,
         yaml="/etc/etcd/etcd.config.yml",
-        tls=_files(
+        tls=files_in(
             "/etc/etcd/ssl", "etcd-ca.pem etcd-ca-key.pem etcd.pem etcd-key.pem"
         ),
         more_tls={"client-cert-auth": True, "auto-tls": True},
@@ -295,7 +317,7 @@ INSTALLATIONS = {
         service=(*AS_ETCD, "WorkingDirectory=/data/etcd", "TimeoutStartSec=60"),
         programs="/usr/bin",
         yaml="/etc/etcd/etcd.conf",
-        tls=_files("/etc/etcd", "ca.crt ca.key server.crt server.key"),
+        tls=files_in("/etc/etcd", "ca.crt ca.key server.crt server.key"),
     ),
     # The Ansible role githubixx.etcd
     "githubixx": Installation(
@@ -310,7 +332,7 @@ INSTALLATIONS = {
             "enable-v2": "true",
             "discovery-srv": "",
         },
-        tls=_files(
+        tls=files_in(
             "/etc/etcd",
             "ca-etcd.pem ca-etcd-key.pem cert-etcd-server.pem cert-etcd-server-key.pem",
         ),

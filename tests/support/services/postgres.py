@@ -75,12 +75,12 @@ LAG = "alter role replicator nologin; select pg_terminate_backend(pid) from pg_s
 class Postgres:
     """A primary and a replica under Patroni, with clients that write continuously."""
 
-    def __init__(self, project: Project, primary: str, replica: str) -> None:
+    def __init__(self, project: Project, primary: str, *replicas: str) -> None:
         self.project, self.hosts, self.primary, self.names = (
             project,
             project.hosts,
             primary,
-            (primary, replica),
+            (primary, *replicas),
         )
         self.directory = project.directory / "pki/clients/patroni"
 

@@ -456,7 +456,7 @@ def test_hosts_are_planned_as_new_members_without_a_wal_directory(
     new = DataSwap.plan(run, old, source, data=swap.snapshot)
     groups = [swap_data.desired.release] * in_container
     assert parts.mock_calls == [
-        call.token(run.config, old.facts, mock.ANY),
+        call.token(run.config, old.facts, source.manifest.token),
         call.states(run, {"etcd01": new_host}, "new"),
         call.stage(new_host, True),
         call.resources(replace(want, stage=TlsStage.BOTH), *groups),

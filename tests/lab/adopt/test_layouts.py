@@ -1,0 +1,96 @@
+"""Takeovers of hand-built installations, as their own clients experience them."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from tests.support.hosts import NAMES
+from tests.support.phrases import phrase
+from tests.support.scenarios import guide
+from tests.support.scenarios.installations import RELEASE, built, files_in
+from tests.support.scenarios.layouts import ACCOUNT, LAYOUTS
+
+pytestmark = pytest.mark.slow
+FIRST = NAMES[0]
+HOME = "/opt/kube/client"
+AS_CLIENT = f"setpriv --reuid={ACCOUNT} --regid={ACCOUNT} --init-groups"
+LISTENERS = "ss -Hltnp | awk '/\"etcd\"/ { print $4 }' | sed 's/^\\*/0.0.0.0/'"
+OLD_FILES = (
+    "find /opt/etcd/ -name member -prune -o -type f -exec cksum {} + 2>/dev/null |"
+    " cut -d ' ' -f 1"
+)
+FINDINGS = {
+    "exposure": phrase("exposes its data"),
+    "listener": phrase("locking out its clients"),
+    "files": phrase("will no longer be able to read"),
+}
+
+
+def client_of(kind, endpoint="", password=""):
+    command = kind.etcdctl(FIRST).replace(RELEASE, f"{AS_CLIENT} {HOME}")
+    if endpoint:
+        command = f"{AS_CLIENT} {HOME}/etcdctl --endpoints={endpoint}"
+    return f"{command} --user=root:{password}" if password else command
+
+
+def with_own_certificate(ours, kind):
+    ours.inv("client.add", "app").ok()
+    for file in (ours.directory / "pki/clients/app").glob("*.pem"):
+        ours.hosts.put(FIRST, f"{HOME}/{file.name}", file.read_text(), 0o644)
+    files = files_in(HOME, "ca.pem none client.pem client-key.pem")
+    return client_of(replace(kind, tls=files))
+
+
+@pytest.mark.parametrize("name", LAYOUTS)
+def test_takeover_keeps_or_announces_every_access(project, bare, name):
+    layout = LAYOUTS[name]
+    kind = layout.installation
+    bare.sh(FIRST, "rm -rf /opt/etcd")
+    ours = built(project, bare, kind, [FIRST])
+    bare.sh(FIRST, f"install -D {RELEASE}/etcdctl {HOME}/etcdctl")
+    if layout.password:
+        for words in (f"user add root:{layout.password}", "auth enable"):
+            bare.sh(FIRST, f"{kind.etcdctl(FIRST)} {words}")
+        with (ours.directory / "config.yaml").open("a") as file:
+            file.write("auth: {user: root}\n")
+        ours.env["ETCDOPS_ETCD_PASSWORD"] = layout.password
+    client = client_of(kind, layout.endpoint, layout.password)
+    bare.sh(FIRST, f"systemd-run --quiet --unit=test-client {client} watch /before")
+    bare.eventually(lambda: "etcdctl" in bare.sh(FIRST, "ss -Htnp"))
+    listeners = {*bare.sh(FIRST, LISTENERS).split()}
+    old_files = {*bare.sh(FIRST, OLD_FILES).split()}
+
+    adopt = ("adopt", guide.ALL[0])
+    if "peer URL" in layout.advice:
+        advice = ours.refuses(3, task=adopt, kind="loopback-peer-url").stderr
+        (update,) = re.findall(r"etcdctl [^;\n]*member update [^;\n]+", advice)
+        bare.sh(FIRST, f"PATH=$PATH:{kind.programs} {update}")
+    announced = ours.inv(*adopt).ok().stdout
+    print(announced)
+    findings = [FINDINGS[key] for key in layout.advice if key in FINDINGS]
+    assert (phrase(", and will ask first") in announced) == bool(findings)
+    assert all(finding in announced for finding in findings)
+    if findings:
+        before = bare.listing([FIRST])
+        ours.inv("deploy").failed(3, *findings)
+        assert bare.listing([FIRST]) == before
+    if {"listener", "files"} & {*layout.advice}:
+        assert "inv client.add NAME" in announced
+        bare.sh(FIRST, "systemctl stop test-client")
+        client = with_own_certificate(ours, kind)
+    needs_yes = {"exposure", "files"} & {*layout.advice}
+    ours.inv("deploy", *(["--yes"] if needs_yes else [])).ok()
+
+    assert bare.sh(FIRST, f"{client} get /before --print-value-only") == "1"
+    current = {*bare.sh(FIRST, LISTENERS).split()}
+    for listener in listeners ^ current:
+        wildcard = f"0.0.0.0:{listener.rpartition(':')[2]}"
+        assert listener in announced or wildcard in announced
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
+
+    if old_files:
+        ours.inv("destroy", "--delete-data", "--yes").ok()
+        assert old_files <= {*bare.sh(FIRST, OLD_FILES).split()}

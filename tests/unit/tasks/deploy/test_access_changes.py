@@ -1,0 +1,91 @@
+"""Who can reach a member before and after its takeover."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops import paths
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.script_report import Report
+from etcdops.tasks.deploy.access_changes import (
+    CLIENT_URLS,
+    PEER_URLS,
+    Harm,
+    Transition,
+    compare,
+)
+from tests.unit.build import config
+
+HTTP = "http://192.0.2.11:2379,http://127.0.0.1:2379"
+HTTPS = HTTP.replace("http", "https")
+ON_LOOPBACK = "client 0100007F:094B 0100007F"
+ON_SECOND_ADDRESS = "client 0000000000000000FFFF0000630200C0:094B 640200C0"
+
+
+def harms(old, new, *rows, peers=""):
+    """Return the harm of each finding, given the client URLs and the host's report."""
+    transition = Transition(
+        config().member("etcd01"),
+        EffectiveSettings({CLIENT_URLS: old, "cert-file": paths.SERVER}),
+        EffectiveSettings({CLIENT_URLS: new, PEER_URLS: peers}),
+        old_user="root",
+    )
+    report = Report("\n".join(rows).replace(" ", "\t"))
+    return [change.harm for change in compare(transition, report)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "row", "expected"),
+    [
+        (HTTP, HTTP, ON_LOOPBACK, []),
+        (HTTP.replace("127.0.0.1", "localhost"), HTTP, ON_LOOPBACK, []),
+        ("http://[::]:2379", "http://0.0.0.0:2379", ON_LOOPBACK, []),
+        (f"{HTTPS},http://127.0.0.1:2379", HTTPS, ON_LOOPBACK, [Harm.OBSERVED]),
+        (f"{HTTPS},http://127.0.0.1:2379", HTTPS, ON_SECOND_ADDRESS, [Harm.POSSIBLE]),
+        (f"{HTTP},http://127.0.0.1:4001", HTTP, ON_LOOPBACK, [Harm.POSSIBLE]),
+        (f"{HTTP},unix:///run/etcd.sock", HTTP, ON_LOOPBACK, [Harm.POSSIBLE]),
+        ("http://0.0.0.0:2379", HTTP, ON_LOOPBACK, [Harm.POSSIBLE]),
+        ("http://0.0.0.0:2379", HTTP, ON_SECOND_ADDRESS, [Harm.OBSERVED]),
+        ("", HTTP, "", [Harm.OBSERVED]),
+        (HTTP, "http://0.0.0.0:2379", "", [Harm.OBSERVED]),
+        ("https://127.0.0.1:2379", HTTPS, "", [Harm.UNLIKELY]),
+        ("http://192.0.2.11:2379", HTTP, "", [Harm.UNLIKELY]),
+    ],
+)
+def test_listeners_are_compared_in_both_directions(old, new, row, expected):
+    assert harms(old, new, row) == expected
+
+
+def test_peer_port_exposes_data_only_on_a_new_network():
+    assert Harm.OBSERVED not in harms(HTTP, HTTP, peers="http://192.0.2.11:2380")
+    assert Harm.OBSERVED in harms(HTTP, HTTP, peers="http://192.0.2.99:2380")
+
+
+def readable_key(path):
+    return [f"key {path}", f"reader postgres {path}"]
+
+
+OLD_KEY = readable_key("/etc/etcd/ssl/node.key")
+
+
+@pytest.mark.parametrize(
+    ("rows", "expected"),
+    [
+        ([f"reader nobody {paths.SERVER}"], [Harm.UNLIKELY]),
+        ([f"reader nobody {paths.CLIENT_CA}"], []),
+        (readable_key(paths.SERVER_KEY), [Harm.OBSERVED]),
+        (readable_key("/var/lib/etcd/ssl/key.pem"), [Harm.OBSERVED]),
+        (OLD_KEY, []),
+        ([*OLD_KEY, f"reader postgres {paths.SERVER}"], [Harm.OBSERVED]),
+        ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps dba"], [Harm.OBSERVED]),
+        ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps apps"], []),
+        ([f"pem {paths.SERVER}"], []),
+        ([f"pem {paths.CLIENT}"], [Harm.POSSIBLE]),
+    ],
+)
+def test_lost_file_is_evidence_if_the_account_can_read_a_key(rows, expected):
+    assert harms(HTTPS, HTTPS, *rows) == expected
+
+
+def test_plain_cluster_replaces_no_certificate():
+    assert not harms(HTTP, HTTP, f"pem {paths.CLIENT}", *readable_key(paths.SERVER_KEY))
