@@ -147,8 +147,9 @@ def test_tar_reads_the_stream_with_a_release(size: int, tmp_path: Path) -> None:
     [("3.6.16.etcdops-old",), ("3.6.16", "3.6.16.etcdops-old")],
     ids=["before", "after"],
 )
+@pytest.mark.parametrize("is_ours", [True, False])
 def test_release_is_replaced_after_a_killed_run(
-    tmp_path: Path, left: tuple[str, ...]
+    tmp_path: Path, left: tuple[str, ...], is_ours: bool
 ) -> None:
     """The run was killed before or after it renamed the new release into place."""
     releases, top = tmp_path / "opt/etcd", tmp_path / "etcd-v3.6.16-linux-amd64"
@@ -158,6 +159,8 @@ def test_release_is_replaced_after_a_killed_run(
             (directory / program).write_text(
                 f"#!/bin/sh\necho etcd Version: 3.6.16 # {directory.name}\n"
             )
+        if is_ours:
+            (directory / "archive.sha256").write_text("old\n")
     parcel = tmp_path / "etcd.tar.gz"
     subprocess.run(["tar", "-czf", parcel, "-C", tmp_path, top.name], check=True)
     digest = hashlib.sha256(parcel.read_bytes()).hexdigest()
@@ -171,6 +174,8 @@ def test_release_is_replaced_after_a_killed_run(
     assert [path.name for path in releases.iterdir()] == ["3.6.16"]
     assert (releases / "3.6.16/etcd").read_text() == (top / "etcd").read_text()
     assert (releases / "3.6.16/archive.sha256").read_text() == f"{digest}\n"
+    is_shared = "3.6.16" in left and not is_ours
+    assert (releases / "3.6.16/before-etcdops/etcd").exists() == is_shared
 
 
 def test_archive_is_sent_only_with_a_release(tmp_path: Path) -> None:
