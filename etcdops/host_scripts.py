@@ -157,6 +157,7 @@ API_SERVER_LOGIN = _script("api-server", "api-server-login")
 CONNECTIONS = _member_script("connections")
 SCHEDULE_STATUS = _script("schedule-status")
 HIGHEST_REVISION = _script("highest-revision")
+MEMBER_CERTIFICATES = _member_script("member-certificates")
 MEMBER_WALS = _member_script("member-wals")
 NEXT_START = _member_script("next-start")  # already part of FACTS
 RECORDED_TIMES = _script("recorded-times")

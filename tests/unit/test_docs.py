@@ -26,6 +26,7 @@ from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.formats.etcd import releases
+from etcdops.pki.keystore import Keystore
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.status.collect import PROBES
 from etcdops.tasks.status.health import health
@@ -358,6 +359,7 @@ def test_every_json_field_is_documented(step: Any) -> None:
         config=config(),
         fleet=Answering(views),
         stores={},
+        keystore=Keystore(Path("/nonexistent"), config().pki),
         emit=lambda value, show: seen.append(value),
     )
     with pytest.raises(OpsError):

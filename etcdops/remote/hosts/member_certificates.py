@@ -32,4 +32,4 @@ def _parse(report: Report) -> MemberCertificates:
     return MemberCertificates(runtime.parse(record), paths, pems)
 
 
-CERTIFICATES = Probe(_parse, host_scripts.HostScript(("member-certificates",)))
+CERTIFICATES = Probe(_parse, host_scripts.MEMBER_CERTIFICATES)

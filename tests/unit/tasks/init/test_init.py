@@ -9,7 +9,7 @@ import pytest
 from etcdops.config.load import load_config
 from etcdops.errors import Refused, UsageError
 from etcdops.tasks.init.new_config import EXAMPLE_ADDRESSES, suggested_name, write_new
-from tests.unit.keystore import killed
+from tests.unit.keystore import YEAR, killed
 
 
 @pytest.mark.parametrize(
@@ -30,6 +30,12 @@ def test_new_config_loads_with_the_given_members(
     assert config.names == [
         f"etcd{number:02d}" for number in range(1, len(addresses) + 1)
     ]
+
+
+def test_new_and_shipped_configs_set_ten_years(tmp_path: Path) -> None:
+    write_new(tmp_path / "config.yaml", "")
+    for directory in (tmp_path, Path(__file__).parents[4]):
+        assert load_config(directory / "config.yaml").pki.leaf_lifetime == 10 * YEAR
 
 
 def test_invalid_address_is_reported_and_nothing_is_written(tmp_path: Path) -> None:
