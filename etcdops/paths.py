@@ -40,6 +40,8 @@ TAKEN_OVER = f"{CONF_DIR}/adopted/adopted.conf"  # where `inv deploy` moves ADOP
 WRITTEN = f"{CONF_DIR}/written.sha256"  # digests of the files that etcdops wrote
 # The version of the project directory that the host last received; see lock.sh.
 RECEIVED = f"{CONF_DIR}/received.json"
+# The files that the member last started with, while it has pending settings.
+PREVIOUS_SETTINGS = f"{CONF_DIR}/previous-settings.json"
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
 PEER_CA = f"{SSL_DIR}/peer-ca.pem"

@@ -66,7 +66,8 @@ fi
 # Configuration files, and the kernel's lists of local addresses: a host may have no `ip`.
 set --
 for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record" \
-    /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-etcdops.conf /etc/etcd/written.sha256; do
+    /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-etcdops.conf /etc/etcd/written.sha256 \
+    /etc/etcd/previous-settings.json; do
     [ ! -f "$path" ] || set -- "$@" "key=text$tab$path" "$path"
 done
 [ ! -f "$ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/ca.pem" "$ca"

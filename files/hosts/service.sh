@@ -65,6 +65,9 @@ if [ "$1" = start ] && [ $failed = 1 ] && [ "${before:-0}" != 0 ]; then
     timeout "$2" systemctl start "$member_unit" 2>/dev/null
     failed=$?
 fi
+if [ $failed = 0 ] && [ -e /etc/etcd/previous-settings.json ]; then # the new settings are no longer pending
+    rm -f /etc/etcd/previous-settings.json && to_disk /etc/etcd
+fi
 case $failed in
 0) start_dependents && member_property Type && exit 0 ;;
 124) echo "not ready after $2 s" && exit 75 ;; # NOT_READY in apply.py

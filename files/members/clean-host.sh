@@ -27,7 +27,7 @@ elif [ "$(stat -c %d "$data")" = "$(stat -c %d "$home")" ]; then
 else
     echo "$data is a mount point, and stays as it is"
 fi
-rm -f -- /etc/etcd/written.sha256
+rm -f -- /etc/etcd/written.sha256 /etc/etcd/previous-settings.json
 for each in server peer client; do rm -f -- "/etc/etcd/ssl/$each"*.pem.before-*Z; done # copies with keys
 rm -f -- "$@"
 rm -rf -- /etc/etcd/adopted/etc/etcd/ssl # keys from before `inv adopt`, whose CA may still be trusted
