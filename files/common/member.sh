@@ -1,6 +1,6 @@
 # Who runs the member on this host, where its data, programs and log are, and how it
 # stops and starts. Other scripts ask here, and do not read the record of `inv adopt`.
-# etcdops/etcd/runtime.py gives the same answers. static-pods.sh comes before this.
+# etcdops/formats/etcd/runtime.py is its counterpart. static-pods.sh comes before this.
 # shellcheck disable=SC2034 # other scripts use what find_member sets
 member_record=/etc/etcd/adopted.conf
 

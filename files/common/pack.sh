@@ -2,7 +2,7 @@
 # A host first says how many bytes it expects to send in all: "total SIZE".
 # A block is packed only if a sample of it shrinks to half. On data that does not, such
 # as encrypted Secrets, gzip is slower than a fast link.
-# etcdops/remote/ssh/packing.py is the other end.
+# etcdops/remote/ssh/compression.py is the other end.
 block_size=$((16 << 20))
 sample_size=$((128 << 10))
 gently='' # what goes before each program that reads or packs

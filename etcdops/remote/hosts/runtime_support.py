@@ -1,9 +1,8 @@
 """The table of which tasks support which runtimes.
 
 A runtime is whatever runs a member: our own systemd unit, an adopted unit, kubeadm's
-static pods, or another container. A task reads the host facts before it changes
-anything, and ``facts`` checks this table at that point, so individual tasks do not have
-to.
+static pods, or another container. This table is checked whenever a task reads the host
+facts, so individual tasks do not have to check it.
 """
 
 from __future__ import annotations

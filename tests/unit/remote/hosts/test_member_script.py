@@ -55,14 +55,15 @@ def test_script_and_model_agree(
     assert said == [kind, runtime.unit, runtime.manager, runtime.data_dir, wal]
 
 
-def test_only_member_sh_reads_the_adoption_record() -> None:
+def test_only_two_scripts_read_the_adoption_record() -> None:
     readers = {
         path.name
         for path in paths.FILES.rglob("*.sh")
         for line in path.read_text().splitlines()
         if paths.ADOPTED in line and not line.startswith("#")
     }
-    assert readers == {"member.sh"}
+    # check-cluster.sh precedes every script, even those without member.sh.
+    assert readers == {"member.sh", "check-cluster.sh"}
 
 
 def test_an_adopted_member_is_stopped_by_its_own_unit(fake_hosts: FakeHosts) -> None:
