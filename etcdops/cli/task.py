@@ -358,6 +358,11 @@ class _ApplicationListener:
         self.watch = self.watch or ApplicationHooks()
         self.watch.announce(run, effects)
 
+    def gateway_clients(self, run: Run) -> list[str]:
+        from etcdops.tasks.applications.hooks import gateway_clients
+
+        return gateway_clients(run)
+
 
 @contextmanager
 def error_boundary(run: Run) -> Iterator[None]:

@@ -14,14 +14,50 @@ etcd_units() {
     done | sort -u
 }
 
+# Prints the paths of a unit's files, and of the settings that they refer to.
+unit_files() {
+    for directory in $unit_directories; do
+        for file in "$directory/$1" "$directory/$1.d/"*.conf; do
+            echo "$file"
+            sed -nE "s/.*(EnvironmentFile=-?|config.file[= \"']+)([^ \"']+).*/\2/Ip" \
+                "$file"
+        done
+    done
+}
+
+# Reads the paths of one etcd's settings. Reports the `member` directories that they
+# name, and the listen URLs of each of those and of the unit $1.
+report_settings() {
+    text=$(while read -r file; do grep -Iv '^ *#' "$file"; done)
+    urls=$(printf '%s\n' "$text" |
+        grep -oiE "listen.(client|peer).urls[=: \"']+[^[:space:]]+" | tr '\n' ' ')
+    report "other_urls$tab$urls" "$1"
+    # A path may end at a space or contain one, so try both. The default is NAME.etcd.
+    for end in ' ' ''; do
+        printf '%s\n' "$text" |
+            grep -oiE "(data[-_]dir|WorkingDirectory)[=: \"']+/[^$end\"';]+"
+    done | while read -r setting; do
+        path=/${setting#*/}
+        case $setting in
+        Working*) readlink -e -- "$path"/*.etcd/member ;;
+        *) readlink -e -- "$path/member" ;;
+        esac
+    done | while read -r path; do report "other_urls$tab$urls" "$path"; done
+}
+
+report_installations() {
+    for name in $units; do unit_files "$name" | report_settings "$name"; done
+    # shellcheck disable=SC2086 # a list of paths
+    grep -rliE 'data[-_]dir' $unit_directories /etc/etcd* /etc/default/etcd* \
+        /etc/sysconfig/etcd* /etc/kubernetes/manifests |
+        while read -r file; do echo "$file" | report_settings ''; done
+}
+
 # Prints the `member` directories on this host, with duplicates. Units and configuration
 # files give the usual ones. A container's volume, or the directory of an etcd that was
 # started by hand, takes a search, which must not be slow on a host with many files.
 member_directories() {
-    # shellcheck disable=SC2086 # a list of paths
-    grep -rhoiE "data[-_]dir[=: \"']+/[^ \"';]+" $unit_directories \
-        /etc/etcd* /etc/default/etcd* /etc/sysconfig/etcd* |
-        sed -e 's|^[^/]*||' -e 's|/*$|/member|'
+    printf '%s\n' "$installations" | cut -f3- | grep '^/'
     disks=$(sed -nE 's/^[^ ]+ ([^ ]+) (ext[234]|xfs|btrfs|zfs|f2fs) .*/\1/p' \
         /proc/self/mounts)
     for depth in 3 10; do
@@ -37,6 +73,8 @@ member_directories() {
 report_other_etcd() {
     units=$(etcd_units)
     for name in $units; do report other_unit "$name"; done
+    installations=$(report_installations)
+    printf '%s\n' "$installations" | grep .
     member_directories | while read -r path; do readlink -e -- "$path"; done | sort -u |
         while read -r path; do
             # A running etcd locks its database. The port check covers that case.
@@ -49,6 +87,7 @@ report_other_etcd() {
                 report "other_data$tab$wal" "$path"
             elif [ -n "$units" ] || [ -e /etc/etcd/etcd.conf ]; then
                 report "other_data$tab" "$data" # the RPM uses our data directory
+                report "other_urls$tab" "$data"
             fi
         done
 }

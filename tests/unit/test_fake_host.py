@@ -32,7 +32,7 @@ def test_search_for_other_data_covers_the_fake_root(fake_hosts: FakeHosts) -> No
     """Searching the local machine's root instead would take seconds on each host."""
     fake_hosts["etcd02"].put("/data/kv/member/snap/db")
     facts = fake_hosts.run().fleet.all(read_facts)
-    assert facts["etcd02"].other_data == ("/data/kv/member",)
+    assert facts["etcd02"].stray_data == ("/data/kv/member",)
 
 
 def test_set_aside_data_is_dropped_on_reachable_hosts(fake_hosts: FakeHosts) -> None:

@@ -180,6 +180,9 @@ class HostFacts:
     # etcd. Both are empty once etcdops has configured or adopted a member here.
     other_data: tuple[str, ...] = field(default=(), kw_only=True)
     other_units: tuple[str, ...] = field(default=(), kw_only=True)
+    # The listen flags of each of those, and the data that belongs to none of them.
+    other_urls: Mapping[str, str] = field(default_factory=dict, kw_only=True)
+    stray_data: tuple[str, ...] = field(default=(), kw_only=True)
     # The state of each unit that systemd stops with etcd; see runs/dependents.py.
     dependents: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
@@ -564,7 +567,9 @@ def parse(
             for path in (paths.CONF, paths.UNIT, paths.GUARD)
             if path in texts
         },
-        other_data=other_etcd.used_directories(report),
+        other_data=other_etcd.used_directories(report, is_stray=False),
+        stray_data=other_etcd.used_directories(report, is_stray=True),
+        other_urls=other_etcd.listen_urls(report),
         other_units=tuple(unit for (unit,) in report.of_kind("other_unit")),
         dependents=dict(report.of_kind("dependent")),
         package_manager=report.get("package_manager", ""),

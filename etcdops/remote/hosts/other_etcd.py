@@ -1,4 +1,8 @@
-"""Parse what other-etcd.sh reports about stopped installations by other tools."""
+"""Parse what other-etcd.sh reports about stopped installations by other tools.
+
+Data that a unit or its settings name belongs to an installation. Any other is *stray*:
+it may be a mere copy, or belong to a container or to an etcd that is started by hand.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +26,37 @@ INTERNAL_REQUESTS = {
 V2_CLIENT_PATH = re.compile(rb"\x1a.{1,2}/[12]/", re.DOTALL)
 
 
-def used_directories(report: Report) -> tuple[str, ...]:
-    """Return the directories that hold another installation's data.
+def listen_urls(report: Report) -> dict[str, str]:
+    """Return the listen flags of each unit, and of each directory that is not stray."""
+    flags: dict[str, str] = {}
+    for urls, *path in report.of_kind("other_urls"):
+        name = "\t".join(path)
+        flags[name] = f"{flags.get(name, '')} {urls}"
+    return flags
+
+
+def ports_in(flags: str) -> set[int]:
+    """Return the ports in a value of ``listen_urls``, or else etcd's defaults."""
+    ports: set[int] = set()
+    for kind, default in (("client", 2379), ("peer", 2380)):
+        urls = ",".join(re.findall(rf"(?i){kind}.urls\W+(\S+)", flags))
+        ports.update(map(int, re.findall(r":(\d+)", urls) or [default]))
+    return ports
+
+
+def used_directories(report: Report, *, is_stray: bool) -> tuple[str, ...]:
+    """Return the directories with either stray data or an installation's data.
 
     Debian starts etcd as soon as its package is installed, so a directory does not
     count if no client has ever written to it.
     """
-    return tuple(
+    named = listen_urls(report)
+    used = (
         "\t".join(path)
         for wal_start, *path in report.of_kind("other_data")
         if not is_unused(base64.b64decode(wal_start))
     )
+    return tuple(path for path in used if (path not in named) == is_stray)
 
 
 def is_unused(wal_start: bytes) -> bool:

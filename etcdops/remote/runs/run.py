@@ -49,6 +49,9 @@ class EffectListener(Protocol):
     def announce(self, run: Run, effects: set[Effect]) -> None:
         """Warn about these effects before they happen, or refuse them."""
 
+    def gateway_clients(self, run: Run) -> list[str]:
+        """Return the applications that are known to use etcd's JSON gateway."""
+
 
 class OpenStore(Protocol):
     """The part of ``recovery.store.Store`` that a run needs in order to own one."""

@@ -18,6 +18,7 @@ from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.base import KnownApplication, RecoveryStatus
 from etcdops.tasks.applications.kubernetes import Kubernetes
 from etcdops.tasks.applications.patroni.patroni import Patroni
+from etcdops.tasks.clients.application import read_all
 
 KNOWN_APPLICATIONS: Sequence[type[KnownApplication]] = (Patroni, Kubernetes)
 LOCKED_OUT_CLIENTS: dict[Effect, str] = {
@@ -110,6 +111,13 @@ def _detect_applications(run: Run) -> list[KnownApplication] | None:
         for application_type in KNOWN_APPLICATIONS
         if (application := application_type.find(reading.keys))
     ]
+
+
+def gateway_clients(run: Run) -> list[str]:
+    """Return the JSON gateway's clients, judging by the keys or else by pki.dir."""
+    if any(isinstance(found, Patroni) for found in _detect_applications(run) or ()):
+        return ["Patroni"]
+    return [added.name for added in read_all(run.keystore) if added.kind.uses_gateway]
 
 
 def report_recovery(run: Run, outcomes: Iterable[RecoveryStatus]) -> list[Reason]:

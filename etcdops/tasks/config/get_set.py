@@ -119,20 +119,24 @@ def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
 
 
 def _write(run: Run, action: str, old: Draft, new: Draft, *, dry_run: bool) -> None:
-    """Write the change, after a confirmation if it replaces the store."""
+    """Write the change, but ask a person first if it replaces the store."""
     new.write(action, check_only=True)
     if dry_run:
         return
-    # An error in a required section must not hide that the store changes.
-    required = suggestions.example_cluster()
-    before = replace(old, values={**old.values, **required}).valid_part
-    after = replace(new, values={**new.values, **required}).valid_part
-    if before and after and store_migration.replaces_chosen_store(before, after):
+    before, after = _with_store(old), _with_store(new)
+    replaces = before and after and store_migration.replaces_chosen_store(before, after)
+    if replaces and run.can_confirm:  # a script gets only the warning afterward
         run.confirm(
             f"This replaces the store {store_address(before)} with"
             f" {store_address(after)}, and does not move the existing backups"
         )
     new.write(action)
+
+
+def _with_store(draft: Draft) -> Config | None:
+    """Return a configuration with the draft's store, even if its cluster is invalid."""
+    required = suggestions.example_cluster()
+    return replace(draft, values={**draft.values, **required}).valid_part
 
 
 def _valid_draft(run: Run) -> Draft:
@@ -214,15 +218,14 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
             run.ui.line(f"this removes {name}: {removed}")
     for problem in new.problems:
         run.ui.warn(f"{run.path.name} still has an error: {problem.text}")
-    _warn(run, key, old.valid_part, new.valid_part)
+    if old.valid_part and new.valid_part:
+        for warning in _warnings(key, old.valid_part, new.valid_part):
+            run.ui.warn(warning)
+    _warn_of_new_store(run, _with_store(old), _with_store(new))
 
 
-def _warn(run: Run, key: str, old: Config | None, new: Config | None) -> None:
-    if not old or not new:
-        return
-    for warning in _warnings(key, old, new):
-        run.ui.warn(warning)
-    if store_migration.leaves_backups_behind(old, new):
+def _warn_of_new_store(run: Run, old: Config | None, new: Config | None) -> None:
+    if old and new and store_migration.leaves_backups_behind(old, new):
         run.ui.warn(store_migration.warning(old, new))
         for command in store_migration.copy_commands(old, new):
             run.ui.line(f"`{command}`")

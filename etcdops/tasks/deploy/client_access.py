@@ -26,9 +26,10 @@ from etcdops.errors import Reason, Refused, reason_lines
 from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.flags import flags_of_minor
 from etcdops.pki.read_certificate import PemError, inspect, read_certificate
-from etcdops.remote.hosts import effective_settings
+from etcdops.remote.hosts import effective_settings, preflight
 from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import access_changes
@@ -57,6 +58,8 @@ RESTRICTIONS = {
         "HTTP clients, such as Patroni, at the old URL",
     ),
 }
+# A restriction in these flags locks out every client of the JSON gateway.
+GATEWAY_FLAGS = ("enable-grpc-gateway", "listen-client-http-urls")
 # Lists the top-level v2 keys. In this mode, etcdctl has other names for its TLS flags.
 LIST_V2_KEYS = host_scripts.CLIENT.then(
     'ETCDCTL_API=2 etcdctl --no-sync --endpoints="$ENDPOINT" $(echo "$SECURE" |'
@@ -141,7 +144,8 @@ def conflicts(
             yield "cipher-suites", f"add TLS_ECDHE_{key}_WITH_AES_128_GCM_SHA256 to it"
         names = settings.urls("peer-cert-allowed-cn")
         if names and common_name not in names and path == paths.PEER:
-            yield "peer-cert-allowed-cn", f"add {common_name} to it, or remove it"
+            # Before 3.5.15, etcd takes a list for a single name.
+            yield "peer-cert-allowed-cn", f"remove it, because it rejects {common_name}"
         # The JSON gateway connects to the client port with the server certificate.
         flag = f"{'peer' if path == paths.PEER else 'client'}-cert-allowed-hostname"
         names = settings.urls(flag)
@@ -151,18 +155,27 @@ def conflicts(
             yield flag, f"remove it, or use a name that is in {path} on every host"
 
 
-def restrictions(
-    old: EffectiveSettings, new: EffectiveSettings
-) -> Iterator[AccessChange]:
-    """Yield the changes from ``old`` to ``new`` that may lock out clients."""
-    for flag, (harmless, who) in RESTRICTIONS.items():
+def restrictions(old: EffectiveSettings, new: EffectiveSettings) -> Iterator[str]:
+    """Yield the flags whose change from ``old`` to ``new`` may lock out clients."""
+    for flag, (harmless, _) in RESTRICTIONS.items():
         before = set(old.urls(flag))
         # A longer list admits more clients, unless it lists a JWT's options.
         is_wider = before and before < set(new.urls(flag)) and flag != "auth-token"
         has_no_effect = ONLY_WITH_TLS.fullmatch(flag) and not new.get("cert-file")
         is_harmless = is_wider or has_no_effect or re.fullmatch(harmless, new.get(flag))
         if before != set(new.urls(flag)) and not is_harmless:
-            yield AccessChange(f"the change of {flag} locks out {who}")
+            yield flag
+
+
+def _assess_restriction(run: Run, flag: str) -> AccessChange:
+    _, who = RESTRICTIONS[flag]
+    message = f"the change of {flag} locks out {who}"
+    listener = run.listener if flag in GATEWAY_FLAGS else None
+    if listener and (clients := listener.gateway_clients(run)):
+        return AccessChange(
+            f"{message} (found: {', '.join(clients)})", harm=Harm.OBSERVED
+        )
+    return AccessChange(message)
 
 
 def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
@@ -174,7 +187,7 @@ def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
 
 def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[AccessChange]:
     """Return how the new settings change access to the ``wanted`` members."""
-    reasons: list[AccessChange] = []
+    flags: list[str] = []
     losing_v2 = []
     transitions = {}
     for name, target in wanted.items():
@@ -185,12 +198,13 @@ def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[AccessCha
             old = EffectiveSettings({**new.values, CLIENT_URLS: facts.runtime.endpoint})
         if not (facts.has_data and old.values):
             continue
-        reasons += restrictions(old, new)
+        flags += restrictions(old, new)
         transitions[name] = Transition(
             target.member, old, new, old_user, facts.addresses
         )
         if hides_v2_keys(old, new):
             losing_v2.append(name)
+    reasons = [_assess_restriction(run, flag) for flag in dict.fromkeys(flags)]
     reasons += access_changes.find(run, transitions)
     # Since 3.6, etcd ignores enable-v2.
     if losing_v2 and "enable-v2" in flags_of_minor(run.config.cluster.minor):
@@ -217,6 +231,14 @@ def confirm_lockouts(run: Run, lockouts: Collection[AccessChange]) -> None:
             "This changes who can reach etcd",
             hint="once you have prepared for that, add --yes",
         )
+
+
+def confirm_stray_data(run: Run, hosts: Iterable[HostFacts]) -> None:
+    """Ask before a member is set up next to data that clients may expect there."""
+    reasons = [reason for facts in hosts for reason in preflight.host.stray_data(facts)]
+    warn_of_lockouts(run, reasons)
+    if reasons:
+        run.confirm("This sets up a member that does not serve that data")
 
 
 def _v2_keys(run: Run, names: Collection[str]) -> Iterator[AccessChange]:

@@ -80,6 +80,7 @@ def deploy(
     """
     started = time.monotonic()
     facts = inspect_and_check(run, skip_empty=True)
+    client_access.confirm_stray_data(run, facts.values())
     is_new = not any(fact.has_data for fact in facts.values())
     if is_new:
         before_first(run)
@@ -713,6 +714,8 @@ def change_files(
         run.sync.require_current()
     started = time.monotonic()
     facts = inspect_and_check(run, skip_unreachable=unattended)
+    if group is not desired.install:  # which replaces no settings or certificates
+        client_access.confirm_stray_data(run, facts.values())
     plan = plan_deploy(run, facts, group)
     if group is desired.distribute:
         plan = issue_certificates(run, plan, group)

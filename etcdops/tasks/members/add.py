@@ -103,6 +103,7 @@ def _add(join: Join) -> None:
     if even_warning := even_size_warning(voters):
         run.ui.warn(f"{even_warning}: an odd number is better")
     loss = join.check_old_data()
+    client_access.confirm_stray_data(run, [join.survey.facts[name]])
     client_access.confirm_lockouts(run, join.lockouts())
     effects = [ClientImpact.INTERRUPTION]
     if (

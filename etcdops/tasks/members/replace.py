@@ -343,6 +343,7 @@ def _replace(plan: Replacement) -> None:
     for reason in why_unhealthy.unhealthy_members(others):
         run.ui.warn(f"another member is not healthy: {reason}")
     member_list.warn_unreachable_hosts(run, join.survey.facts)
+    client_access.confirm_stray_data(run, [join.survey.facts[join.name]])
     client_access.warn_of_lockouts(run, join.lockouts())
     run.announce_stop([join.name])
     if not plan.keeps_keys:

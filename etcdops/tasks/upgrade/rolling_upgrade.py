@@ -40,6 +40,7 @@ from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.tasks.deploy import client_access
+from etcdops.tasks.deploy.access_changes import Harm
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, raft_log, version_pin
 from etcdops.tasks.upgrade.target_release import (
@@ -277,10 +278,13 @@ class RollingUpgrade:
         """
         if any(fact.running_version == self.step.end for fact in facts.values()):
             # The step is being resumed, and the operator may have corrected a setting
-            # so that it can continue. That is no reason to lock out clients.
+            # so that it can continue. That is no reason to lock out known clients.
             wanted = host_changes.desired_states(self.new, facts)
             yield from client_access.unworkable_settings(wanted)
             for lockout in client_access.find_lockouts(self.new, wanted):
+                if lockout.harm is not Harm.OBSERVED:
+                    self.run.ui.warn(str(lockout))
+                    continue
                 yield Refused(
                     lockout.message,
                     host=lockout.host,

@@ -242,7 +242,7 @@ def test_package_blocks_a_deploy_only_once_it_has_held_data(
     # Without a unit, this resembles the volume of a stopped container.
     volume = "/data/containers/storage/volumes/kv/_data"
     bare.sh(FIRST, f"mkdir -p {volume}; mv /var/lib/etcd/default/member {volume}")
-    ours.refuses(3, volume, kind="foreign-etcd")
+    ours.refuses(3, volume, kind="no-terminal")
 
     bare.sh(FIRST, "rm -r /data /var/lib/etcd; mv /var/lib/etcd.old /var/lib/etcd")
     ours.inv("deploy").ok()

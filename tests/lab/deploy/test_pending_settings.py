@@ -28,14 +28,13 @@ def assert_guarded(project: Project, task: tuple[str, ...]) -> None:
         project.inv(*task, "--yes").failed(3, "cipher-suites")
         assert "config-rejected" in project.refusal_kinds()
     with project.changed("cluster", settings=RESTRICTED):
-        project.inv(*task).failed(3, "tls-min-version", LOCKS_OUT)
-        assert "no-terminal" in project.refusal_kinds()
+        assert LOCKS_OUT in project.inv(*task, "--dry-run").ok().stderr
     with project.changed("cluster", settings={"snapshot-count": 777}):
         assert LOCKS_OUT not in project.inv(*task, "--dry-run").ok().stderr
 
 
 @pytest.mark.timeout(600)
-def test_member_and_restore_tasks_refuse_or_ask(ours: Project, hosts: Hosts) -> None:
+def test_member_and_restore_tasks_refuse_or_warn(ours: Project, hosts: Hosts) -> None:
     ours.inv("backup").ok()
     before = hosts.each("cat /etc/etcd/etcd.conf")
     for task in (ADD, REPLACE, MOVE, RESTORE):
@@ -67,16 +66,17 @@ def test_resumed_upgrade_accepts_only_harmless_settings(
 ) -> None:
     ours = project(release=archives(hosts, VERSION, PATCH))
     ours.inv("deploy").ok()
+    ours.inv("client.add", "apisix").ok()
     upgrade = ("upgrade", f"--to={PATCH}", "--no-canary")
     _, second = sorted(set(NAMES) - {leader(ours)})
     kill_at_restart(ours, second, *upgrade)
 
     for settings, kind in (
         (UNWORKABLE, "config-rejected"),
-        (RESTRICTED, "other-changes"),
+        ({"enable-grpc-gateway": False}, "other-changes"),
     ):
         with ours.changed("cluster", settings=settings):
             ours.inv(*upgrade).failed(3, *settings)
             assert kind in ours.refusal_kinds()
-    with ours.changed("cluster", settings={"max-txn-ops": 256}):
-        ours.inv(*upgrade).ok()
+    with ours.changed("cluster", settings={"max-txn-ops": 256, **RESTRICTED}):
+        assert LOCKS_OUT in ours.inv(*upgrade).ok().stderr

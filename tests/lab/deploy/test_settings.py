@@ -69,15 +69,13 @@ def test_unworkable_settings_are_refused_and_drift_is_reported(
     assert kept == dict.fromkeys(NAMES, "ETCD_MAX_TXN_OPS=1024")
 
 
-def test_restrictions_need_confirmation_and_bind_later_certificates(
+def test_restrictions_warn_and_bind_later_certificates(
     project: NewProject,
 ) -> None:
     ours = project()
     ours.inv("deploy").ok()
     with ours.changed("cluster", settings=RESTRICTED):
-        for task in ("deploy", "configure"):
-            ours.refuses(3, "cipher-suites", task=[task], kind="no-terminal")
-        ours.inv("deploy", "--yes").ok()
+        assert "cipher-suites" in ours.inv("deploy").ok().stderr
         ours.inv("deploy").ok()
         ours.config["pki"] = {"key": "rsa-2048"}
         ours.write()

@@ -46,7 +46,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         if reasons := (
             [*member_mismatch(config, fact)]
             or [*data_missing(fact, facts)]
-            or [*data_of_unknown_origin(fact)]
+            or [*data_of_unknown_origin(config, fact)]
         ):
             yield from reasons
         elif fact.has_data:

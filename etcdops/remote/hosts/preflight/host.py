@@ -9,7 +9,7 @@ from itertools import pairwise
 from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import is_ip_address
-from etcdops.errors import OtherCluster, Refused
+from etcdops.errors import OtherCluster, Reason, Refused
 from etcdops.formats.etcd.releases import (
     SUPPORTED_MINORS,
     architecture,
@@ -18,7 +18,7 @@ from etcdops.formats.etcd.releases import (
 )
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output import format_size
-from etcdops.remote.hosts import tls_stage
+from etcdops.remote.hosts import other_etcd, tls_stage
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.packages import install_hint
 from etcdops.remote.hosts.preflight import tls
@@ -211,10 +211,10 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
+def data_of_unknown_origin(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """Refuse if the host holds unidentified data or files that may be needed."""
     if facts.other_data:
-        yield _stopped_installation(facts)
+        yield _stopped_installation(config.member(facts.name), facts)
     elif facts.data == "files":
         yield facts.refused(
             f"{paths.DATA_DIR} contains files that do not belong to etcd",
@@ -230,21 +230,46 @@ def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def _stopped_installation(facts: HostFacts) -> Refused:
+def _stopped_installation(member: Member, facts: HostFacts) -> Refused:
     """Refuse to replace another tool's etcd, whose clients would find no keys.
 
     Its unit must be disabled too, or it would start an empty member at the next boot.
     """
-    commands = [["systemctl", "disable", "--now", unit] for unit in facts.other_units]
-    commands += [["mv", path, f"{path}.old"] for path in facts.other_data]
+    ours = {member.client_endpoint.port, member.peer_endpoint.port}
+
+    def shares_port(name: str) -> bool:
+        return bool(ours & other_etcd.ports_in(facts.other_urls.get(name, "")))
+
+    hint = (
+        "it uses other ports; if it is needed, start it, and try again; otherwise"
+        " remove its unit and settings"
+    )
+    if data := [*filter(shares_port, facts.other_data)]:
+        units = filter(shares_port, facts.other_units)
+        commands = [["systemctl", "disable", "--now", unit] for unit in units]
+        commands += [["mv", path, f"{path}.old"] for path in data]
+        hint = (
+            "to keep using it, start it, then run `inv adopt`; otherwise make sure that"
+            " nothing starts it again, and move it aside on that host:"
+            f" `{' && '.join(map(shlex.join, commands))}`"
+        )
     return facts.refused(
         "has the data of a stopped etcd that etcdops did not set up"
-        f" ({', '.join(facts.other_data)})",
-        "to keep using it, start it, then run `inv adopt`; otherwise make sure that"
-        " nothing starts it again, and move it aside on that host:"
-        f" `{' && '.join(map(shlex.join, commands))}`",
+        f" ({', '.join(data or facts.other_data)})",
+        hint,
         kind="foreign-etcd",
     )
+
+
+def stray_data(facts: HostFacts) -> Iterator[Reason]:
+    """Warn about data that may be only a copy, and so is no reason to refuse."""
+    if facts.stray_data:
+        yield Reason(
+            f"has etcd data that no known unit uses ({', '.join(facts.stray_data)})",
+            "a copy, or an etcd on other ports, is not affected; if clients expect this"
+            " data on the member's port, start its etcd, then run `inv adopt`",
+            host=facts.name,
+        )
 
 
 def cannot_join(
@@ -266,7 +291,7 @@ def cannot_join(
         is_current_member and facts.identity.get("name") != facts.name
     ):
         yield from member_mismatch(config, facts)
-    elif unknown := [*data_of_unknown_origin(facts)]:
+    elif unknown := [*data_of_unknown_origin(config, facts)]:
         yield from unknown
     elif facts.has_data and facts.token not in tokens:
         hint = f"`systemctl stop etcd`; {MOVE_DATA_HINT}"

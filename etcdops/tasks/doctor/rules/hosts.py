@@ -131,6 +131,8 @@ def data(cluster: Inspection) -> FindingsAndSummary:
                 name,
                 SAFE_RESET_HINT,
             )
+        for reason in preflight.host.stray_data(fact):
+            yield Finding("note", reason.message, name, reason.hint)
         if not (fact.other_data or preflight.host.is_in_other_cluster(config, fact)):
             yield from findings(preflight.host.differs_from_config(config, fact))
             yield from findings(preflight.host.data_dir_mismatch(config, fact))

@@ -11,6 +11,7 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.hosts.other_etcd import is_unused
 from tests.unit.build import config, fresh, identity, path, serving, three
 from tests.unit.wal_files import ZEROS, log
@@ -73,6 +74,38 @@ def test_deploy_explains_how_to_adopt_it_or_move_it_aside() -> None:
         " nothing starts it again, and move it aside on that host: `systemctl disable"
         " --now kv.service && mv '/srv/kv store/member' '/srv/kv store/member.old'`"
     )
+
+
+@pytest.mark.parametrize(
+    ("settings", "advice"),
+    [
+        ("ETCD_DATA_DIR=/var/lib/kv store", "mv "),
+        ("#ETCD_DATA_DIR=/var/lib/kv store", ""),
+        ("ETCD_DATA_DIR=/var/lib/other", ""),
+        (
+            "ETCD_DATA_DIR='/var/lib/kv store'\n"
+            "ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:2479",
+            "mv ",  # it shares the peer port
+        ),
+        (
+            "ETCD_DATA_DIR='/var/lib/kv store'\n"
+            "ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:2479\n"
+            "ETCD_LISTEN_PEER_URLS=http://[::1]:2480",
+            "other ports",
+        ),
+    ],
+)
+def test_only_data_that_a_unit_names_is_refused(fake_hosts, settings, advice) -> None:
+    host = fake_hosts["etcd02"]
+    host.put("/var/lib/kv store/member/snap/db")
+    host.put("/etc/kv.env", settings)
+    unit = "ExecStart=/usr/bin/etcd\nEnvironmentFile=-/etc/kv.env\n"
+    host.put("/etc/systemd/system/kv.service", unit)
+    facts = fake_hosts.run().fleet.on("etcd02", read_facts)
+    refusals = preflight.host.data_of_unknown_origin(config(), facts)
+    hint = "".join(refusal.hint for refusal in refusals)
+    assert advice in hint and ("mv " in hint) == (advice == "mv ")
+    assert bool(hint) == bool(advice) != bool(facts.stray_data)
 
 
 def test_new_member_does_not_replace_it() -> None:

@@ -20,6 +20,7 @@ from etcdops.config.load import load_config
 from etcdops.config.settings import EXAMPLE_RECIPIENT
 from etcdops.config.values import as_text
 from etcdops.remote.runs.run import Run
+from tests.unit.machines import terminal
 
 BASE = """\
 cluster: {name: prod, version: 3.6.14, settings: {snapshot-count: 5000}}
@@ -353,15 +354,16 @@ def test_a_value_that_another_key_shares_is_not_changed(user: User) -> None:
         (S3, "--unset backup.s3", "", "s3://old"),
     ],
 )
-def test_replacing_the_store_needs_a_confirmation(
+def test_replacing_the_store_asks_a_person_and_warns_a_script(
     user: User, before: str, typed: str, store: str, old: str
 ) -> None:
     words = typed.split(maxsplit=1)
-    refused = user.types(*words, into=BASE + before)
+    with terminal("no"):
+        refused = user.types(*words, into=BASE + before)
     assert (refused.code, user.text) == (3, BASE + before)
     assert f"replaces the store {old} with" in refused.err
     assert user.types(*words, "--dry-run").code == 0
-    said = user.types(*words, "--yes")
+    said = user.types(*words)
     backup = load_config(user.path).backup
     assert "s3" * bool(backup.s3) + "sftp" * bool(backup.sftp) == store
     assert f"existing backups remain in {old}," in said.err
@@ -374,7 +376,8 @@ def test_only_the_default_directory_is_replaced_without_a_confirmation(
     (user.path.parent / directory).mkdir()
     (user.path.parent / directory / "prod-1.json").touch()
     text = f"{BASE}backup: {{dir: {directory}}}\n"
-    assert user.types("backup.s3.bucket", "new", into=text).code == code
+    with terminal("no"):
+        assert user.types("backup.s3.bucket", "new", into=text).code == code
 
 
 def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
@@ -385,8 +388,10 @@ def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
 
 def test_invalid_member_does_not_skip_the_store_confirmation(user: User) -> None:
     text = "cluster: {name: a, version: 3.6.16}\nmembers: [{name: a}]\n" + SFTP
-    said = user.types("backup.s3.bucket", "bbb", into=text)
+    with terminal("no"):
+        said = user.types("backup.s3.bucket", "bbb", into=text)
     assert (said.code, user.text) == (3, text)
+    assert "existing backups remain" in user.types("backup.s3.bucket", "bbb").err
 
 
 def test_unrelated_error_does_not_hide_the_store_warning(user: User) -> None:

@@ -59,8 +59,12 @@ def hints(wanted: dict[str, DesiredHost]) -> set[str]:
         ("cipher-suites", RSA_128, f"add {ECDSA_128} to it"),
         ("cipher-suites", ECDSA_256, f"add {ECDSA_128} to it"),
         ("cipher-suites", f"{ECDSA_256},{RSA_128}", ""),
-        ("peer-cert-allowed-cn", "etcd01,etcd03", "add etcd02"),
-        ("peer-cert-allowed-cn", "{name}", "add etcd0"),
+        (
+            "peer-cert-allowed-cn",
+            "etcd01,etcd03",
+            "remove it, because it rejects etcd02",
+        ),
+        ("peer-cert-allowed-cn", "{name}", "remove it"),
         ("peer-cert-allowed-cn", ",".join(NAMES), ""),
         ("peer-cert-allowed-hostname", "etcd01", paths.PEER),
         ("peer-cert-allowed-hostname", "LocalHost", ""),
@@ -118,12 +122,17 @@ def test_conflict_that_the_cluster_has_does_not_block_a_new_member() -> None:
 
 
 def asks(
-    wanted: dict[str, DesiredHost], response: Any = "", *, terminal: bool = False
+    wanted: dict[str, DesiredHost],
+    response: Any = "",
+    *,
+    terminal: bool = False,
+    gateway_clients: tuple[str, ...] = (),
 ) -> bool:
     """Return whether a run asks for confirmation if every host sends ``response``."""
     run = Run(Path("config.yaml"))
     run.config = wanted["etcd01"].config
     run._fleet = Answering(dict.fromkeys(NAMES, response))
+    run.listener = mock.Mock(gateway_clients=lambda run: gateway_clients)
     run.ui.ask = lambda question: "no"
     try:
         with mock.patch("sys.stdin", isatty=lambda: terminal):
@@ -157,6 +166,12 @@ def test_new_restriction_warns_a_script_and_asks_an_operator(
     assert asks(change({flag: wide}, {flag: narrow}), terminal=True)
     assert not asks(change({flag: narrow}, {flag: narrow}), terminal=True)
     assert not asks(change({flag: narrow}, {flag: wide}), terminal=True)
+
+
+def test_script_is_stopped_only_by_a_client_that_the_setting_locks_out() -> None:
+    patroni = ("Patroni",)
+    assert asks(change({}, {"enable-grpc-gateway": False}), gateway_clients=patroni)
+    assert not asks(change({}, {"tls-min-version": "TLS1.3"}), gateway_clients=patroni)
 
 
 def test_moving_the_http_api_needs_confirmation_in_both_directions() -> None:

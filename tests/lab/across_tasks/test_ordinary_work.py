@@ -1,0 +1,175 @@
+"""Harmless workflows succeed without a terminal, and mistakes stay with their author.
+
+Those that need no etcd are in tests/unit/recovery/project_dir/test_ordinary_work.py.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pyrage
+import pytest
+
+from etcdops import paths
+from tests.lab.conftest import NewProject
+from tests.support.cluster.directories import (
+    HOST,
+    elsewhere,
+    run_all,
+    stored_in,
+    way_back,
+)
+from tests.support.cluster.releases import archives
+from tests.support.hosts import PATCH, VERSION, Hosts, Project, members
+from tests.support.phrases import phrase
+from tests.unit.machines import commit
+
+pytestmark = pytest.mark.slow
+
+MISSING_KEYS = "jwt,pub-key=/etc/etcd/a.pub,priv-key=/etc/etcd/a.key,sign-method=RS256"
+
+
+def has_nothing_to_deploy(project: Project) -> bool:
+    return project.inv("deploy", "--json").ok().json()["changes"] == []
+
+
+def undo_edits(ours: Project, theirs: Project) -> None:
+    with ours.changed("cluster", settings={"log-level": "debug"}, version=PATCH):
+        run_all(ours, "backup")
+        assert has_nothing_to_deploy(theirs)
+        run_all(ours, "deploy")
+        assert has_nothing_to_deploy(theirs)
+    run_all(ours, "deploy")
+    assert "debug" not in ours.hosts.sh(HOST, f"cat {paths.CONF}")
+
+
+def correct_mistakes(ours: Project, theirs: Project) -> None:
+    for code, mistake in (
+        (3, {"settings": {"auth-token": MISSING_KEYS}}),
+        (4, {"unit": {"Service": {"ExecStartPre": "/bin/false"}}}),
+    ):
+        with ours.changed("cluster", **mistake):
+            ours.inv("deploy").failed(code)
+            run_all(ours, "backup")
+            assert has_nothing_to_deploy(theirs)
+
+
+def render_a_template(ours: Project, theirs: Project) -> None:
+    for _ in range(2):
+        ours.write()
+        run_all(ours, "deploy", "snapshot.schedule 02:30 --keep=14")
+
+
+def restrict_tls(ours: Project, theirs: Project) -> None:
+    suites = {"cipher-suites": "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"}
+    with ours.changed("cluster", settings=suites):
+        assert phrase(" locks out ") in ours.inv("configure").ok().stderr
+        run_all(ours, "restart")
+        assert has_nothing_to_deploy(theirs)
+    with ours.changed("cluster", settings={"tls-min-version": "TLS1.3"}):
+        assert phrase(" locks out ") in ours.inv("deploy").ok().stderr
+
+
+def turn_off_the_gateway(ours: Project, theirs: Project) -> None:
+    with ours.changed("cluster", settings={"enable-grpc-gateway": False}):
+        run_all(ours, "deploy")
+    run_all(ours, "deploy", "client.add apisix")
+    with ours.changed("cluster", settings={"enable-grpc-gateway": False}):
+        ours.refuses(3, "apisix", kind="no-terminal")
+
+
+def remove_a_colleague(ours: Project, theirs: Project) -> None:
+    age = ours.config["backup"]["age"]
+    both = [*age["recipients"], str(pyrage.x25519.Identity.generate().to_public())]
+    with ours.changed("backup", age={**age, "recipients": both}):
+        run_all(ours, "backup")
+        assert theirs.inv("backup", "--json").ok().json()["recipients"] == both
+    run_all(ours, "upkeep")
+    assert theirs.inv("backup", "--json").ok().json()["recipients"] == age["recipients"]
+
+
+def take_a_key_offline(ours: Project, theirs: Project) -> None:
+    key = ours.directory / "pki/ca-key.pem"
+    key.unlink()
+    assert phrase("fetched missing files again") in ours.inv("backup").ok().stderr
+    offline = key.rename(ours.directory / "offline.pem")
+    ours.inv(*way_back(ours), "--keep=mine").ok()
+    run_all(theirs, "backup")
+    assert not key.exists() and not (theirs.directory / "pki/ca-key.pem").exists()
+    offline.rename(key)
+    run_all(ours, "backup")
+    run_all(theirs, "client.add shop /shop/")
+
+
+def replace_a_key_with_a_request(ours: Project, theirs: Project) -> None:
+    run_all(ours, "client.add shop /shop/")
+    request = "openssl req -newkey rsa:2048 -nodes -subj /CN=shop -keyout key -out csr"
+    subprocess.run(request.split(), cwd=ours.directory, check=True, timeout=60)
+    key = ours.directory / "pki/clients/shop/client-key.pem"
+    key.unlink()
+    run_all(ours, f"client.add shop /shop/ --csr={ours.directory}/csr", "backup")
+    assert not key.exists()
+
+
+def work_while_git_fails(ours: Project, theirs: Project) -> None:
+    commit(ours.directory)
+    os.chown(ours.directory / ".git", 1001, 1001)
+    with ours.changed("backup", keep={"last": 1}):
+        ours.refuses(3, "safe.directory", kind="stale-directory")
+        ours.inv("backup").failed(5, phrase("the backup is complete, but"))
+        run_all(ours, "restart")
+
+
+def reuse_a_host_with_a_copy(ours: Project, theirs: Project) -> None:
+    run_all(ours, "put /a 1")
+    ours.hosts.sh(HOST, "cp -a /var/lib/etcd /root/etcd-copy")
+    try:
+        run_all(ours, "deploy", "destroy --yes")
+        ours.refuses(3, "/root/etcd-copy", kind="no-terminal")
+        run_all(ours, "deploy --yes")
+    finally:
+        ours.hosts.sh(HOST, "rm -r /root/etcd-copy")
+
+
+def move_the_store(ours: Project, theirs: Project) -> None:
+    new = f"{ours.config['backup']['dir']}-new"
+    warning = ours.inv("config", "backup.dir", new).ok().stderr
+    for command in re.findall(r"(?:mkdir|cp) -p.*", warning):
+        subprocess.run(["sh", "-c", command], check=True, timeout=60)
+    run_all(ours, "backup")
+    theirs.inv(*way_back(ours)).ok()
+
+
+WORKFLOWS = (
+    undo_edits,
+    correct_mistakes,
+    render_a_template,
+    restrict_tls,
+    turn_off_the_gateway,
+    remove_a_colleague,
+    take_a_key_offline,
+    replace_a_key_with_a_request,
+    work_while_git_fails,
+    reuse_a_host_with_a_copy,
+    move_the_store,
+)
+
+
+@pytest.mark.parametrize("workflow", WORKFLOWS)
+def test_workflow_succeeds_and_is_shared(
+    project: NewProject,
+    hosts: Hosts,
+    safe: Path,
+    workflow: Callable[[Project, Project], None],
+) -> None:
+    release = archives(hosts, VERSION, PATCH)
+    ours = project(members=members(HOST), backup=stored_in(safe), release=release)
+    run_all(ours, "deploy", "backup")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    workflow(ours, theirs)
+    run_all(ours, "deploy")
+    assert has_nothing_to_deploy(theirs)
