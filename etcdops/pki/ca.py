@@ -284,8 +284,8 @@ class CA:
             f"the CA {validity_error(last, now)}",
             "if the clocks on the hosts and the control machine are correct, replace"
             " the CA, after which every client needs new files: `inv rotate-ca`; for a"
-            " restore or a new cluster, instead move *ca.pem and *ca-key.pem out of"
-            " pki.dir, then run the same command again",
+            " restore or a new cluster, instead move *ca.pem and *ca-key.pem into a"
+            " new subdirectory of pki.dir, then run the same command again",
         )
 
     def issuer_for(self, request: LeafRequest, now: datetime) -> x509.Certificate:
