@@ -299,7 +299,8 @@ class Handler(http.server.SimpleHTTPRequestHandler):
     def do_GET(self) -> None:
         if self.server.silent:
             self.server.silent.wait(20)
-        super().do_GET()
+        with contextlib.suppress(ConnectionError):  # a probe does not read the body
+            super().do_GET()
 
     def log_message(self, format: str, *args: object) -> None:
         pass
