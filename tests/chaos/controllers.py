@@ -139,7 +139,7 @@ def old_folder(walk: Walk) -> tuple[str, str]:
         walk.restored(words[1])
     store = walk.project.directory / "backups"
     identity = walk.project.config["backup"]["age"]["identity"]
-    # What is taken from the old copy may be an earlier value, which is a conflict.
+    # What is taken from the old copy may be a removed CA, which is a conflict.
     keep = ("init", f"--from={store}", f"--identity={identity}", "--keep=mine")
     walk.inv(*keep)
     ours = walk.inv("deploy")

@@ -30,7 +30,7 @@ from etcdops.remote.runs.steps import Step
 from etcdops.tasks.clients.application import PROGRAMS
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 
-STALE_DIR_DOC = "docs/restore.md#restore-from-a-stale-project-directory"
+STALE_DIR_DOC = "docs/team.md#restore-from-a-stale-directory"
 CA_MISMATCH = Reason(
     "applications are locked out because the cluster does not trust the CAs that"
     " issued their certificates",
