@@ -7,16 +7,14 @@ is safe.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
 
 from etcdops import host_scripts
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, cause
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.remote.cluster import compare_data, health_gate, host_changes, leader
-from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster import compare_data, health_gate, leader
 from etcdops.remote.hosts import apply
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -89,31 +87,12 @@ def rolling_step(
     return Step(plan_lines(step for name in names for step in steps_for(name, ())), do)
 
 
-def restart_all(
-    run: Run,
-    reasons: Mapping[str, str],
-    changes: Changes,
-    rollbacks: Mapping[str, Rollback | None] = {},
-) -> None:
-    """Restart the members in ``reasons`` one at a time.
-
-    Each member receives its ``changes`` just before its restart. All three mappings are
-    keyed by member name.
-    """
-    for name, remaining in one_by_one(run, [*reasons]):
-        why = f" ({reasons[name]})" if reasons[name] else ""
-        run.ui.step(f"Restart {name}{why}")
-        member_changes = {name: changes.get(name, ())}
-        send = partial(host_changes.push, run, member_changes)
-        restart_member(run, name, remaining, send, rollbacks.get(name))
-
-
 def restart_member(
     run: Run,
     name: str,
     remaining: Sequence[str],
     prepare: Callable[[], None],
-    rollback: Rollback | None = None,
+    rollback: Rollback | None,
 ) -> None:
     """Restart one member once the cluster is healthy, and roll back on failure.
 
@@ -165,7 +144,10 @@ def roll_back(
 
     Return the error to raise, which is ``message`` followed by the outcome.
     """
-    if why := rollback.rollback_blocker():
+    activity = f"{name} was being rolled back to {rollback.old}"
+    with run.interrupts.rolling_back(activity):
+        why = rollback.rollback_blocker()
+    if why:
         return HostError(
             f"{message}; {why}: not rolling back to {rollback.old}",
             host=name,
@@ -173,7 +155,8 @@ def roll_back(
         )
     try:
         run.ui.step(f"Roll {name} back to {rollback.old}")
-        rollback.undo()
+        with run.interrupts.rolling_back(activity):
+            rollback.undo()
     except OpsError as error:
         return HostError(
             f"{message}; the rollback to {rollback.old} also failed:"

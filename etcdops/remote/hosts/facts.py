@@ -176,6 +176,8 @@ class HostFacts:
     setting_files: Mapping[str, str] = field(
         default_factory=dict, kw_only=True, repr=False
     )
+    # The content of paths.PREVIOUS_SETTINGS.
+    previous_settings: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
     # The data directories of other tools' stopped installations, and the units that run
     # etcd. Both are empty once etcdops has configured or adopted a member here.
     other_data: tuple[str, ...] = field(default=(), kw_only=True)
@@ -567,6 +569,7 @@ def parse(
             for path in (paths.CONF, paths.UNIT, paths.GUARD)
             if path in texts
         },
+        previous_settings=parse_object(texts.get(paths.PREVIOUS_SETTINGS, "")),
         other_data=other_etcd.used_directories(report, is_stray=False),
         stray_data=other_etcd.used_directories(report, is_stray=True),
         other_urls=other_etcd.listen_urls(report),

@@ -53,6 +53,7 @@ from etcdops.remote.runs.steps import Step, host_lines, plan_lines, run_steps
 from etcdops.tasks.deploy import (
     client_access,
     guide_steps,
+    pending_settings,
     settings_rollback,
     trust_changes,
     unused_settings,
@@ -102,17 +103,15 @@ def deploy(
         warn_of_config(run, facts)
         return False
     change_hosts(run, plan)
-    stopped = {name: facts[name] for name in plan.start}
-    with settings_rollback.for_stopped(run, stopped, plan.changes):
-        start_stopped_members(run, plan)
-        # Hosts without data were skipped. Now that the other members are serving, the
-        # health check can report what those hosts need.
-        if len(facts) < len(run.names):
-            views = query_members(run)
-            raise Unhealthy(str(check_health(run.config.names, views)))
-        restart_members(run, plan, rollbacks)
-        plan.firewall.remove.do()
-        check_cluster(run, plan)
+    start_stopped_members(run, plan)
+    # Hosts without data were skipped. Now that the other members are serving, the
+    # health check can report what those hosts need.
+    if len(facts) < len(run.names):
+        views = query_members(run)
+        raise Unhealthy(str(check_health(run.config.names, views)))
+    restart_members(run, plan, rollbacks)
+    plan.firewall.remove.do()
+    check_cluster(run, plan)
     run_steps(plan.timers)
     report(run, plan, started, is_checked=True)
     warn_of_config(run, facts)
@@ -322,6 +321,12 @@ def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Deplo
     newer = [
         name for name, host_state in wanted.items() if host_state.has_newer_certificates
     ]
+    # A rolling restart loads a member's settings immediately after writing them.
+    changes = dict(changes)
+    for name in facts.keys() - restart.keys():
+        changes[name] = pending_settings.with_saved_files(
+            run.config, facts[name], changes[name]
+        )
     return DeployPlan(
         facts,
         token,
@@ -604,11 +609,12 @@ def start_stopped_members(run: Run, plan: DeployPlan) -> None:
     """Start the members that are down, then restart the unresponsive ones."""
     hanging = hanging_members(views_of(plan.facts))
     stopped = {name: verb for name, verb in plan.start.items() if name not in hanging}
-    if stopped:
-        run.ui.step(f"Start {', '.join(stopped)}")
-        with_data = [name for name, fact in plan.facts.items() if fact.has_data]
-        start_members(run, stopped, with_data)
-    restart_unresponsive(run, hanging)
+    with settings_rollback.starting(run, plan.facts, plan.start, plan.changes):
+        if stopped:
+            run.ui.step(f"Start {', '.join(stopped)}")
+            with_data = [name for name, fact in plan.facts.items() if fact.has_data]
+            start_members(run, stopped, with_data)
+        restart_unresponsive(run, hanging)
 
 
 def restart_members(
@@ -618,13 +624,9 @@ def restart_members(
     if not plan.restart:
         return
     warn_of_drop_ins(run, plan.facts)
-    defaults = {
-        name: settings_rollback.for_members(run, {name: plan.facts[name]}, plan.changes)
-        for name in plan.restart
-    }
     with running_canary(run):
-        rolling_restart.restart_all(
-            run, plan.restart, plan.deferred_changes, {**defaults, **rollbacks}
+        settings_rollback.restart_all(
+            run, plan.facts, plan.restart, plan.deferred_changes, rollbacks
         )
 
 

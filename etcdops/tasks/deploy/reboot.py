@@ -40,6 +40,7 @@ from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.remote.ssh import CommandKilled, Host
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.echo import HiddenArgument
+from etcdops.tasks.deploy import settings_rollback
 
 BOOT_TIMEOUT = 1800.0  # seconds; large servers run a long memory test
 BEFORE_COMMAND_TIMEOUT = 7200.0  # seconds; the command may be a package upgrade
@@ -180,6 +181,8 @@ class RebootPlan:
             raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
         wait_until_safe(run, name)  # the --before command may have taken hours
         _reboot_host(run, name)
+        with settings_rollback.starting(run, facts, [name]):
+            _wait_until_serving(run, name)
         self.rebooted.append(name)
 
 
@@ -264,7 +267,6 @@ def _reboot_host(run: Run, name: str) -> None:
             seconds=BOOT_TIMEOUT,
             interval=lambda: POLL_INTERVAL,
         )
-    _wait_until_serving(run, name)
 
 
 def _wait_until_serving(run: Run, name: str) -> None:

@@ -6,148 +6,176 @@ check the unit. Some settings therefore fail only when the member starts.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+import time
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 
 from etcdops import paths
-from etcdops.errors import LockLost, OpsError, cause
-from etcdops.formats.etcd.flags import flag_for_variable
-from etcdops.remote.cluster import health_gate, host_changes
+from etcdops.errors import LockLost, OpsError, Reason, cause, reason_lines
+from etcdops.remote.cluster import health_gate, host_changes, rolling_restart
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
 from etcdops.remote.cluster.start_order import start_members
-from etcdops.remote.hosts.facts import (
-    CA_VARIABLES,
-    Facts,
-    HostFacts,
-    differing_keys,
-    read_facts,
-)
-from etcdops.remote.hosts.render import quoted
-from etcdops.remote.hosts.resources import (
-    Change,
-    File,
-    Resource,
-    Symlink,
-    diff,
-    facts_after,
-)
-from etcdops.remote.hosts.unit_file import unit_lines
+from etcdops.remote.hosts import apply
+from etcdops.remote.hosts.facts import Facts, read_facts
+from etcdops.remote.hosts.resources import Change, File, Resource, Symlink, diff
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+from etcdops.tasks.deploy import pending_settings
+from etcdops.tasks.deploy.pending_settings import PendingSettings
+
+# Keyed by member name.
+Members = Mapping[str, PendingSettings]
 
 
-def changed_settings(facts: HostFacts, changes: Sequence[Change]) -> list[str]:
-    """Return the flags and unit keys that change for an existing member of ours."""
-    if not facts.identity or facts.runtime.is_adopted:
-        return []
-    conf = facts_after(changes, facts).conf
-    names = _differing_flags(facts.running or facts.conf, conf)
-    for change in changes:
-        match change.resource:
-            case File(paths.UNIT, bytes(content)):
-                lines = {*unit_lines(content.decode())} ^ {*unit_lines(facts.unit_text)}
-                names += sorted(
-                    {f"cluster.unit.{name}.{key}" for name, key, _ in lines}
-                )
-    return names
+def restart_all(
+    run: Run,
+    facts: Facts,
+    reasons: Mapping[str, str],
+    changes: Changes,
+    rollbacks: Mapping[str, Rollback] = {},
+) -> None:
+    """Restart the members in ``reasons`` one at a time, and roll back one that fails.
 
-
-def _differing_flags(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
-    """Return the flags that differ, except those that only the first start reads."""
-    return [
-        flag_for_variable(name)
-        for name in differing_keys(old, new)
-        if name.startswith("ETCD_")
-        and not name.startswith(("ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_ADVERTISE_"))
-    ]
-
-
-def previous_files(facts: HostFacts) -> list[Resource]:
-    """Return the settings and the release that the member last started with."""
-    texts = dict(facts.setting_files)
-    # After `inv configure`, only the process still has the previous settings.
-    if facts.running and _differing_flags(facts.running, facts.conf):
-        texts[paths.CONF] = "".join(
-            f"{name}={quoted(value)}\n"
-            for name, value in facts.running.items()
-            if name not in CA_VARIABLES.values()
+    Each member receives its ``changes`` just before its restart. ``rollbacks`` replaces
+    the rollback of a member's settings. All mappings are keyed by member name.
+    """
+    for name, remaining in rolling_restart.one_by_one(run, [*reasons]):
+        why = f" ({reasons[name]})" if reasons[name] else ""
+        run.ui.step(f"Restart {name}{why}")
+        member_changes = changes.get(name, ())
+        pending = pending_settings.find(run.config, facts[name], member_changes)
+        rollback = _rollback(run, {name: pending}) if pending.names else None
+        send = partial(host_changes.push, run, {name: member_changes})
+        rolling_restart.restart_member(
+            run, name, remaining, send, rollbacks.get(name, rollback)
         )
-    files: list[Resource] = [File(path, text.encode()) for path, text in texts.items()]
-    if facts.installed_version in facts.releases:
-        files.append(Symlink(paths.CURRENT, facts.installed_version))
-    return files
 
 
-def for_members(run: Run, facts: Facts, changes: Changes) -> Rollback | None:
-    """Return the rollback of the members in ``facts``, if their settings change."""
-    settings = ", ".join(
-        dict.fromkeys(
-            setting
-            for name, fact in facts.items()
-            for setting in changed_settings(fact, changes[name])
-        )
-    )
-    if not settings:
-        return None
-    return Rollback(
-        new=f"the change of {settings}",
-        old="the previous settings",
-        is_serving_new=lambda: not _not_serving(run, facts),
-        undo=lambda: _undo(run, facts),
-        hint=f"correct or revert {settings} in {run.path.name}",
-    )
-
-
-def _not_serving(run: Run, facts: Facts) -> Facts:
-    views = query_members(run, [*facts])
-    return {
-        name: fact
-        for name, fact in facts.items()
-        if not (name in views and views[name].can_commit)
-    }
-
-
-def _undo(run: Run, before: Facts) -> None:
-    current = run.fleet.all(read_facts, before)
-    changes = {
-        name: diff(previous_files(before[name]), current[name]) for name in before
-    }
-    host_changes.push(run, changes, conf_is_tested=True)
-    # A member that still has its old process was never restarted.
-    names = [
-        name
-        for name, fact in current.items()
-        if not fact.is_running or fact.unit.pid != before[name].unit.pid
-    ]
-    start_members(run, dict.fromkeys(names, "restart"), names)
-    health_gate.wait_healthy(
-        run, poll=health_gate.query_ignoring_nospace, settle=health_gate.SETTLE
-    )
-
-
-@contextmanager
-def for_stopped(run: Run, stopped: Facts, changes: Changes) -> Iterator[None]:
-    """If the block fails, roll back the ``stopped`` members that are still down.
+def starting(
+    run: Run,
+    facts: Facts,
+    names: Iterable[str],
+    changes: Mapping[str, Sequence[Change]] = {},
+) -> AbstractContextManager[None]:
+    """Return ``applying`` for a block that starts the members ``names``.
 
     A member is left alone if its previous settings may be what had stopped it.
     """
-    try:
+    found = [
+        pending_settings.find(run.config, facts[name], changes.get(name, ()))
+        for name in names
+    ]
+    return applying(run, [pending for pending in found if not pending.may_fix_failure])
+
+
+@contextmanager
+def applying(run: Run, settings: Sequence[PendingSettings]) -> Iterator[None]:
+    """Roll back the members that do not serve after the block has started them."""
+    members = {pending.facts.name: pending for pending in settings if pending.names}
+    if not members:
         yield
-    except OpsError as error:
-        candidates = {
-            name: fact
-            for name, fact in stopped.items()
-            if changed_settings(fact, changes[name])
-            and not (fact.view.has_failed or fact.is_manually_edited(paths.CONF))
-        }
-        if not candidates or isinstance(error, LockLost):
+        return
+    with run.interrupts.defer():
+        try:
+            yield
+            _wait_until_serving(run, members)
+        except LockLost:
             raise
-        down = _not_serving(run, candidates)
-        rollback = for_members(run, down, changes)
-        if rollback is None:
-            raise
-        message = f"did not start with {rollback.new}: {cause(error).message}"
-        raise roll_back(
-            run, ", ".join(down), message, rollback.hint, rollback
-        ) from None
+        except OpsError as error:
+            down = {name: members[name] for name in _not_serving(run, members)}
+            if not down:
+                raise
+            rollback = _rollback(run, down)
+            message = f"did not start with {rollback.new}: {cause(error).message}"
+            raise roll_back(
+                run, ", ".join(down), message, rollback.hint, rollback
+            ) from None
+
+
+def _rollback(run: Run, members: Members) -> Rollback:
+    names = [name for pending in members.values() for name in pending.names]
+    settings = ", ".join(dict.fromkeys(names))
+    hint = f"correct or revert {settings} in {run.path.name}"
+    if run.task != "deploy" and any(
+        pending_settings.saved_files(pending.facts) for pending in members.values()
+    ):
+        hint += "; then `inv configure`"
+
+    def undo() -> None:
+        try:
+            _restart_with_previous_files(run, members)
+        finally:
+            _revert_others(run, [name for name in run.names if name not in members])
+
+    return Rollback(
+        new=f"the change of {settings}",
+        old="the previous settings",
+        is_serving_new=lambda: not _not_serving(run, members),
+        undo=undo,
+        hint=hint,
+    )
+
+
+def _not_serving(run: Run, names: Collection[str]) -> list[str]:
+    views = query_members(run, [*names])
+    return [name for name in names if not (name in views and views[name].can_commit)]
+
+
+def _wait_until_serving(run: Run, names: Collection[str]) -> None:
+    """Wait for these members only, because others may be down on purpose."""
+    time.sleep(health_gate.SETTLE)
+    health_gate.wait_until(
+        run,
+        lambda: _not_serving(run, names),
+        lambda down: [Reason("etcd is not serving", host=name) for name in down],
+    )
+
+
+def _previous_files(pending: PendingSettings) -> list[Resource]:
+    return [File(path, text.encode()) for path, text in pending.previous.items()]
+
+
+def _restart_with_previous_files(run: Run, members: Members) -> None:
+    changes = {}
+    names = []
+    for name, now in run.fleet.all(read_facts, members).items():
+        before = members[name].facts
+        files = _previous_files(members[name])
+        if before.installed_version in before.releases:
+            files.append(Symlink(paths.CURRENT, before.installed_version))
+        changes[name] = diff(files, now)
+        # A member that still has its old process was never restarted.
+        is_same = (now.boot_id, now.unit.pid) == (before.boot_id, before.unit.pid)
+        if not (now.is_running and is_same):
+            names.append(name)
+    host_changes.push(run, changes, conf_is_tested=True)
+    start_members(run, dict.fromkeys(names, "restart"), names)
+    _wait_until_serving(run, members)
+
+
+def _revert_others(run: Run, names: Sequence[str]) -> None:
+    """Withdraw the settings that the other members would fail with at their next start.
+
+    Manual edits are only reported.
+    """
+
+    def revert(host: Host) -> str:
+        facts = read_facts(host)
+        pending = pending_settings.find(run.config, facts)
+        if not pending.names:
+            return ""
+        change = f"the change of {', '.join(pending.names)}"
+        if not pending_settings.saved_files(facts):
+            return f"still has {change}, so etcd may not start again: `inv deploy`"
+        apply.push(host, diff(_previous_files(pending), facts))
+        return f"also reverted {change}, which etcd had not loaded yet"
+
+    results = run.fleet.try_all(revert, names)
+    skipped = [*results.errors, *run.excluded]
+    outcomes = results | dict.fromkeys(skipped, "may still have the new settings")
+    reasons = [Reason(text, host=name) for name, text in outcomes.items() if text]
+    for line in reason_lines(reasons):
+        run.ui.warn(line)

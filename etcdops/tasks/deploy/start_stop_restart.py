@@ -20,7 +20,7 @@ from etcdops.remote.cluster import (
     host_changes,
 )
 from etcdops.remote.cluster.canary import running_canary
-from etcdops.remote.cluster.rolling_restart import require_third_member, restart_all
+from etcdops.remote.cluster.rolling_restart import require_third_member
 from etcdops.remote.cluster.start_order import (
     PEER_RESPONSE_TIMEOUT,
     restart_unresponsive,
@@ -42,6 +42,7 @@ from etcdops.tasks.deploy.deploy import (
     warn_of_drop_ins,
 )
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
+from etcdops.tasks.deploy.settings_rollback import restart_all, starting
 
 RESTART = "systemctl restart etcd"
 
@@ -178,6 +179,10 @@ def start_existing_members(
         Step.on(stopped, "systemctl start etcd", start),
         Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging)),
     ]
+    # Without a quorum, a member does not serve with any settings.
+    up = {name for name in members if name in stopped or not _is_down(facts[name])}
+    if len(up) >= quorum(len(run.names)):
+        steps = [within(starting(run, facts, [*stopped, *hanging]), steps)]
     started = ", ".join([*stopped, *hanging])
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd is running on {started}")
@@ -299,16 +304,19 @@ def restart(run: Run, members: str = "") -> None:
     host_changes.warn_of_drift(run, {}, host_changes.find_unmanaged_files(run, facts))
     rolling = [
         Step.on(
-            others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})
+            others,
+            RESTART,
+            lambda: restart_all(run, facts, dict.fromkeys(others, ""), {}),
         ),
         Step(
             [],
             lambda: compare_data.require_same_data(run, health_gate.wait_healthy(run)),
         ),
     ]
+    unresponsive = Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging))
     steps = [
         Step([], lambda: warn_of_drop_ins(run, facts)),
-        Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging)),
+        within(starting(run, facts, hanging), [unresponsive]),
         within(running_canary(run), rolling),
     ]
     seconds = execute_plan(run, steps, effects=[ClientImpact.RESTARTS])

@@ -27,12 +27,12 @@ from etcdops.remote.cluster.start_order import start_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
-from etcdops.remote.hosts.resources import Change, diff
+from etcdops.remote.hosts.resources import Change, diff, facts_after
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines
-from etcdops.tasks.deploy import client_access
+from etcdops.tasks.deploy import client_access, pending_settings, settings_rollback
 from etcdops.tasks.members import member_list
 
 UNUSED_PORT = 1  # no etcd listens there
@@ -131,7 +131,15 @@ class Move:
 
     def _start(self, verb: str) -> None:
         self.run.ui.step(f"{verb.capitalize()} {self.name}")
-        start_members(self.run, {self.name: verb}, [self.name])
+        changes = self.changes()
+        # The host no longer has its old address, so a rollback must keep the new one.
+        conf = facts_after(changes, self.fact).conf
+        urls = {
+            key: value for key, value in conf.items() if self.member.address in value
+        }
+        pending = pending_settings.find(self.run.config, self.fact, changes)
+        with settings_rollback.applying(self.run, [pending.keeping(urls)]):
+            start_members(self.run, {self.name: verb}, [self.name])
 
     def _wait_until_known(self) -> None:
         member_list.wait_until_known(
@@ -202,6 +210,8 @@ def _move(move: Move) -> None:
         run.ui.result(f"nothing to do: {where}, and all members have that address")
         return
     member_list.warn_unreachable_hosts(run, move.facts)
+    unmanaged = host_changes.find_unmanaged_files(run, {move.name: move.fact})
+    host_changes.confirm_lockout(run, unmanaged)
     client_access.confirm_restrictions(run, {move.name: move.wanted})
     restarts = move.systemctl_verb == "restart"
     effect = ClientImpact.RESTARTS if restarts else ClientImpact.INTERRUPTION

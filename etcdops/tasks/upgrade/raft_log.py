@@ -114,7 +114,8 @@ def new_snapshots(
                 )
 
             run.ui.step(f"Restart {name} with its old release to start a new WAL")
-            restart_member(run, name, rest, prepare)
+            # The upgrade has already refused pending settings.
+            restart_member(run, name, rest, prepare, rollback=None)
             run.fleet.on(
                 name,
                 lambda host: host.run_with_credentials(host_scripts.RAFT_LOG, "wait"),

@@ -39,7 +39,7 @@ from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
-from etcdops.tasks.deploy import client_access
+from etcdops.tasks.deploy import client_access, pending_settings
 from etcdops.tasks.deploy.access_changes import Harm
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, raft_log, version_pin
@@ -297,9 +297,12 @@ class RollingUpgrade:
             return
         for name, want in host_changes.desired_states(self.old, facts).items():
             # An upgrade overrides snapshot-count itself, to force Raft snapshots.
-            if facts[name].is_running and (
-                why := desired.restart_reason(want, ignored_flags=["snapshot-count"])
-            ):
+            why = desired.restart_reason(want, ignored_flags=["snapshot-count"])
+            # Those restarts use the host's files, even if config.yaml was reverted.
+            forces_snapshots = self.step.needs_new_wal or self.step.drops_api_v2
+            if forces_snapshots and pending_settings.saved_files(facts[name]):
+                why = why or "the settings that configure has written"
+            if facts[name].is_running and why:
                 message = f"a restart would change more than the release: {why}"
                 yield Refused(
                     message,

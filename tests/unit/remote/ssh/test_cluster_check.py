@@ -7,6 +7,7 @@ import pytest
 from etcdops import paths
 from etcdops.errors import Refused, refusal_kinds
 from etcdops.recovery.repository.source_cluster import source_config
+from etcdops.recovery.snapshots import record_metrics
 from etcdops.remote.runs.run import Run
 from tests.unit.build import NAMES, config
 from tests.unit.fake_host import FakeHosts
@@ -52,3 +53,14 @@ def test_backup_of_another_cluster_can_use_our_hosts(fake_hosts: FakeHosts) -> N
     fake_hosts["etcd01"].put(paths.ADOPTED, f"CLUSTER={OURS}\n")
     run = fake_hosts.run()
     assert outputs(run.with_config(source_config(run.config, "other"))) == EVERYWHERE
+
+
+def test_backup_is_not_recorded_in_another_clusters_metrics(
+    fake_hosts: FakeHosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = record_metrics.host_scripts.COMMON.then("touch /tmp/recorded")
+    monkeypatch.setattr(record_metrics.host_scripts, "RECORD_METRICS", script)
+    fake_hosts["etcd03"].put(paths.ADOPTED, "CLUSTER=other\n")
+    record_metrics.record(fake_hosts.run(on_other_cluster="warn"), "backup", 1)
+    recorded = [name for name in NAMES if "/tmp/recorded" in fake_hosts[name].files()]
+    assert recorded == ["etcd01", "etcd02"]

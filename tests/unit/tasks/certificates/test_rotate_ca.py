@@ -451,7 +451,9 @@ class Hosts:
         self.stopped -= verbs.keys()
         self.log.append(verbs)
 
-    def restart_all(self, reasons: dict[str, str], changes: Changes) -> None:
+    def restart_all(
+        self, _facts: object, reasons: dict[str, str], changes: Changes
+    ) -> None:
         for name in reasons:
             assert reasons[name] in {"both CAs", "only the new CAs"}
             self.push({name: changes[name]})

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -394,3 +395,15 @@ def test_member_left_down_is_found_even_if_the_quota_is_full(
     run = Run(Path("config.yaml"))
     run.config = config(tls=False)
     assert switch_tls._find_failed_member(run, facts) == {FIRST: BOTH}
+
+
+def test_rollback_restarts_a_member_that_systemd_starts_meanwhile(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    push, restart = Mock(), Mock()
+    monkeypatch.setattr(switch_tls.host_changes, "push", push)
+    monkeypatch.setattr(switch_tls, "restart_and_wait", restart)
+    change = Mock(facts={}, _can_commit=lambda name, stage: push.called)
+    change.run.names = ["etcd01"]
+    TlsChange._roll_back(change, "etcd01", PLAIN)
+    restart.assert_called_once()

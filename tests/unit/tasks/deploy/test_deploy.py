@@ -381,6 +381,9 @@ def test_members_that_hang_are_restarted_one_after_the_other(
 ) -> None:
     """They may still be voting, and the quorum may depend on them."""
     monkeypatch.setattr(start_order, "start_members", deploy.start_members)
+    monkeypatch.setattr(
+        deploy.settings_rollback, "_wait_until_serving", lambda *_: None
+    )
     facts = three(
         serving,
         serving("etcd01", view=hanging()),

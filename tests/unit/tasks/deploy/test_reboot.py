@@ -110,8 +110,9 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     done: list[str] = []
     run = Run(Path("config.yaml"))
     run.config = config()
-    run._fleet = Answering(three(lambda name: serving(name, boot_id=name)))
+    run._fleet = Answering(three(lambda name: serving(name, boot_id=name, running={})))
     fakes = {
+        "_wait_until_serving": lambda run, name: done.append("wait"),
         "running_canary": lambda run: nullcontext(),
         "wait_until_safe": lambda run, name: done.append("check"),
         "_run_before_command": lambda run, name, command: done.append(command),
@@ -126,7 +127,7 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     )
     monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run: None)
     reboot.reboot(run, "etcd02", if_needed=False, before="apt-get upgrade")
-    assert done == ["check", "apt-get upgrade", "check", "reboot"]
+    assert done == ["check", "apt-get upgrade", "check", "reboot", "wait"]
 
 
 def test_plan_shows_that_a_reboot_depends_on_the_before_command() -> None:

@@ -1,21 +1,24 @@
-"""Which settings a failed deploy names, and which files it puts back."""
+"""Which settings a failed start names, and which files it puts back."""
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from etcdops import paths
 from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.remote.hosts.facts import UnitFact
-from etcdops.remote.hosts.resources import Change, File, Symlink
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.hosts.resources import Change, File, Symlink, facts_after
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import settings_rollback
-from etcdops.tasks.deploy.settings_rollback import changed_settings, previous_files
+from etcdops.tasks.deploy.pending_settings import find, saved_files, with_saved_files
 from tests.unit.build import VERSION, config, path, serving, view
 from tests.unit.fleet import Answering
 
@@ -34,27 +37,81 @@ CHANGES = [
 ]
 
 
+def configured(facts: HostFacts, changes: list[Change]) -> HostFacts:
+    """Return the facts after ``configure`` has made the changes."""
+    files = {
+        change.resource.path: change.resource.content.decode()
+        for change in with_saved_files(config(), facts, changes)
+    }
+    record = json.loads(files.pop(paths.PREVIOUS_SETTINGS))
+    files = {**facts.setting_files, **files}
+    return replace(
+        facts_after(changes, facts),
+        previous_settings=record,
+        setting_files=files,
+        unit_text=files[paths.UNIT],
+    )
+
+
 def test_changed_flags_and_unit_keys_are_named() -> None:
-    assert changed_settings(MEMBER, CHANGES) == [
-        "log-level",
-        "cluster.unit.Service.MemoryMax",
-    ]
-    assert changed_settings(MEMBER, []) == []
-    assert changed_settings(replace(MEMBER, identity={}), CHANGES) == []
+    names = ["log-level", "cluster.unit.Service.MemoryMax"]
+    assert find(config(), MEMBER, CHANGES).names == names
+    assert find(config(), configured(MEMBER, CHANGES)).names == names
+    assert find(config(), MEMBER).names == []
+    assert find(config(), replace(MEMBER, identity={}), CHANGES).names == []
 
 
-def test_previous_files_and_release_are_put_back_unchanged() -> None:
-    assert previous_files(MEMBER) == [
+def test_previous_files_and_release_are_put_back_unchanged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    run, push = Mock(), Mock()
+    run.fleet.all.return_value = {"etcd01": replace(MEMBER, paths={})}
+    monkeypatch.setattr(settings_rollback.host_changes, "push", push)
+    monkeypatch.setattr(settings_rollback, "start_members", Mock())
+    monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
+    ours = {**OLD, "ETCDOPS_STARTED_WITH": "0"}
+    pending = find(config(), replace(MEMBER, conf=ours, running=ours), CHANGES)
+    settings_rollback._restart_with_previous_files(run, {"etcd01": pending})
+    sent = [change.resource for change in push.call_args.args[1]["etcd01"]]
+    assert [resource for resource in sent if resource.path] == [
         *(File(name, text.encode()) for name, text in FILES.items()),
         Symlink(paths.CURRENT, VERSION),
     ]
 
 
-def test_settings_come_from_the_process_after_configure() -> None:
+def test_settings_come_from_the_process_after_a_manual_edit() -> None:
     running = {"ETCD_LOG_LEVEL": "in$fo", "ETCDOPS_PEER_CA": "ab"}
-    configured = replace(MEMBER, running=running)
-    assert changed_settings(configured, []) == ["log-level"]
-    assert File(paths.CONF, b'ETCD_LOG_LEVEL="in\\$fo"\n') in previous_files(configured)
+    pending = find(config(), replace(MEMBER, running=running))
+    assert pending.names == ["log-level"]
+    assert pending.previous[paths.CONF] == 'ETCD_LOG_LEVEL="in\\$fo"\n'
+
+
+def test_variable_from_a_drop_in_is_not_pending() -> None:
+    facts = replace(MEMBER, running={**OLD, "ETCD_METRICS": "basic"})
+    assert find(config(), facts).names == ["metrics"]
+    state = replace(facts.next_start, settings=EffectiveSettings({"metrics": "basic"}))
+    assert find(config(), replace(facts, next_start=state)).names == []
+
+
+def test_second_configure_keeps_the_files_of_the_last_start() -> None:
+    again = [Change(File(paths.CONF, b"ETCD_LOG_LEVEL=louder\n"), "")]
+    assert saved_files(configured(configured(MEMBER, CHANGES), again)) == FILES
+
+
+def test_saved_files_are_ignored_once_settings_are_loaded_or_replaced() -> None:
+    facts = configured(MEMBER, CHANGES)
+    assert saved_files(replace(facts, running=facts.conf)) == {}
+    assert saved_files(replace(facts, conf={"ETCD_LOG_LEVEL": "warn"})) == {}
+
+
+def test_rollback_of_a_moved_member_keeps_its_new_address() -> None:
+    url = {"ETCD_LISTEN_PEER_URLS": "https://new:2380"}
+    conf = b"ETCD_LOG_LEVEL=loud\nETCD_LISTEN_PEER_URLS=https://new:2380\n"
+    pending = find(config(), MEMBER, [Change(File(paths.CONF, conf), "")]).keeping(url)
+    assert pending.names == ["log-level"]
+    assert pending.previous[paths.CONF] == (
+        'ETCD_LOG_LEVEL="info"\nETCD_LISTEN_PEER_URLS="https://new:2380"\n'
+    )
 
 
 @pytest.mark.parametrize(
@@ -70,14 +127,19 @@ def test_stopped_member_is_rolled_back_if_it_stays_down(
     monkeypatch: pytest.MonkeyPatch, known: Any, now: View, is_rolled_back: bool
 ) -> None:
     undone: list[str] = []
-    monkeypatch.setattr(settings_rollback, "_undo", lambda _, old: undone.extend(old))
+    monkeypatch.setattr(
+        settings_rollback,
+        "_restart_with_previous_files",
+        lambda _, old: undone.extend(old),
+    )
+    monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
     run = Run(Path("config.yaml"))
     run.config = config()
     run._fleet = Answering({"etcd01": now})
     stopped = {"etcd01": replace(MEMBER, unit=UnitFact(), running={}, **known)}
     with (
         pytest.raises(OpsError) as caught,
-        settings_rollback.for_stopped(run, stopped, {"etcd01": CHANGES}),
+        settings_rollback.starting(run, stopped, stopped, {"etcd01": CHANGES}),
     ):
         raise HostError("etcd did not start", hint="`inv start`")
     assert undone == ["etcd01"] * is_rolled_back

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
@@ -51,3 +53,16 @@ def test_the_address_of_a_member_that_has_not_moved_is_refused() -> None:
     facts = three(serving, at("etcd02", NEW))
     with pytest.raises(Refused, match=f"{NEW} is the address of member etcd03"):
         plan(facts)
+
+
+def test_replacing_a_certificate_that_clients_need_is_confirmed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    installed = Mock(path=paths.SERVER, locks_out=True)
+    monkeypatch.setattr(
+        move.host_changes, "find_unmanaged_files", lambda *_: [installed]
+    )
+    monkeypatch.setattr(move, "ports", MagicMock())
+    monkeypatch.setattr(Move, "steps", lambda _: [Mock(lines=["restart"])])
+    with pytest.raises(Refused, match=f"This replaces {paths.SERVER}"):
+        move._move(plan(three(serving, at("etcd02", NEW), at("etcd03", OLD))))

@@ -157,7 +157,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
 def test_restart_first_resets_the_snapshot_count_of_a_killed_upgrade(work: Any) -> None:
     hosts = Hosts()
     rolling_restart.restart_member(
-        work(hosts), "etcd02", (), lambda: hosts.done.append("prepare")
+        work(hosts), "etcd02", (), lambda: hosts.done.append("prepare"), None
     )
     assert hosts.done == ["etcd02 end", "prepare", "etcd02 restart"]
 

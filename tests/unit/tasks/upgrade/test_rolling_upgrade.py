@@ -439,7 +439,7 @@ def test_restart_error_lists_the_unchanged_members(
     monkeypatch.setattr(rolling_restart, "wait_until_safe", lambda run, name: None)
     run = Run(Path("config.yaml"), command="inv restart")
     with pytest.raises(OpsError) as caught:
-        rolling_restart.restart_member(run, "etcd02", ["etcd01"], fail)
+        rolling_restart.restart_member(run, "etcd02", ["etcd01"], fail, None)
     assert f"{caught.value.exit_code} {caught.value}" == expected
     assert caught.value.hint.endswith("`inv restart`")
 
@@ -452,3 +452,25 @@ def test_member_that_reports_no_version_fails_verification(
     monkeypatch.setattr(rolling_upgrade, "query_member", lambda host: View())
     with pytest.raises(HostError, match=r"^it does not report its version$"):
         rolling._verify(LAST)
+
+
+@pytest.mark.parametrize(
+    ("change", "kinds"),
+    [(UP, ["other-changes"]), (VersionStep("3.6.15", "3.6.16"), [])],
+)
+def test_pending_files_are_refused_only_if_a_restart_would_load_them(
+    monkeypatch: pytest.MonkeyPatch, change: VersionStep, kinds: list[str]
+) -> None:
+    """config.yaml was reverted after configure, so it matches the running member."""
+    monkeypatch.setattr(
+        rolling_upgrade.host_changes, "desired_states", lambda _, facts: facts
+    )
+    monkeypatch.setattr(rolling_upgrade.desired, "restart_reason", lambda *_, **__: "")
+    conf = {"ETCD_LOG_LEVEL": "loud"}
+    fact = serving(
+        executable=f"/opt/etcd/{change.start}/etcd",
+        conf=conf,
+        previous_settings={"pending": conf, "files": {paths.CONF: ""}},
+    )
+    refusals = rolling(change)._other_changes({"etcd01": fact})
+    assert [refusal.kind for refusal in refusals] == kinds

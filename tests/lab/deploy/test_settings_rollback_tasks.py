@@ -1,0 +1,106 @@
+"""Every task that starts a member rolls back pending settings that it fails with."""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+from etcdops import paths
+from tests.lab.conftest import NewProject
+from tests.support.cluster.restarts import PROCESS
+from tests.support.hosts import Hosts, Project, members
+from tests.support.phrases import phrase
+
+# Both pass etcd's validation.
+BAD_FLAG = {"settings": {"auth-token": "jwt,priv-key=/etc/passwd,sign-method=RS256"}}
+BAD_UNIT = {"unit": {"Service": {"ExecStartPre": "/bin/false"}}}
+FILES = f"cat {paths.CONF} {paths.UNIT}"
+DROP_CONNECTION_ONCE = """#!/bin/sh
+rm "$0"
+pid=$$
+until [ "$pid" = 1 ] || grep -q ^sshd "/proc/$pid/comm"; do
+    pid=$(cut -d ' ' -f 4 "/proc/$pid/stat") || exit
+done
+[ "$pid" = 1 ] || kill -KILL "$pid"
+"""
+ROLLED_BACK = phrase("; rolled back to ")
+
+
+@pytest.fixture
+def single(project: NewProject) -> Project:
+    """Return a one-member cluster whose unit differs from the default."""
+    cluster = {"start_timeout": 20, "unit": {"Service": {"LimitNOFILE": 10000}}}
+    ours = project(members=members("etcd01"), cluster=cluster)
+    ours.inv("deploy").ok()
+    return ours
+
+
+def test_restart_after_configure_reverts_every_host(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project()
+    ours.inv("deploy").ok()
+    files, processes = hosts.each(FILES), hosts.each(PROCESS)
+    with ours.changed("cluster", **BAD_FLAG):
+        ours.inv("configure", "--yes").ok()
+        ours.inv("restart").failed(4, "auth-token", ROLLED_BACK, "inv configure")
+    assert hosts.each(FILES) == files
+    assert len(hosts.each(PROCESS).items() & processes.items()) == 2
+    ours.healthy()
+    with ours.changed("cluster", settings={"max-txn-ops": 256}):
+        ours.inv("configure").ok()
+        ours.inv("restart").ok()
+        assert ours.inv("deploy", "--json").ok().json()["changes"] == []
+    hosts.each(f"test ! -e {paths.PREVIOUS_SETTINGS}")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_pending_unit_is_rolled_back(single: Project, hosts: Hosts) -> None:
+    files = hosts.sh("etcd01", FILES)
+    for *steps, last in (
+        ("configure", "restart"),
+        ("configure", "deploy"),
+        ("configure", "stop --yes", "start etcd01"),
+        ("stop --yes", "configure", "start"),
+        ("configure", "reboot"),
+        ("configure", "rotate-ca --yes --no-canary"),
+    ):
+        with single.changed("cluster", **BAD_UNIT):
+            for step in steps:
+                single.inv(*step.split()).ok()
+            single.inv(*last.split()).failed(4, "ExecStartPre", ROLLED_BACK)
+        assert hosts.sh("etcd01", FILES) == files
+        single.inv("health").ok()
+    single.inv("rotate-ca", "--yes", "--no-canary").ok()
+
+
+@pytest.mark.slow
+def test_manual_edit_and_move_are_rolled_back(single: Project, hosts: Hosts) -> None:
+    edit = f"sed -i '/^ExecStart=/i ExecStartPre=/bin/false' {paths.UNIT}"
+    hosts.sh("etcd01", f"{edit}; systemctl daemon-reload")
+    single.inv("restart").failed(4, ROLLED_BACK)
+    hosts.sh("etcd01", f"grep /bin/false {paths.UNIT}.before-*")
+    with single.changed("cluster", **BAD_FLAG):
+        single.inv("move-member", "etcd01", "--yes").failed(4, ROLLED_BACK)
+    single.inv("health").ok()
+
+
+@pytest.mark.slow
+def test_rollback_survives_ctrl_c_and_a_dropped_connection(
+    single: Project, hosts: Hosts
+) -> None:
+    single.inv("stop", "--yes").ok()
+    held = hosts.hold("etcd01", "systemctl", '[ "$1" = start ]')
+    # The rollback calls rmdir to remove an upgrade's leftovers before it restarts.
+    hosts.put("etcd01", "/usr/local/sbin/rmdir", DROP_CONNECTION_ONCE)
+    with single.changed("cluster", **BAD_UNIT):
+        process = single.start("deploy")
+        held.reached()
+        hosts.sh("etcd01", "touch /run/etcdops-log.env")
+        process.signal(signal.SIGINT)
+        held.release()
+        process.end().failed(4, ROLLED_BACK)
+    hosts.sh("etcd01", "test ! -e /usr/local/sbin/rmdir")
+    single.inv("health").ok()
