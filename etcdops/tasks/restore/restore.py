@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import chain, filterfalse
+from itertools import filterfalse
 
 from etcdops import paths
 from etcdops.errors import (
@@ -53,7 +53,7 @@ from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
-from etcdops.recovery.store.manifest import by_age, describe_age
+from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.cluster import auth_state, certificates, host_changes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
@@ -153,7 +153,7 @@ def _resolve_snapshot(
             case LocalFile() | Backup():
                 return without_wal(backups, backups.find(source))
             case Latest():
-                return _latest_backup(backups, source)
+                return latest_in_store(backups, source)
             case AtTime() | AtRevision():
                 return snapshot_at(backups, source)
 
@@ -220,29 +220,6 @@ def _pod_preparation_lines(run: Run, old: OldCluster, name: str) -> list[str]:
     if name in old.statuses or not old.is_kubeadm:
         return []
     return [f"install etcd {run.config.cluster.version}", KubeadmPods.stop]
-
-
-def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
-    """Return the store's latest backup with the archived WAL after it replayed.
-
-    Warn if a host has a backup with a higher revision.
-    """
-    snapshot = latest_in_store(backups, target)
-    latest = snapshot.manifest
-    newer = [
-        backup
-        for backup in chain(*backups.on_hosts.values())
-        if latest
-        and backup.cluster_id == latest.cluster_id
-        and backup.revision > latest.revision
-    ]
-    if newer:
-        name = max(newer, key=by_age).name
-        backups.run.ui.warn(
-            "a host has a newer backup than the store; to lose fewer writes, restore"
-            f" that one: `inv restore {name}`"
-        )
-    return snapshot
 
 
 def _replace_data(

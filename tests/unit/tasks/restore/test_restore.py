@@ -164,24 +164,6 @@ def test_restore_that_had_succeeded_is_finished(
     assert output == [*FINISHED, "the last steps"]
 
 
-def test_latest_warns_of_a_newer_backup_on_a_host(
-    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    stored, same, newer = (snapshots.manifest(revision=one) for one in (7, 7, 9))
-    latest = SimpleNamespace(manifest=stored)
-    monkeypatch.setattr(restore, "latest_in_store", lambda *_: latest)
-    backups: Any = SimpleNamespace(run=run, on_hosts={"etcd01": [same]})
-    restore._latest_backup(backups, Latest())
-    assert output == []
-    backups.on_hosts["etcd02"] = [newer]
-    restore._latest_backup(backups, Latest())
-    (warning,) = output
-    assert warning.endswith(
-        "newer backup than the store; to lose fewer writes, restore that one:"
-        f" `inv restore {newer.name}`"
-    )
-
-
 def test_file_named_like_a_member_is_treated_as_a_snapshot(
     restore_again: Callable[..., None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
