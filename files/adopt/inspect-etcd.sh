@@ -1,6 +1,7 @@
 # More about an etcd that somebody else has set up: its files, where its data is, and (etcd-status.sh, which follows)
 # what it says about itself and its cluster.
 #   CLIENT  the etcdctl command for it; $@: data directories, then --, then files
+#   PROCESS its process ID
 #   ROOT    the folder that it sees as /, if it runs in a container
 #   standard input: an etcd user and its password, a line each; both are empty if the certificate names the user
 set -u
@@ -26,3 +27,4 @@ for path; do
     [ "$path" != "$member_record" ] || file=$path # ours
     [ ! -f "$file" ] || report "file$tab$path" "$(base64 -w0 <"$file")"
 done
+report mismatches "$(journalctl --quiet --output=cat --since=-10s "_PID=$PROCESS" 2>/dev/null | grep -c 'cluster ID mismatch')"

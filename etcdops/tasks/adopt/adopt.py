@@ -36,6 +36,7 @@ from etcdops.tasks.adopt import (
     inferred_config,
     preflight,
     previous_installer,
+    split_cluster,
 )
 from etcdops.tasks.adopt.certificates import DiscoveredCertificates
 from etcdops.tasks.adopt.config_yaml import ExistingConfig
@@ -322,11 +323,27 @@ def _find_members(run: Run) -> list[RunningMember]:
             run, [_unvalidated_member(address, address) for address in missing]
         )
         running.sort(key=lambda member: member.name)
+    refuse(split_cluster.refusals([*running, *_other_side(run, running)]))
+    if suspicion := split_cluster.suspicion(running):
+        run.ui.warn(suspicion.text)
     reasons = [
         reason for member in running for reason in preflight.member_refusals(member)
     ]
     refuse([*reasons, *preflight.cluster_refusals(running)])
     return running
+
+
+def _other_side(run: Run, running: Sequence[RunningMember]) -> list[RunningMember]:
+    """Inspect the hosts that may be the other side of a split; ignore any failure."""
+    addresses = split_cluster.hosts_to_inspect(running)
+    if not addresses:
+        return []
+    run.ui.step(f"Look for a separate cluster on {', '.join(addresses)}")
+    members = [_unvalidated_member(address, address) for address in addresses]
+    try:
+        return list(run.with_members(members).fleet.try_all(_inspect_host).values())
+    except Denied:  # a separate cluster has its own users
+        return []
 
 
 def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
@@ -354,6 +371,7 @@ def _inspect_host(host: Host) -> RunningMember:
         f"{report.etcdctl} --endpoints={process.client_url} {files} --dial-timeout=4s"
     )
     script = host_scripts.INSPECT_ETCD.with_variables(
+        PROCESS=process.pid,
         ROOT=process.root,
         QUERIES=QUERIES,
         WAIT=RESPONSE_TIMEOUT,

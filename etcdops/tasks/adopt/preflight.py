@@ -20,6 +20,7 @@ from etcdops.formats.etcd.cluster_health import (
 )
 from etcdops.formats.etcd.quorum_and_leader import member_list
 from etcdops.formats.etcd.releases import SUPPORTED_MINORS, minor
+from etcdops.formats.etcd.runtime import MANUAL_REJOIN
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import PemError
 from etcdops.tasks.adopt.running_etcd import (
@@ -435,7 +436,10 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
             yield Refused(
                 f"member {listed.id:x} at {', '.join(listed.peer_urls)} has never"
                 " started",
-                hint=f"etcdctl member remove {listed.id:x}, or start it",
+                hint=(
+                    f"etcdctl member remove {listed.id:x}, or start it; if it already"
+                    f" runs, the cluster is split: see {MANUAL_REJOIN}"
+                ),
                 kind="member-never-started",
             )
         elif listed.learner:

@@ -196,6 +196,7 @@ class RunningMember(EtcdProcess):
     Attributes:
         files: The files read from the host, such as certificates and keys, by path.
         links: The targets of the symlinks in its data directories, by path.
+        rejects_peers: Whether it is logging requests from a different cluster.
     """
 
     host: str
@@ -207,6 +208,7 @@ class RunningMember(EtcdProcess):
     keys: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     # Addresses that deploy will not use, because they are not in the certificate.
     uncertified_addresses: frozenset[str] = frozenset()
+    rejects_peers: bool = False
 
     @property
     def listed(self) -> ClusterMember | None:
@@ -393,6 +395,7 @@ def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMemb
         data_dirs=directories,
         links=dict(report.of_kind("link")),
         keys=host.keys,
+        rejects_peers=report.get("mismatches", "0") != "0",
     )
 
 
