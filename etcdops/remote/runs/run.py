@@ -423,7 +423,9 @@ class Run:
         names = [name for name in self._dependents.to_resume if name in self.names]
         if names and self.operation:
             with suppress(OpsError):
-                for reason in self._dependents.resume(self.fleet, names):
+                # The task may have changed the members since it connected.
+                fleet = self.with_config(self.config).fleet
+                for reason in self._dependents.resume(fleet, names):
                     self.warn_and_continue(reason.message, reason)
 
     def warn_and_continue(self, warning: str, to_do: Reason) -> None:
