@@ -62,7 +62,7 @@ fi
 notice() { [ ! -r /usr/local/lib/etcdops/notify ] || sh /usr/local/lib/etcdops/notify "$@" || :; } # EVENT [TEXT]
 notice start
 
-statuses=$(endpoint_statuses | of_cluster "$(echo "$status" | field ClusterID)")
+statuses=$(endpoint_statuses 5s | of_cluster "$(echo "$status" | field ClusterID)")
 
 # What must not be older than what the cluster has acknowledged.  An election may be going on.
 agreed() { client get etcdops --keys-only --write-out=fields 2>/dev/null | field Revision; }

@@ -15,7 +15,7 @@ ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its w
 is_compared=
 look() {
     statuses=
-    [ -n "$is_compared" ] || statuses=$(endpoint_statuses)
+    [ -n "$is_compared" ] || statuses=$(endpoint_statuses 1s)
     # A linearizable read: after it, this member has applied all that was acknowledged.
     ask read get etcdops --keys-only
     # The revisions and hashes of such a member would contradict every replay.

@@ -7,9 +7,9 @@ split_endpoints() { sed 's/},{"Endpoint"/}\n{"Endpoint"/g'; }
 of_cluster() { grep "\"cluster_id\":$1,"; }
 of_member() { grep -m 1 "\"member_id\":$1,"; }
 
-# Prints the status of each endpoint that responds. One that is down takes a second.
+# TIMEOUT: prints the status of each endpoint that responds within that time.
 endpoint_statuses() {
-    client --dial-timeout=1s --command-timeout=1s endpoint status --cluster \
+    client --dial-timeout="$1" --command-timeout="$1" endpoint status --cluster \
         --write-out=json 2>/dev/null </dev/null | split_endpoints
 }
 

@@ -39,7 +39,7 @@ read -r _ reached behind_since 2>/dev/null <"$file.reached"
 if [ -z "$behind_since" ]; then
     if [ "$revision" -ge "${reached:-0}" ]; then
         reached=$revision
-    elif ! endpoint_statuses | of_cluster "$cluster" | is_outvoted revision -ge "$reached"; then
+    elif ! endpoint_statuses 5s | of_cluster "$cluster" | is_outvoted revision -ge "$reached"; then
         behind_since=" $now" # not if only this member has lost writes
     fi
     echo "$cluster $reached$behind_since" >"$file.reached"

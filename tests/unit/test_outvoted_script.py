@@ -16,7 +16,7 @@ SCRIPT = HostScript(("common", "outvoted")).then(
     """
 client() { echo "$RESPONSE"; }
 etcdctl() { client | split_endpoints | grep -F "$(echo "${1#*=}" | tr , '\\n')"; }
-has_different_data "$(endpoint_statuses | of_cluster 7)" 41 1
+has_different_data "$(endpoint_statuses 5s | of_cluster 7)" 41 1
 """
 )
 USUAL = {
