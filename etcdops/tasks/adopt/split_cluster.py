@@ -57,8 +57,9 @@ def refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
 def suspicion(members: Sequence[RunningMember]) -> Reason | None:
     """Return a warning about signs of a split that removed members also cause."""
     adoptable = [member for member in members if not member.is_ours]
-    if rejecting := [member for member in adoptable if member.rejects_peers]:
-        sign = f"etcd on {_names(rejecting)} is logging 'cluster ID mismatch'"
+    # Just after a repair, all but the rejoined member still have recent log lines.
+    if adoptable and all(member.rejects_peers for member in adoptable):
+        sign = f"etcd on {_names(adoptable)} is logging 'cluster ID mismatch'"
     elif unlisted := sorted(_unlisted_peers(adoptable)):
         sign = f"initial-cluster has hosts that are not members: {', '.join(unlisted)}"
     else:
