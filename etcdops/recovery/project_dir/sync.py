@@ -6,8 +6,8 @@ unusable copy remains, the directory is stale and the task is refused, unless it
 received changes that the directory has not seen.
 
 The directory is stored before the hosts change, and again after the task. A failure to
-store it is only a warning, because the hosts record its version too. Hand edits to
-``cluster`` are stored only after the task, since it may yet roll them back.
+store it is only a warning, because the hosts record its version too. Drafts (see
+update.py) are stored only after the task, since it may yet roll them back.
 """
 
 from __future__ import annotations
@@ -41,8 +41,6 @@ from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG, Files
 from etcdops.recovery.project_dir.update import (
     DELETION_HINT,
-    RELEASE,
-    VERSION,
     Copy,
     Update,
     values_of,
@@ -99,24 +97,9 @@ def syncing(
         stale = run.sync.stale
         if stale and Sync.REPORTS_STALE in policy and stale.message not in str(error):
             run.ui.warn(stale.text)  # this may be why the task failed
-        # An observing task also fails just to report a finding, so its observations are
-        # still worth storing.
-        has_observed = Sync.OBSERVES in policy and not isinstance(
-            error, Refused | UsageError | KeyboardInterrupt
-        )
-        # etcd's validation of the settings touches the hosts too, and then refuses.
-        has_acted = syncer.is_changing_hosts or (
-            run.interrupts.has_touched_hosts and not isinstance(error, Refused)
-        )
-        if not (run.restarted or isinstance(error, NeedsAttention)):
-            run.sync.sent.clear()  # no member is known to use these files
-        if has_observed or has_acted or syncer.has_changed:
-            syncer.push(observes=has_observed)
-        if run.sync.sent and isinstance(error, OpsError | Interrupted):
-            with suppress(OpsError):
-                syncer.record_on_hosts()
+        syncer.push_after_failure(error)
         raise
-    has_applied = syncer.drafts and (run.sync.sent or Sync.DEPLOYS in policy)
+    has_applied = syncer.drafts and (syncer.is_changing_hosts or Sync.DEPLOYS in policy)
     has_decided = has_applied or (setting and syncer.has_copies)
     if syncer.has_changed or syncer.has_compared or has_decided:
         observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
@@ -485,6 +468,29 @@ class Syncer:
             if conflict:
                 self._set_stale(conflict)
 
+    def push_after_failure(self, error: BaseException) -> None:
+        """Store what a failed task has observed, or has changed and left in effect."""
+        run = self._run
+        # Not every refusal precedes the plan: etcd validates the settings on the hosts.
+        is_refused = isinstance(error, Refused) and not run.restarted
+        if not isinstance(error, NeedsAttention):  # which a completed task raises
+            if is_refused or run.interrupts.has_rolled_back:
+                self.drafts = {}  # they stay local
+            if not run.restarted:
+                run.sync.sent.clear()  # no member is known to use these files
+        # An observing task also fails just to report a finding, so its observations are
+        # still worth storing.
+        has_observed = Sync.OBSERVES in self._policy and not isinstance(
+            error, Refused | UsageError | KeyboardInterrupt
+        )
+        has_acted = run.interrupts.has_touched_hosts and not is_refused
+        if has_observed or has_acted or self.is_changing_hosts or self.has_changed:
+            self.push(observes=has_observed)
+        is_connected = isinstance(error, OpsError | Interrupted)
+        if self.drafts and self.is_changing_hosts and is_connected:
+            with suppress(OpsError):
+                self.record_on_hosts()
+
     def _with_decisions(
         self, comparison: StoreComparison, has_succeeded: bool, is_final: bool
     ) -> StoreComparison:
@@ -496,23 +502,18 @@ class Syncer:
         files = comparison.directory.files
         changed = _differences(before or files, files, path)
         made = {*filter(is_file, changed)}
-        made |= comparison.decisions.made
         for old, new in edit_config.EDITS[self._earlier_edits :]:
             made |= _differences({CONFIG: old}, {CONFIG: new}, path)
-        has_changed_members = (
-            versions.MEMBERS in made and self._run.interrupts.has_touched_hosts
-        )
-        has_deployed = has_succeeded and Sync.DEPLOYS in self._policy
         ours = self._chosen(comparison) if has_succeeded else set()
         accepted = made | ours
+        has_touched_hosts = self._run.interrupts.has_touched_hosts
+        if not (has_touched_hosts or self._applied(versions.MEMBERS, has_succeeded)):
+            accepted.discard(versions.MEMBERS)  # only the hosts can confirm a new list
         if is_final:
             # The task has not used what someone saved while it was running.
             drafts = self.drafts.keys() - changed
             accepted |= {name for name in drafts if self._applied(name, has_succeeded)}
-        if self.is_changing_hosts or has_changed_members or has_deployed:
-            accepted.add(versions.MEMBERS)
-        else:
-            accepted.discard(versions.MEMBERS)
+        made |= comparison.decisions.made
         decisions = Decisions(made | accepted, ours, accepted=accepted)
         return replace(comparison, decisions=decisions)
 
@@ -520,11 +521,14 @@ class Syncer:
         """Return whether the task has applied a hand edit."""
         if is_file(draft):
             return False
+        if draft == versions.MEMBERS:
+            is_checked = bool(self._policy & (Sync.DEPLOYS | Sync.NEW_MEMBERS))
+            return self.is_changing_hosts or (has_succeeded and is_checked)
         if has_succeeded and (self._policy == Sync.DEPLOYS or draft == self._setting):
             return True
         if draft.startswith("cluster.unit."):
             return paths.UNIT in self._run.sync.sent
-        is_release = draft.startswith((VERSION, RELEASE))
+        is_release = draft.startswith(("cluster.version", "release."))
         return (paths.CURRENT if is_release else paths.CONF) in self._run.sync.sent
 
     def _chosen(self, comparison: StoreComparison) -> set[str]:

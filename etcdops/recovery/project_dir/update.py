@@ -64,9 +64,7 @@ CA_KEYS = (f"{PKI}ca-key.pem", f"{PKI}peer-ca-key.pem")
 RECIPIENTS = name_of(settings.RECIPIENTS)
 TRUSTED = (f"{PKI}{FOR_CLIENTS}/", f"{PKI}{FOR_PEERS}/")
 # A hand edit to one of these is a *draft*, which stays local until a task applies it.
-DRAFTS = ("cluster.", versions.MEMBERS)
-RELEASE = "release."
-VERSION = "cluster.version"
+DRAFTS = ("cluster.", "release.", versions.MEMBERS)
 DELETION_HINT = "to delete a key on purpose, see docs/team.md#take-a-ca-key-offline"
 MAX_COMMITS = 50  # how many commits of config.yaml to read
 
@@ -180,12 +178,8 @@ class Update:
     def _held(self) -> set[str]:
         """Return the entries that can be drafts, and the groups that miss a file."""
         names = self._values.keys() - self.decisions.accepted - self.decisions.theirs
-        shared = changes_of(self.base, VERSION) | changes_of(self.theirs, VERSION)
-        is_new_version = VERSION in names and self._values[VERSION] != latest(shared)
-        # A release's archive and checksum fit only its version.
-        drafts = (*DRAFTS, RELEASE) if is_new_version else DRAFTS
         incomplete = {entry_of(file) for file in self.lost - self.own.keys()}
-        return incomplete | {name for name in names if name.startswith(drafts)}
+        return incomplete | {name for name in names if name.startswith(DRAFTS)}
 
     def returning(self) -> set[str]:
         """Return the entries that add a CA or recipient by reusing an old value."""
@@ -270,7 +264,7 @@ class Update:
             name: text
             for key, text in candidates
             for name, value in versions.values_of({key: text}).items()
-            if name.startswith((*DRAFTS, RELEASE, RECIPIENTS))
+            if name.startswith((*DRAFTS, RECIPIENTS))
             and value == latest(changes_of(version, name))
         }
 

@@ -164,8 +164,6 @@ def roll_back(
             host=name,
             hint=f"`inv status`; {_hint(error)}; then `{run.command}`",
         )
-    finally:
-        run.sync.sent.clear()  # the other directories must not get these settings
     cancel = f"; {rollback.cancel_hint}" if rollback.cancel_hint else ""
     return HostError(
         f"{message}; rolled back to {rollback.old}",

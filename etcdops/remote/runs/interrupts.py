@@ -45,6 +45,7 @@ class Interrupts:
         self.is_terminated = False  # received SIGTERM or SIGHUP
         self.was_signaled = False
         self.is_rolling_back = False
+        self.has_rolled_back = False
         self._is_prompting = False
         self._defer_depth = 0
         self._stop_requested = False
@@ -129,7 +130,7 @@ class Interrupts:
         progress = self.progress
         was_rolling_back = self.is_rolling_back
         self.progress = activity
-        self.is_rolling_back = True
+        self.is_rolling_back = self.has_rolled_back = True
         try:
             with self.defer():
                 yield

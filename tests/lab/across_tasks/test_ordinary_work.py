@@ -16,6 +16,7 @@ import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
+from tests.support.cluster.adoption import reread
 from tests.support.cluster.directories import (
     HOST,
     elsewhere,
@@ -23,9 +24,11 @@ from tests.support.cluster.directories import (
     stored_in,
     way_back,
 )
+from tests.support.cluster.members import address
 from tests.support.cluster.releases import archives
 from tests.support.hosts import PATCH, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.scenarios.installations import HARD_WAY, built
 from tests.unit.machines import commit
 
 pytestmark = pytest.mark.slow
@@ -171,5 +174,23 @@ def test_workflow_succeeds_and_is_shared(
     run_all(ours, "deploy", "backup")
     theirs = elsewhere(ours, safe / "theirs", copied=True)
     workflow(ours, theirs)
+    run_all(ours, "deploy")
+    assert has_nothing_to_deploy(theirs)
+
+
+def test_edit_to_an_adopted_cluster_is_shared_by_the_takeover(
+    project: NewProject, bare: Hosts, safe: Path
+) -> None:
+    ours = built(project, bare, HARD_WAY, [HOST])
+    run_all(ours, f"adopt {address(HOST)}")
+    reread(ours)["backup"] = stored_in(safe)
+    ours.write()
+    run_all(ours, "backup")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    with ours.changed("cluster", unit={"Service": {"MemoryMax": "3G"}}):
+        for task in ("backup", "deploy"):
+            run_all(ours, task)
+            run_all(theirs, "backup")
+            assert ("unit" in reread(theirs)["cluster"]) == (task == "deploy")
     run_all(ours, "deploy")
     assert has_nothing_to_deploy(theirs)

@@ -63,6 +63,7 @@ def test_refused_task_stores_nothing(machines: Machines) -> None:
 
 @pytest.mark.parametrize("is_rolled_back", [False, True])
 def test_failed_deploy_shares_only_what_it_leaves_in_use(machines, is_rolled_back):
+    machines.set("first", "members", [{"name": "etcd01", "address": "192.0.2.1"}])
     with pytest.raises(OpsError), machines.task("first", Sync.DEPLOYS) as run:
         machines.hosts.lock(run)
         machines.hosts.change(run)
@@ -73,7 +74,7 @@ def test_failed_deploy_shares_only_what_it_leaves_in_use(machines, is_rolled_bac
             raise roll_back(run, "etcd01", "did not start", "", rollback)
         raise HostError("is unreachable", host="etcd02")
     assert shared_level(machines) == ("warn" if is_rolled_back else "debug")
-    machines.deploy("second")
+    assert len(machines.deploy("second").names) == (2 if is_rolled_back else 1)
 
 
 def test_edit_during_a_deploy_remains_a_draft(machines: Machines) -> None:
