@@ -603,7 +603,7 @@ def _adopted_identity(adopted: Mapping[str, str]) -> dict[str, str]:
     names = {"CLUSTER", "TOKEN", "CLUSTER_ID", "NAME", "MEMBER_ID"}
     if not names <= adopted.keys():
         return {}
-    return {name.lower(): adopted[name] for name in names}
+    return {name.lower(): adopted[name] for name in sorted(names)}
 
 
 def parse_time(text: str) -> float:
