@@ -285,7 +285,7 @@ class CA:
             "if the clocks on the hosts and the control machine are correct, replace"
             " the CA, after which every client needs new files: `inv rotate-ca`; for a"
             " restore or a new cluster, instead move *ca.pem and *ca-key.pem into a"
-            " new subdirectory of pki.dir, then run the same command again",
+            " subdirectory of pki.dir named expired, then run the same command again",
         )
 
     def issuer_for(self, request: LeafRequest, now: datetime) -> x509.Certificate:

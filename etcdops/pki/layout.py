@@ -38,6 +38,7 @@ PEER_CA = "peer-ca"
 # Where `inv rotate-ca` keeps the new and the old CAs; see ca_rollover.py.
 NEXT = "next"
 OLD = "old"
+EXPIRED = "expired"  # where the operator moves expired CAs before a restore
 ROTATING = "rotating"
 REVOKED = "revoked.crl"
 MEMBERS = "members"

@@ -287,10 +287,7 @@ class StoreComparison:
         are not fetched automatically, because pki.dir may be on an unmounted disk.
         """
         copy = self.newer_copy
-        if not (copy and self.directory.is_missing_pki):
-            return None
-        # CAs in a subdirectory are not missing: they were set aside, as after expiry.
-        if not self.directory.facts.is_missing_cas_of(copy.record.facts):
+        if not (copy and copy.record.facts.cas and self.directory.is_missing_pki):
             return None
         pki = self.directory.config.pki.dir
         message = f"{pki} has no CAs, but the store has a copy with the cluster's CAs"
