@@ -77,14 +77,23 @@ def longest(times: Sequence[float], since: float, until: float) -> float:
 
 
 class Clients:
-    """A context manager that runs one writer per host, whether a member or not."""
+    """A context manager that runs one writer per host, whether a member or not.
+
+    ``files`` is the directory with their TLS files, relative to the project directory.
+    """
 
     def __init__(
-        self, project: Project, addresses: Mapping[str, str], *, pause: float = 0.1
+        self,
+        project: Project,
+        addresses: Mapping[str, str],
+        *,
+        pause: float = 0.1,
+        files: str = "pki",
     ) -> None:
         self._project = project
         self._addresses = dict(addresses)
         self._pause = pause
+        self._files = files
         self._stop = threading.Event()
         self._threads = [
             threading.Thread(target=self._work, args=pair, daemon=True)
@@ -201,7 +210,7 @@ class Clients:
             address,
             2379,
             timeout=timeout,
-            context=trusting(self._project.directory / "pki"),
+            context=trusting(self._project.directory / self._files),
         )
 
 

@@ -160,6 +160,7 @@ class Task:
             down.
         destroys: Whether the task removes the cluster. `restore latest` must then
             recover every acknowledged write.
+        client_files: The directory in the project with the clients' TLS files.
     """
 
     state: str
@@ -167,6 +168,7 @@ class Task:
     before: Callable[[Project], object] = lambda project: None
     interrupts: bool = False
     destroys: bool = False
+    client_files: str = "pki"
 
 
 @dataclass
@@ -346,7 +348,12 @@ class Matrix:
     def _writing(self) -> contextlib.AbstractContextManager[Clients | None]:
         if not self.state.members:
             return contextlib.nullcontext()
-        return Clients(self.project, {name: address(name) for name in FIVE}, pause=0.2)
+        return Clients(
+            self.project,
+            {name: address(name) for name in FIVE},
+            pause=0.2,
+            files=self.task.client_files,
+        )
 
     def _tell_restored(self, clients: Clients) -> None:
         """If the cluster was restored, register the state's backup as its origin."""

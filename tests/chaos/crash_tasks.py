@@ -19,6 +19,7 @@ from tests.support.cluster.members import address
 from tests.support.cluster.outages import lose_a_disk
 from tests.support.cluster.releases import archives
 from tests.support.hosts import NEW, VERSION, Hosts, Project
+from tests.support.scenarios.shared_certificate import build_and_adopt
 
 SAMPLE = int(os.environ.get("ETCDOPS_CRASH_SAMPLE") or 40)
 SEED = int(
@@ -34,6 +35,7 @@ def change_a_setting(project: Project) -> None:
 TASKS = {
     "deploy": Task("bare", ("deploy",)),
     "deploy with a changed setting": Task("deployed", ("deploy",), change_a_setting),
+    "takeover": Task("adopted", ("deploy",), client_files="application/pki"),
     "restart": Task("deployed", ("restart",)),
     "defrag": Task("deployed", ("defrag", "--force")),
     "backup": Task("deployed", ("backup",)),
@@ -97,6 +99,9 @@ def state(place: Project) -> Callable[[str], State]:
         if name == "bare":
             return bare
         bare.come_back(place)
+        if name == "adopted":
+            build_and_adopt(place, place.directory / "application")
+            return State.save(place, name)
         place.config["cluster"]["tls"] = name != "plain"
         place.write()
         place.inv("deploy").ok()

@@ -29,7 +29,7 @@ find /etc /opt /usr/local /var/lib /var/tmp /tmp /root /run /dev/shm -xdev \
 [ ! -e /run/etcdops/lock ] || flock -n /run/etcdops/lock true || echo '/run/etcdops/lock is held'
 systemctl list-units --all --plain --no-legend 'etcdops-*' 'etcd*' | cut -d' ' -f1-4 |
     grep -vE '^(etcd.service|etcdops-times\.[a-z]*) '
-ls -d /run/systemd/system/etcd.service.d /etc/systemd/system/etcd.service.d 2>/dev/null
+ls -d /run/systemd/system/etcd.service.d /etc/systemd/system/etcd.service.d/* 2>/dev/null | grep -v /zz-etcdops.conf$
 pgrep -af '^timeout -k 5 ' | grep -v '^[0-9]* timeout -k 5 86400' # of backup --follow
 true
 """

@@ -131,11 +131,12 @@ def commit(project: Project, names: Sequence[str]) -> None:
             "https://127.0.0.1:2379",
             f"--cacert={ssl}/ca.pem --cert={ssl}/client.pem --key={ssl}/client-key.pem",
         )
-    ask = (
-        f"/usr/local/bin/etcdctl --endpoints={where} {secure} --command-timeout=5s"
-        " endpoint health >/dev/null 2>&1"
-    )
-    asked = f"ETCDCTL_API=3 {ask} && echo yes || echo no"
+    asked = f"""
+flags=$(sed -n 's/^ENDPOINT=/--endpoints=/p; s/^SECURE=//p' /etc/etcd/adopted.conf 2>/dev/null) ||
+    flags='--endpoints={where} {secure}'
+ETCDCTL_API=3 /usr/local/bin/etcdctl $flags --command-timeout=5s endpoint health >/dev/null 2>&1 &&
+    echo yes || echo no
+"""
     project.hosts.eventually(
         lambda: set(project.hosts.each(asked, names).values()) == {"yes"}, 120
     )

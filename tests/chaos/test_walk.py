@@ -1,6 +1,7 @@
 """A random walk of tasks and faults that must lose no acknowledged write.
 
-moves.py lists the moves. They include neither adopt nor a full quota (see
+It starts from a new cluster, or from a hand-built one whose application shares the
+members' certificate. moves.py lists the moves. They do not include a full quota (see
 tests/lab/space/test_space.py), and authentication is enabled only at the end.
 
 ETCDOPS_WALK_SECONDS sets the duration. Each run takes a different walk; set
@@ -27,6 +28,7 @@ from tests.support.cluster.addresses import new_address
 from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import FIVE, address
 from tests.support.hosts import Hosts
+from tests.support.scenarios.shared_certificate import build_and_adopt
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 600)
 SEED = int(
@@ -44,8 +46,9 @@ def known(hosts: Hosts, file: Path) -> Path:
     return file
 
 
-@pytest.fixture
+@pytest.fixture(params=["new", "adopted"])
 def walk(
+    request: pytest.FixtureRequest,
     hosts: Hosts,
     tmp_path: Path,
     capfd: pytest.CaptureFixture[str],
@@ -84,18 +87,26 @@ def walk(
             },
         )
         say(f"ETCDOPS_WALK_SEED={SEED} ETCDOPS_WALK_SECONDS={SECONDS:.0f}")
+        files = None
+        if request.param == "adopted":
+            files = build_and_adopt(project, tmp_path / "application")
         project.inv("deploy").ok()
         with (
             Clients(project, {name: address(name) for name in FIVE}) as clients,
             ArchiverProcess(project) as archiver,
         ):
-            yield Walk(hosts, project, clients, random.Random(SEED), say, archiver)
+            yield Walk(
+                hosts, project, clients, random.Random(SEED), say, archiver, files
+            )
 
 
 @pytest.mark.timeout(SECONDS + 1200)
 def test_nothing_is_lost_on_a_random_walk(walk: Walk) -> None:
+    moves = [*MOVES]
+    if walk.shared_files:  # new CAs end the application's access, so keep them rare
+        moves = [move for move in moves if move.name != "rotate-ca"]
     try:
-        walk.go(SECONDS, MOVES)
+        walk.go(SECONDS, moves)
         walk.full_check()
         walk.everything_burns()
     finally:

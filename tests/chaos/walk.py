@@ -26,6 +26,7 @@ from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import FIVE, listed, reread
 from tests.support.hosts import BARE, Done, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.scenarios.shared_certificate import write_to_each_member
 
 OLD, NEW = "3.5.16", "3.5.30"
 # Seconds that a cluster may take to become healthy after a fault has cleared.
@@ -55,6 +56,8 @@ class Walk:
     chance: random.Random
     say: Callable[[str], None]
     archiver: ArchiverProcess
+    # The TLS files of an application that shares the original members' certificate.
+    shared_files: Path | None = None
     events: list[Event] = field(default_factory=list)
     # Copies of the project directory, one from before each move.
     copies: list[Project] = field(default_factory=list)
@@ -190,6 +193,7 @@ class Walk:
         assert application.get() == "before the fire"
         application.put("after the fire")
         self.inv("auth-disable", "--yes").ok()  # the other clients have no password
+        self.application_has_access()
         self.nothing_lost()
 
     def whole(self) -> None:
@@ -201,8 +205,15 @@ class Walk:
             self.names,
         )
         self.clients.go_on()
+        self.application_has_access()
         left = leftovers.left(self.project, FIVE)
         assert not left, left
+
+    def application_has_access(self) -> None:
+        """Assert that the shared certificate works, unless a move has run rotate-ca."""
+        was_rotated = any(self.project.directory.glob("pki/retired-*"))
+        if self.shared_files and not was_rotated:
+            write_to_each_member(self.project, self.shared_files)
 
     def nothing_lost(self) -> None:
         """Assert that every member has all acknowledged writes that were not undone."""
