@@ -50,7 +50,7 @@ class Dependents:
 
     def warnings(self, names: Iterable[str]) -> Iterator[Reason]:
         """Note that the members ``names`` will stop, and name their dependents once."""
-        for name in names:
+        for name in sorted(names):
             if name in self.affected or not self.states.get(name):
                 continue
             self.affected.add(name)

@@ -43,6 +43,7 @@ systemctl enable --quiet --now test-patroni
 """
 FILES = f"{SSL}/* /etc/patroni/* /etc/systemd/system/test-patroni.service"
 FILE_STATE = f"sha256sum {FILES}; stat -c '%n %a %U:%G' {FILES}"
+DELETE_DATA = "rm -rf /var/lib/etcd/* /var/lib/etcdops/*"
 INSERT = "create table if not exists w(n int); insert into w values (1) returning n"
 STREAMING = "select count(*) from pg_stat_replication where sent_lsn = replay_lsn"
 
@@ -95,10 +96,12 @@ def test_postgres_accepts_writes_after_every_task(project, disposable):
     check()
     run(f"adopt {guide.ALL[0]}")
     run("backup")
-    replacements = [f"replace-member {name} --yes" for name in NAMES]
-    for task in ("deploy", f"upgrade --to={VERSION}", *replacements):
+    for task in ("deploy", f"upgrade --to={VERSION}"):
         assert "test-patroni.service" in run(task).stderr
-    hosts.each("rm -rf /var/lib/etcd/* /var/lib/etcdops/*")
+    for name in NAMES:
+        hosts.sh(name, DELETE_DATA)
+        assert "test-patroni.service" in run(f"replace-member {name} --yes").stderr
+    hosts.each(DELETE_DATA)
     run("restore --snapshot=latest --yes")
 
     # Open connections would hide a revoked certificate.
