@@ -64,6 +64,8 @@ def start_members(
             for failure in damaged:
                 failure.hint = "its data is damaged; to see the fix: `inv status`"
         raise
+    # A crash of etcd during this run stops its dependents without leaving a record.
+    run.resume_dependents()
 
 
 def restart_unresponsive(run: Run, names: Collection[str]) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
+from posixpath import basename
 
 from etcdops import host_scripts, paths
 from etcdops.config.settings import LOOPBACK, Member
@@ -37,7 +38,7 @@ PRIVATE_FILES = {
     paths.CLIENT,
     paths.CLIENT_KEY,
 }
-OWN_CERTIFICATE_HINT = "to give a client its own certificate: `inv client.add NAME`"
+OWN_CERTIFICATE_HINT = "to issue a client certificate: `inv client.add NAME PREFIX`"
 OWN_FILES_HINT = (
     "if a program uses them, copy them to its own directory and point it there;"
     f" {OWN_CERTIFICATE_HINT}"
@@ -183,24 +184,24 @@ def _stranded_clients(
 
 def _other_listeners(transition: Transition) -> Iterator[AccessChange]:
     name = transition.member.name
-    for url in transition.closed(PEER_URLS):
+    opened = transition.opened(CLIENT_URLS) + transition.opened(PEER_URLS)
+    exposed = [url for url in opened if _exposes_data(url, transition.old)]
+    if exposed:
         yield AccessChange(
-            f"stops listening for peers on {url}", host=name, harm=Harm.UNLIKELY
+            f"starts listening on {' and '.join(exposed)} without TLS, which exposes"
+            " its data to anyone on that network",
+            "restrict access with a firewall first; backups work without a takeover",
+            name,
+            Harm.OBSERVED,
         )
-    for url in transition.opened(CLIENT_URLS) + transition.opened(PEER_URLS):
-        if _exposes_data(url, transition.old):
-            yield AccessChange(
-                f"starts listening on {url} without TLS, which exposes its data to"
-                " anyone who can reach that address",
-                "restrict the port with a firewall first; backups work without a"
-                " takeover",
-                name,
-                Harm.OBSERVED,
-            )
-        else:
-            yield AccessChange(
-                f"starts listening on {url}", host=name, harm=Harm.UNLIKELY
-            )
+    messages = [f"starts listening on {url}" for url in opened if url not in exposed]
+    if closed := transition.closed(PEER_URLS):
+        messages.append(
+            f"listens for peers only on {transition.new.get(PEER_URLS)}, instead of"
+            f" {' and '.join(closed)}"
+        )
+    for message in messages:
+        yield AccessChange(message, host=name, harm=Harm.UNLIKELY)
 
 
 def _exposes_data(url: str, old: EffectiveSettings) -> bool:
@@ -238,7 +239,9 @@ def _lost_files(transition: Transition, report: Report) -> Iterator[AccessChange
     # A program that runs as root keeps its access, but finds different content.
     replaced = {*PRIVATE_FILES, paths.CLIENT_CA, paths.PEER_CA}
     replaced &= {path for (path,) in report.of_kind("pem")}
-    unrelated = sorted(replaced.difference(transition.old.values.values()))
+    # Only the names are compared, because etcd may reach the files through symlinks.
+    used = {*map(basename, transition.old.values.values())}
+    unrelated = sorted(path for path in replaced if basename(path) not in used)
     if unrelated and transition.uses_tls:
         yield AccessChange(
             f"replaces {', '.join(unrelated)}, which etcd's settings do not name",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.support.cluster.adoption import skeleton
@@ -43,7 +45,8 @@ systemctl enable --quiet --now test-patroni
 """
 FILES = f"{SSL}/* /etc/patroni/* /etc/systemd/system/test-patroni.service"
 FILE_STATE = f"sha256sum {FILES}; stat -c '%n %a %U:%G' {FILES}"
-DELETE_DATA = "rm -rf /var/lib/etcd/* /var/lib/etcdops/*"
+# systemd then fails to restart etcd, and stops Patroni.
+LOSE_DATA = "rm -rf /var/lib/etcd/* /var/lib/etcdops/*; systemctl kill -s KILL etcd"
 INSERT = "create table if not exists w(n int); insert into w values (1) returning n"
 STREAMING = "select count(*) from pg_stat_replication where sent_lsn = replay_lsn"
 
@@ -86,10 +89,18 @@ def test_postgres_accepts_writes_after_every_task(project, disposable):
         hosts.eventually(lambda: on_any_node(STREAMING, "2"), 120)
         assert hosts.each(FILE_STATE) == files
 
-    def run(task):
+    def follow_doctor():
+        return "resume" in postgres.type_what_is_left(postgres.advice())
+
+    def run(task, leaves_patroni_paused=False):
         done = ours.start(*task.split()).end(LONG)
         print(f"$ inv {task}", done.stderr, done.stdout, sep="\n")
-        done.ok()
+        starts = re.findall(r"on (etcd\d+): .*(systemctl start .*)", done.ok().stderr)
+        assert not starts or task.startswith("replace") or leaves_patroni_paused
+        for name, command in starts:
+            hosts.sh(name, command)
+        if leaves_patroni_paused:
+            hosts.eventually(follow_doctor, 240)
         check()
         return done
 
@@ -98,12 +109,10 @@ def test_postgres_accepts_writes_after_every_task(project, disposable):
     run("backup")
     for task in ("deploy", f"upgrade --to={VERSION}"):
         assert "test-patroni.service" in run(task).stderr
-    for name in NAMES:
-        hosts.sh(name, DELETE_DATA)
-        assert "test-patroni.service" in run(f"replace-member {name} --yes").stderr
-    hosts.each(DELETE_DATA)
     run("restore --snapshot=latest --yes")
-
-    # Open connections would hide a revoked certificate.
-    hosts.each("systemctl restart test-patroni")
-    check()
+    for name in NAMES:
+        hosts.sh(name, LOSE_DATA)
+        run(f"replace-member {name} --yes")
+    hosts.each(LOSE_DATA)
+    hosts.eventually(lambda: not on_any_node("select 1", "1"))
+    run("restore --snapshot=latest --yes", leaves_patroni_paused=True)

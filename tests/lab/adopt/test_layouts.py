@@ -37,7 +37,7 @@ def client_of(kind, endpoint="", password=""):
 
 
 def with_own_certificate(ours, kind):
-    ours.inv("client.add", "app").ok()
+    ours.inv("client.add", "app", "/before").ok()
     for file in (ours.directory / "pki/clients/app").glob("*.pem"):
         ours.hosts.put(FIRST, f"{HOME}/{file.name}", file.read_text(), 0o644)
     files = files_in(HOME, "ca.pem none client.pem client-key.pem")
@@ -78,7 +78,7 @@ def test_takeover_keeps_or_announces_every_access(project, bare, name):
         ours.inv("deploy").failed(3, *findings)
         assert bare.listing([FIRST]) == before
     if {"listener", "files"} & {*layout.advice}:
-        assert "inv client.add NAME" in announced
+        assert "inv client.add NAME PREFIX" in announced
         bare.sh(FIRST, "systemctl stop test-client")
         client = with_own_certificate(ours, kind)
     needs_yes = {"exposure", "files"} & {*layout.advice}

@@ -29,7 +29,7 @@ def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
         )
     )
     run: Any = SimpleNamespace(config=config(), timeout=9, fleet=fleet, ui=Reporter())
-    run.announce_stop = list
+    run.announce_stop = run.resume_dependents = list
     monkeypatch.setattr(
         start_order.apply, "control_etcd", lambda host, verb, seconds: done.append(verb)
     )
