@@ -33,9 +33,7 @@ from etcdops.recovery.project_dir.versions import (
 from etcdops.recovery.store.address import init_command, store_address
 from etcdops.recovery.store.store import Store
 
-USE_NEWEST_HINT = (
-    "use the newest copy: docs/certificates.md#keep-several-copies-of-pki-current"
-)
+USE_NEWEST_HINT = "use the newest copy: docs/team.md#copy-pki-yourself"
 INCLUDED = values_of({(CONFIG, "backup", "include_folder"): "true"})[INCLUDE]
 
 

@@ -144,10 +144,10 @@ class Update:
         missing = lost_files.find(before, digests(self.own), members)
         undecided = self._edited - self.decisions.made
         lost = {file for file in missing if entry_of(file) in undecided}
-        found = {
+        fetched = {
             file: self.stored[file] for file in lost if stored.get(file) == before[file]
         }
-        return replace(self, own={**self.own, **found}, lost=lost)
+        return replace(self, own={**self.own, **fetched}, lost=lost)
 
     def keeping(self, ours: Names[str] = set(), theirs: Names[str] = set()) -> Self:
         """Return the plan in which each side wins these entries."""
@@ -517,10 +517,10 @@ class Update:
 
     def warnings(self, aside: Path | None) -> Iterator[str]:
         """Yield warnings about files that were fetched again, and removed CA keys."""
-        if found := self.lost & self.files.keys():
+        if fetched := self.lost & self.files.keys():
             yield (
                 "fetched missing files again, because they are still in use:"
-                f" {versions.describe(found)}; {DELETION_HINT}"
+                f" {versions.describe(fetched)}; {DELETION_HINT}"
             )
         for name in CA_KEYS:
             if aside and name in self.own and name not in self.files:

@@ -115,7 +115,7 @@ def _detect_applications(run: Run) -> list[KnownApplication] | None:
 
 def gateway_clients(run: Run) -> list[str]:
     """Return the JSON gateway's clients, judging by the keys or else by pki.dir."""
-    if any(isinstance(found, Patroni) for found in _detect_applications(run) or ()):
+    if any(isinstance(known, Patroni) for known in _detect_applications(run) or ()):
         return ["Patroni"]
     return [added.name for added in read_all(run.keystore) if added.kind.uses_gateway]
 

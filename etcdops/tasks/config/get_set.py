@@ -123,9 +123,15 @@ def _write(run: Run, action: str, old: Draft, new: Draft, *, dry_run: bool) -> N
     new.write(action, check_only=True)
     if dry_run:
         return
-    before, after = _with_store(old), _with_store(new)
-    replaces = before and after and store_migration.replaces_chosen_store(before, after)
-    if replaces and run.can_confirm:  # a script gets only the warning afterward
+    before = _with_store(old)
+    after = _with_store(new)
+    # A script gets only the warning afterward.
+    if (
+        run.can_confirm
+        and before
+        and after
+        and store_migration.replaces_chosen_store(before, after)
+    ):
         run.confirm(
             f"This replaces the store {store_address(before)} with"
             f" {store_address(after)}, and does not move the existing backups"

@@ -16,7 +16,6 @@ import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
-from tests.support.cluster.adoption import reread
 from tests.support.cluster.directories import (
     HOST,
     elsewhere,
@@ -24,11 +23,9 @@ from tests.support.cluster.directories import (
     stored_in,
     way_back,
 )
-from tests.support.cluster.members import address
 from tests.support.cluster.releases import archives
 from tests.support.hosts import PATCH, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
-from tests.support.scenarios.installations import HARD_WAY, built
 from tests.unit.machines import commit
 
 pytestmark = pytest.mark.slow
@@ -138,6 +135,20 @@ def reuse_a_host_with_a_copy(ours: Project, theirs: Project) -> None:
         ours.hosts.sh(HOST, "rm -r /root/etcd-copy")
 
 
+def add_a_host_with_a_copy(ours: Project, theirs: Project) -> None:
+    copy = "/root/etcd-copy/member/snap"
+    ours.hosts.sh("etcd02", f"mkdir -p {copy}; touch {copy}/db")
+    ours.config["members"] = members(HOST, "etcd02")
+    ours.write()
+    try:
+        ours.inv("add-member", "etcd02").failed(3, "/root/etcd-copy")
+        assert has_nothing_to_deploy(theirs)
+        run_all(ours, "add-member etcd02 --yes")
+        run_all(theirs, "deploy")
+    finally:
+        ours.hosts.sh("etcd02", "rm -r /root/etcd-copy")
+
+
 def move_the_store(ours: Project, theirs: Project) -> None:
     new = f"{ours.config['backup']['dir']}-new"
     warning = ours.inv("config", "backup.dir", new).ok().stderr
@@ -158,10 +169,12 @@ WORKFLOWS = (
     replace_a_key_with_a_request,
     work_while_git_fails,
     reuse_a_host_with_a_copy,
+    add_a_host_with_a_copy,
     move_the_store,
 )
 
 
+@pytest.mark.timeout(400)
 @pytest.mark.parametrize("workflow", WORKFLOWS)
 def test_workflow_succeeds_and_is_shared(
     project: NewProject,
@@ -174,23 +187,5 @@ def test_workflow_succeeds_and_is_shared(
     run_all(ours, "deploy", "backup")
     theirs = elsewhere(ours, safe / "theirs", copied=True)
     workflow(ours, theirs)
-    run_all(ours, "deploy")
-    assert has_nothing_to_deploy(theirs)
-
-
-def test_edit_to_an_adopted_cluster_is_shared_by_the_takeover(
-    project: NewProject, bare: Hosts, safe: Path
-) -> None:
-    ours = built(project, bare, HARD_WAY, [HOST])
-    run_all(ours, f"adopt {address(HOST)}")
-    reread(ours)["backup"] = stored_in(safe)
-    ours.write()
-    run_all(ours, "backup")
-    theirs = elsewhere(ours, safe / "theirs", copied=True)
-    with ours.changed("cluster", unit={"Service": {"MemoryMax": "3G"}}):
-        for task in ("backup", "deploy"):
-            run_all(ours, task)
-            run_all(theirs, "backup")
-            assert ("unit" in reread(theirs)["cluster"]) == (task == "deploy")
     run_all(ours, "deploy")
     assert has_nothing_to_deploy(theirs)

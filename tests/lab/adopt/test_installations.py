@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, taken_over
+from tests.support.cluster.directories import elsewhere, run_all, stored_in
 from tests.support.cluster.findings import findings
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, members
 from tests.support.phrases import phrase
@@ -177,6 +179,41 @@ def test_advice_makes_a_default_single_member_adoptable(
     opens_port = phrase("exposes its data") in ours.inv(*adopt).ok().stdout
     assert opens_port == (kind is HARD_WAY)
     ours.inv("deploy", *(["--yes"] if opens_port else [])).ok()
+    assert old_client_reads(bare, kind)
+
+
+def test_edit_to_an_adopted_cluster_is_shared_by_the_takeover(
+    project: NewProject, bare: Hosts, safe: Path
+) -> None:
+    ours = built(project, bare, HARD_WAY, [FIRST])
+    run_all(ours, f"adopt {guide.ALL[0]}")
+    reread(ours)["backup"] = stored_in(safe)
+    ours.write()
+    run_all(ours, "backup")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    with ours.changed("cluster", unit={"Service": {"MemoryMax": "3G"}}):
+        for task in ("backup", "deploy"):
+            run_all(ours, task)
+            run_all(theirs, "backup")
+            assert ("unit" in reread(theirs)["cluster"]) == (task == "deploy")
+    run_all(ours, "deploy")
+    assert theirs.inv("deploy", "--json").ok().json()["changes"] == []
+
+
+def test_etcd_on_other_ports_only_has_to_be_started(
+    project: NewProject, bare: Hosts
+) -> None:
+    kind = STOPPED["other unit"]
+    ours = project(
+        members=members(FIRST), cluster={"client_port": 12379, "peer_port": 12380}
+    )
+    kind.build(bare, [FIRST])
+    bare.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
+    bare.sh(FIRST, f"systemctl stop {kind.unit_name}")
+    refused = ours.refuses(3, phrase("it uses other ports"), kind="foreign-etcd")
+    assert "mv " not in refused.stderr
+    bare.sh(FIRST, f"systemctl start {kind.unit_name}")
+    ours.inv("deploy").ok()
     assert old_client_reads(bare, kind)
 
 
