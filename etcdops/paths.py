@@ -44,6 +44,8 @@ RECEIVED = f"{CONF_DIR}/received.json"
 PREVIOUS_SETTINGS = f"{CONF_DIR}/previous-settings.json"
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
+# Exists if CLIENT_CA predates the takeover, so that applications may use it too.
+INHERITED_CA = f"{CONF_DIR}/adopted{CLIENT_CA}"
 PEER_CA = f"{SSL_DIR}/peer-ca.pem"
 # Identifies the CAs in both files above. It is loaded into etcd's environment.
 TRUST = f"{SSL_DIR}/trust.env"

@@ -50,6 +50,7 @@ done
 [ ! -s /etc/etcd/ssl/revoked.crl ] || report revoked "$(base64 -w0 /etc/etcd/ssl/revoked.crl)"
 # An etcd that `inv adopt` found, and `inv deploy` has not taken over yet, has its unit, data and CAs in other places.
 log=$data/member/wal ca=/etc/etcd/ssl/ca.pem peer_ca=/etc/etcd/ssl/peer-ca.pem
+is_adopted || [ ! -e "/etc/etcd/adopted$ca" ] || [ -e "$peer_ca" ] || [ -e /etc/etcd/identity.json ] || ca= # see clean-host.sh
 if is_adopted; then
     held=$member_data
     [ -d "$held/member" ] || held=$data

@@ -29,8 +29,12 @@ else
 fi
 rm -f -- /etc/etcd/written.sha256 /etc/etcd/previous-settings.json
 for each in server peer client; do rm -f -- "/etc/etcd/ssl/$each"*.pem.before-*Z; done # copies with keys
-rm -f -- "$@"
-rm -rf -- /etc/etcd/adopted/etc/etcd/ssl # keys from before `inv adopt`, whose CA may still be trusted
+for each; do # applications may still use the CA of the old installation
+    [ "$each" = /etc/etcd/ssl/ca.pem ] && [ -e "/etc/etcd/adopted$each" ] || rm -f -- "$each"
+done
+for each in /etc/etcd/adopted/etc/etcd/ssl/*; do # our copies of keys from before `inv adopt`, whose CA may still be trusted
+    ! grep -qs 'PRIVATE KEY' -- "$each" || rm -f -- "$each"
+done
 for each in /etc/etcd/ssl /etc/etcd /usr/local/lib/etcdops; do [ ! -d "$each" ] || rmdir --ignore-fail-on-non-empty -- "$each"; done
 sync -f /etc /usr/local /var/lib
 systemctl daemon-reload

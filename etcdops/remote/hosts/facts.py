@@ -61,6 +61,7 @@ MANAGED_PATHS = (
     paths.DROP_INS,
     paths.GUARD,
     paths.TAKEN_OVER,
+    paths.INHERITED_CA,
     paths.REVOKED,
     paths.STATE_DIR,
     paths.RELEASES,
@@ -248,8 +249,7 @@ class HostFacts:
     @property
     def was_adopted(self) -> bool:
         """Whether this host shows that another tool set up its cluster."""
-        is_marked = paths.TAKEN_OVER in self.paths or paths.GUARD in self.paths
-        return self.runtime.is_adopted or is_marked
+        return self.runtime.is_adopted or paths.GUARD in self.paths
 
     @property
     def replaced_by_former_owner(self) -> list[str]:

@@ -75,8 +75,14 @@ def leftovers(fact: HostFacts) -> str:
     return "the running etcd" if fact.is_running else ""
 
 
+def _own_files(fact: HostFacts) -> list[str]:
+    """Return the member's files, except for a CA that the old installation had too."""
+    inherited = paths.CLIENT_CA if paths.INHERITED_CA in fact.paths else ""
+    return [path for path in MEMBER_FILES if path != inherited]
+
+
 def is_installed(fact: HostFacts) -> bool:
-    return not fact.paths.keys().isdisjoint(MEMBER_FILES)
+    return not fact.paths.keys().isdisjoint(_own_files(fact))
 
 
 def lines(where: str, fact: HostFacts) -> list[str]:
@@ -86,7 +92,7 @@ def lines(where: str, fact: HostFacts) -> list[str]:
         changes.append("stop and disable etcd and its timers")
         if fact.data:
             changes.append(f"set {paths.DATA_DIR} aside")
-    for path in (*paths.BACKUP_FILES, *MEMBER_FILES):
+    for path in (*paths.BACKUP_FILES, *_own_files(fact)):
         if path in fact.paths:
             changes.append(f"remove {path}")
     return [f"{where}  {change}" for change in changes]

@@ -19,8 +19,8 @@ HOME = "/opt/kube/client"
 AS_CLIENT = f"setpriv --reuid={ACCOUNT} --regid={ACCOUNT} --init-groups"
 LISTENERS = "ss -Hltnp | awk '/\"etcd\"/ { print $4 }' | sed 's/^\\*/0.0.0.0/'"
 OLD_FILES = (
-    "find /opt/etcd/ -name member -prune -o -type f -exec cksum {} + 2>/dev/null |"
-    " cut -d ' ' -f 1"
+    "find /opt/etcd/ /etc/etcd/ssl -name member -prune -o -type f ! -name 'server*'"
+    " -exec cksum {} + 2>/dev/null | cut -d ' ' -f 1"
 )
 FINDINGS = {
     "exposure": phrase("exposes its data"),

@@ -100,10 +100,13 @@ def unsuitable_host(
 
 
 def unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
+    """Refuse to replace binaries that may belong to an etcd other than this member."""
+    if facts.identity or facts.was_adopted or paths.TAKEN_OVER in facts.paths:
+        return
     for program in paths.BINARIES:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
-        if fact and fact.kind != "link" and not (facts.identity or facts.was_adopted):
+        if fact and fact.kind != "link":
             yield facts.refused(
                 f"{path} was not installed by etcdops",
                 f"move it out of the way: `mv {path} {path}.old`",

@@ -302,7 +302,9 @@ def guard(
 def test_only_an_adopted_cluster_gets_the_guard() -> None:
     assert guard(serving()) == ""
     assert f"ExecStart=\nExecStart={paths.CURRENT}/etcd\n" in guard(adopted())
-    assert guard(serving(paths={paths.TAKEN_OVER: path()})) == guard(adopted())
+    assert guard(serving(paths={paths.GUARD: path()})) == guard(adopted())
+    # The host has left an adopted cluster, and joined one that etcdops set up.
+    assert guard(serving(paths={paths.TAKEN_OVER: path()})) == ""
 
 
 def test_member_that_joins_an_adopted_cluster_gets_the_guard() -> None:
