@@ -61,6 +61,19 @@ def test_operations_cover_every_batch(
         assert store.files().keys() - {".gitignore"} == {kept.file, kept.document}
 
 
+@each_backend
+def test_listing_covers_every_page(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A page has 1,000 names in S3, and 100 in OpenSSH."""
+    monkeypatch.setattr("etcdops.remote.ssh.sftp.LISTING_PAGES", 2)
+    names = {f"{number}.gz" for number in range(1001)}
+    (place.directory / "log").mkdir(parents=True)
+    for name in names:
+        (place.directory / "log" / name).touch()
+    assert place.store.files("log").keys() == names
+
+
 def test_fetch_detects_one_flipped_bit_at_either_end(
     place: Place, tmp_path: Path
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+from itertools import pairwise, takewhile
 from pathlib import PurePath
 
 import pytest
@@ -128,9 +129,41 @@ def test_finished_step_has_synced_var_lib_etcd(
     assert unsynced == []
 
 
+@pytest.mark.parametrize(
+    ("earlier", "tested", "marker"),
+    [
+        ("halt", "swap", "swapping"),
+        ("halt swap release", "seal", "sealed"),
+        ("halt swap release", "undo", "served"),
+    ],
+)
+def test_marker_is_synced_before_anything_moves(
+    fake_hosts: FakeHosts, earlier: str, tested: str, marker: str
+) -> None:
+    calls = Member(fake_hosts, earlier, traced="mv sync").run(tested)
+    syncs = takewhile(lambda call: " mv " not in call, calls)
+    assert any({marker, "."} <= set(call.split()) for call in syncs)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "tested"),
+    [("halt swap", "undo"), ("halt swap release seal", "commit"), ("", "clean")],
+)
+def test_copies_are_synced_before_their_source_is_deleted(
+    fake_hosts: FakeHosts, earlier: str, tested: str
+) -> None:
+    calls = Member(fake_hosts, earlier, traced="cp rm sync tar").run(tested)
+    programs = [call.split()[1] for call in calls]
+    after_copies = [
+        after for before, after in pairwise(programs) if before in ("cp", "tar")
+    ]
+    assert after_copies[-1] == "sync"
+
+
 SYNC = re.compile(r"\b(to_disk|sync -f) ")
 RENAME_OF_NEW_FILE = re.compile(r'\bmv -\w+ (-- )?"?(\S*new|\$work/\w+)"? ')
 EXEMPT = {
+    'apply.sh: mv -fT -- "$new"': "the caller has synced every staged file",
     "follow-wal.sh": "its next round writes the file again",
     "lock.sh": "the file is in /run",
     "metrics.sh": "its next run writes the file again",
@@ -147,6 +180,7 @@ def test_every_script_syncs_before_and_after_it_renames_a_new_file() -> None:
         for block in re.split(r"(?m)^\}$|^\w+\(\) \{", code):
             for rename in RENAME_OF_NEW_FILE.finditer(block):
                 sides = block[: rename.start()], block[rename.end() :]
-                if script.name not in EXEMPT and not all(map(SYNC.search, sides)):
+                if not all(map(SYNC.search, sides)):
                     unsynced.append(f"{script.name}: {rename[0]}")
-    assert unsynced == []
+    unexplained = [entry for entry in unsynced if not entry.startswith(tuple(EXEMPT))]
+    assert unexplained == [], "call to_disk, or give a reason in EXEMPT"

@@ -14,6 +14,7 @@ import pytest
 from etcdops import atomic_file
 from etcdops.errors import OpsError, Refused
 from etcdops.pki import revocation
+from etcdops.recovery.project_dir.directory import read_files
 from etcdops.remote.runs.run import Run
 from tests.unit.contracts import local_writers
 from tests.unit.contracts.disk import Disk, visible_files
@@ -150,3 +151,20 @@ def test_backup_stored_while_waiting_for_the_lock_is_kept(
     with pytest.raises(OpsError, match="already contains"):
         local_writers.add_backup.write(run)
     assert local_writers.store_of(run).manifests() == [local_writers.MANIFEST]
+
+
+def test_pki_directory_is_read_only_after_the_other_run_has_finished(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = local_writers.revoke_certificate.prepare(project)
+    just_before_the_lock(
+        monkeypatch, lambda: local_writers.revoke_certificate.write(run)
+    )
+    assert "pki/revoked.crl" in read_files(run.config)
+
+
+@pytest.mark.parametrize("old", [b"key 1\n", b"key 2", b"key 2\n\n", b"KEY 2\n", b""])
+def test_slightly_different_file_is_outdated(tmp_path: Path, old: bytes) -> None:
+    file = atomic_file.NewFile(tmp_path / "key", b"key 2\n", 0o600)
+    file.path.write_bytes(old)
+    assert atomic_file.outdated([file]) == [file]

@@ -264,9 +264,11 @@ def fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return Cluster(tmp_path, monkeypatch)
 
 
+@pytest.mark.parametrize("listed", [[], [1, 2]], ids=["first run", "resumed"])
 def test_revoke_deletes_the_user_sends_the_crl_and_sets_the_files_aside(
-    fake: Cluster,
+    fake: Cluster, listed: list[int]
 ) -> None:
+    revocation.add(fake.pki, listed, fake.run.now(), for_members=False)
     revoke.revoke(fake.run, "shop")
     assert fake.log == [
         "confirm",

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, OpsError
+from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
@@ -145,3 +145,14 @@ def test_stopped_member_is_rolled_back_if_it_stays_down(
     assert undone == ["etcd01"] * is_rolled_back
     assert ("revert log-level" in caught.value.hint) == is_rolled_back
     assert ("inv start" in caught.value.hint) != is_rolled_back
+
+
+def test_stopped_member_is_not_rolled_back_without_the_lock() -> None:
+    run = Run(Path("config.yaml"), _fleet=Answering({"etcd01": View()}))
+    run.config = config()
+    stopped = {"etcd01": replace(MEMBER, unit=UnitFact(), running={})}
+    with (
+        pytest.raises(LockLost),
+        settings_rollback.starting(run, stopped, stopped, {"etcd01": CHANGES}),
+    ):
+        raise LockLost("another run has taken the lock")
