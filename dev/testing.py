@@ -36,7 +36,7 @@ WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux", "arm64")
 # and the others use the idle CPU time. The audit depends on a live service.
 TIERS = (*WITH_HOSTS, *WITHOUT_HOSTS, "audit")
 QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # the default tiers
-QUICK_MINUTES = 8
+QUICK_MINUTES = 5
 # These marks are described in pyproject.toml.
 SLOW_MARKS = ("slow", "fault", "third_party")
 IS_SLOW = f"({' or '.join(SLOW_MARKS)})"
@@ -180,12 +180,12 @@ def _select(run: Run, tier: str, part: str, rotation: int) -> list[str]:
     if run.words:  # -k must also find the exhaustive tests
         return _prepare(run, Selection(QUICK))
     run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two cores")
-    return _prepare(run, DEFAULT)
+    return ["--quick", *_prepare(run, DEFAULT)]
 
 
 def _list_other_tiers(run: Run) -> None:
     run.ui.step("More tests")
-    run.ui.line("the CPU-intensive tests without hosts: inv test --tier=exhaustive")
+    run.ui.line("the linters and the costly tests: inv test --tier=exhaustive")
     run.ui.line("every task on real hosts, and the main faults: inv test --tier=lab")
     run.ui.line("every slow scenario, with one case each: inv test --tier=slow")
     run.ui.line(f"all their cases, in {PARTS} parts: inv test --part=1/{PARTS}")

@@ -32,7 +32,11 @@ TIME_LIMITS = {
     "arm64": 5400,
 }
 
-pytest_plugins = ["tests.support.journal_plugin", "tests.support.parts_plugin"]
+pytest_plugins = [
+    "tests.support.exhaustive_plugin",
+    "tests.support.journal_plugin",
+    "tests.support.parts_plugin",
+]
 
 # Derandomize, so that every run tries the same examples.
 settings.register_profile("etcdops", derandomize=True, deadline=None)

@@ -84,7 +84,7 @@ def test_default_run_reports_its_duration_and_the_other_tiers(
     tiers = ("lint", "unit", "ssh", "stores", "cli", "guide", "infra")
     directories = [f"tests/{tier}" for tier in tiers]
     marks = f"not exhaustive and {NOT_SLOW}"
-    assert fake.calls == [[*directories, "-m", marks, *PARALLEL_OPTIONS]]
+    assert fake.calls == [["--quick", *directories, "-m", marks, *PARALLEL_OPTIONS]]
     first, *others = capsys.readouterr().err.splitlines()
     assert "minutes" in first
     for flag in (
