@@ -1,5 +1,5 @@
 # What the member on this host would find at its next start, and what its process has
-# open and runs with now. It only reads. etcdops/remote/hosts/restart_state.py parses it.
+# open and runs with now. It only reads. remote/hosts/restart_state.py parses this.
 # shellcheck disable=SC2154 # common.sh and member.sh set them
 
 found() { report "start$tab$1" "$2"; }

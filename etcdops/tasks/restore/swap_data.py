@@ -50,6 +50,7 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.tasks.deploy import settings_rollback
 from etcdops.tasks.restore import host_steps
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.stale_tokens import raise_raft_index
@@ -365,7 +366,8 @@ class DataSwap:
         start_errors: Sequence[OpsError] = ()
         try:
             names = [name for name in old.running if name in undone]
-            start(run, names, old.database_size)
+            with settings_rollback.starting(run, old.facts, names):
+                start(run, names, old.database_size)
         except OpsError as error:
             start_errors = error.failures
         for failure in (*undone.errors.values(), *start_errors):
@@ -377,9 +379,7 @@ class DataSwap:
                 " `inv recover`"
             )
         elif start_errors:
-            outcome = (
-                "the old data is back, but not all members are serving: `inv status`"
-            )
+            outcome = "the old data is back, but a member failed to start: `inv status`"
         elif old.cluster_ids:
             ids = ", ".join(f"{cluster_id:x}" for cluster_id in old.cluster_ids)
             outcome = f"the old data is back, and the old cluster ({ids}) is serving"

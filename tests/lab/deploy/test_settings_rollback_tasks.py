@@ -77,6 +77,15 @@ def test_pending_unit_is_rolled_back(single: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.slow
+def test_failed_restore_rolls_back_pending_settings(single: Project) -> None:
+    single.inv("backup").ok()
+    with single.changed("cluster", **BAD_UNIT):
+        single.inv("configure").ok()
+        single.inv("restore", "latest", "--yes").failed(4, ROLLED_BACK)
+    single.inv("health").ok()
+
+
+@pytest.mark.slow
 def test_manual_edit_and_move_are_rolled_back(single: Project, hosts: Hosts) -> None:
     edit = f"sed -i '/^ExecStart=/i ExecStartPre=/bin/false' {paths.UNIT}"
     hosts.sh("etcd01", f"{edit}; systemctl daemon-reload")

@@ -66,6 +66,9 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     run._fleet = Fleet()  # type: ignore[assignment]
     monkeypatch.setattr(Run, "reconnect", lambda run: None)
     monkeypatch.setattr(swap_data, "start_members", start_members)
+    monkeypatch.setattr(
+        swap_data.settings_rollback, "starting", lambda *_: nullcontext()
+    )
     monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: new)
     monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, poll: new)
     monkeypatch.setattr(
