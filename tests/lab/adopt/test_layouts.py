@@ -77,7 +77,10 @@ def test_takeover_keeps_or_announces_every_access(project, bare, name):
         before = bare.listing([FIRST])
         ours.inv("deploy").failed(3, *findings)
         assert bare.listing([FIRST]) == before
-    if {"listener", "files"} & {*layout.advice}:
+    if "files" in layout.advice:
+        bare.sh(FIRST, f"cp {' '.join(kind.tls)} {HOME}")
+        client = client.replace(kind.tls[0].rpartition("/")[0], HOME)
+    if "listener" in layout.advice:
         assert "inv client.add NAME PREFIX" in announced
         bare.sh(FIRST, "systemctl stop test-client")
         client = with_own_certificate(ours, kind)
