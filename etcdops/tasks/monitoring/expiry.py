@@ -22,6 +22,7 @@ from etcdops.pki.layout import CLIENT_CA, CLIENTS, PEER_CA
 from etcdops.pki.read_certificate import CertInfo, PemError, inspect
 from etcdops.pki.renewal import issuers_of, renew_from
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
+from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.hosts.tls_stage import STAGE, TlsStage
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import api_server
@@ -32,7 +33,7 @@ Kind = Literal[
     "ca", "member", "operator", "extra ca", "application", "prometheus", "api server"
 ]
 
-PROBES = (STAGE, CERTIFICATES, api_server.API_SERVER)
+PROBES: Probes = (STAGE, CERTIFICATES, api_server.API_SERVER)
 CA_OF_ROLE = {"server": CLIENT_CA, "peer": PEER_CA, "client": CLIENT_CA}
 
 RENEW_HINT = "to issue a new one: `inv distribute`; no restart is needed"
@@ -100,22 +101,22 @@ def in_use(run: Run, views: Views) -> list[Certificate]:
     status must work even if pki.dir is missing or damaged, and other checks report a
     file that cannot be read.
     """
-    found: list[Certificate] = []
+    certificates: list[Certificate] = []
     for name, view in views.items():
         if _uses_tls(view, is_configured=run.config.cluster.tls):
-            found += _on_host(run, name, view)
+            certificates += _on_host(run, name, view)
     if run.config.cluster.tls:
         with suppress(OSError):
-            found += _of_clients(run)
-        # The operator's certificate is not renewed while another tool runs etcd.
+            certificates += _of_clients(run)
+        # The operator's certificate is not renewed before the takeover.
         if not any(CERTIFICATES.of(view).runtime.is_adopted for view in views.values()):
             hint = RENEW_HINT if _has_key(run, CLIENT_CA) else EXTERNAL_CA_HINT
-            found += _in_pki(run, "operator", "client.pem", hint)
-    return found
+            certificates += _in_pki(run, "operator", "client.pem", hint)
+    return certificates
 
 
 def _uses_tls(view: View, *, is_configured: bool) -> bool:
-    """Return whether a member uses TLS, or ``is_configured`` if it does not show."""
+    """Return whether a member uses TLS, or ``is_configured`` if unknown."""
     stage = STAGE.of(view)
     return is_configured if stage is None else stage is not TlsStage.PLAIN
 

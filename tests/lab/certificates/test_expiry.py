@@ -21,7 +21,7 @@ from tests.support.scenarios.shared_certificate import write_to_each_member
 pytestmark = pytest.mark.slow
 
 DAY = timedelta(days=1)
-SETUP_TIME = timedelta(seconds=60)
+SETUP_TIME = timedelta(seconds=120)
 SHOP = "pki/clients/shop"
 EXPIRED = f"{SHOP}/client.pem {phrase('expired on')}"
 
@@ -101,7 +101,6 @@ def test_advice_for_expired_cas_leads_to_a_restored_cluster(
     for path in (*pki.glob("*ca.pem"), *pki.glob("*ca-key.pem")):
         path.rename(pki / "expired" / path.name)
     restored = ours.inv(*restore).ok().stderr
-    print(restored)
     assert "inv client.renew shop" in restored and "init --from" not in restored
     ours.inv("client.renew", "shop").ok()
     write_to_each_member(ours, ours.directory / SHOP)
