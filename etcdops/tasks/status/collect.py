@@ -43,6 +43,7 @@ from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts
+from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
@@ -56,7 +57,7 @@ if TYPE_CHECKING:
 
 STORE_TIMEOUT = 15.0  # seconds of silence, counted once the hosts have responded
 
-PROBES = (*rollback.PROBES, *expiry.PROBES, WALS, NEXT_START)
+PROBES: Probes = (*rollback.PROBES, *expiry.PROBES, WALS, NEXT_START)
 
 
 @dataclass(frozen=True)
