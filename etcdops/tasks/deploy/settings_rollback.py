@@ -64,11 +64,13 @@ def starting(
 
     A member is left alone if its previous settings may be what had stopped it.
     """
-    found = [
+    settings = [
         pending_settings.find(run.config, facts[name], changes.get(name, ()))
         for name in names
     ]
-    return applying(run, [pending for pending in found if not pending.may_fix_failure])
+    return applying(
+        run, [pending for pending in settings if not pending.may_fix_failure]
+    )
 
 
 @contextmanager
