@@ -185,7 +185,7 @@ def test_advice_makes_a_default_single_member_adoptable(
 def test_edit_to_an_adopted_cluster_is_shared_by_the_takeover(
     project: NewProject, bare: Hosts, safe: Path
 ) -> None:
-    ours = built(project, bare, HARD_WAY, [FIRST])
+    ours = built(project, bare, KUBESPRAY, [FIRST])
     run_all(ours, f"adopt {guide.ALL[0]}")
     reread(ours)["backup"] = stored_in(safe)
     ours.write()
@@ -195,7 +195,7 @@ def test_edit_to_an_adopted_cluster_is_shared_by_the_takeover(
         for task in ("backup", "deploy"):
             run_all(ours, task)
             run_all(theirs, "backup")
-            assert ("unit" in reread(theirs)["cluster"]) == (task == "deploy")
+            assert ("MemoryMax" in str(reread(theirs))) == (task == "deploy")
     run_all(ours, "deploy")
     assert theirs.inv("deploy", "--json").ok().json()["changes"] == []
 
