@@ -5,6 +5,7 @@
 set -eu
 target=/opt/etcd/$1
 [ ! -e "$target/archive.sha256" ] || exit 0
+[ ! -e "$target" ] || give_up "$target belongs to another installation"
 find_member
 folder=$(member_programs)
 case $1 in 3.4.*) wanted='etcd etcdctl' ;; *) wanted='etcd etcdctl etcdutl' ;; esac
@@ -14,7 +15,7 @@ done
 new=$target.etcdops-new
 trap 'rm -rf -- "$new"' EXIT
 rm -rf -- "$new"
-install -d -m 755 /opt/etcd "$new"
+make_folder "$new"
 for program in $wanted; do install -m 755 -- "$folder/$program" "$new"; done
 # etcd 3.4 says nothing on aarch64 without this variable
 ETCD_UNSUPPORTED_ARCH=arm64 "$new/etcd" --version | grep -qxF "etcd Version: $1" ||
@@ -23,7 +24,6 @@ ETCD_UNSUPPORTED_ARCH=arm64 "$new/etcd" --version | grep -qxF "etcd Version: $1"
 digest <"$new/etcd" | cut -d ' ' -f 1 >"$new/archive.sha256"
 chmod 644 "$new/archive.sha256"
 to_disk "$new"/* "$new"
-rm -rf -- "$target"
 mv -T -- "$new" "$target"
 to_disk /opt/etcd
 report copied "$target"

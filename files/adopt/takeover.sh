@@ -85,6 +85,12 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     [ -z "$member_wal_dir" ] || take_over_log "$member_wal_dir" "$new"
     chown -R etcd:etcd -- "$new"
     chmod 700 -- "$new"
+    # /opt/etcd is about to be opened for its binaries. Other files in a private data directory stay private.
+    if [ "$data" = /opt/etcd ] && [ -n "$(find -H /opt/etcd -maxdepth 0 ! -perm -001)" ]; then
+        for each in /opt/etcd/* /opt/etcd/.[!.]*; do
+            [ ! -e "$each" ] || [ -L "$each" ] || [ -e "$each/archive.sha256" ] || chmod o= -- "$each"
+        done
+    fi
     # Our link is about to take this name.
     [ ! -L /opt/etcd/current.etcdops-new ] || [ ! -e /opt/etcd/current ] || [ -e /opt/etcd/current/archive.sha256 ] ||
         mv -T -- /opt/etcd/current /opt/etcd/current.before-etcdops

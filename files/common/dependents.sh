@@ -1,6 +1,6 @@
 # Dependents are the units that systemd stops together with etcd, for example because
-# they have Requires=etcd.service. It does not start them again, so we record them before
-# each stop. Nothing here may fail the calling script. member.sh comes before this.
+# they have Requires=etcd.service. It does not start them again, so we record them
+# before each stop. Nothing here may fail the calling script. It needs member.sh.
 # shellcheck disable=SC2154 # common.sh and member.sh set them
 
 # Each line has a unit, and the time at which it had become active.
@@ -12,7 +12,7 @@ dependents() (
     seen=" $member_unit "
     [ -z "$member_unit" ] || set -- "$member_unit"
     while [ $# != 0 ]; do
-        for each in $(systemctl show --property=$dependent_properties --value -- "$1"); do
+        for each in $(unit_property "$1" $dependent_properties); do
             case $seen in *" $each "*) continue ;; esac
             seen="$seen$each "
             set -- "$@" "$each"
@@ -46,6 +46,8 @@ remember_dependents() {
     done 2>/dev/null || :
 }
 
+forget_dependents() { rm -f -- "$stopped_dependents" && to_disk /var/lib; }
+
 # Prints the recorded units. One that has run since then is the operator's again.
 waiting_dependents() {
     [ ! -e "$stopped_dependents" ] || while read -r dependent since; do
@@ -62,7 +64,7 @@ start_dependents() {
     # The jobs continue after the timeout.
     [ $# = 0 ] || timeout 30 systemctl start -- "$@" || :
     [ ! -e "$stopped_dependents" ] || [ "$(member_property ActiveState)" != active ] ||
-        { rm -f -- "$stopped_dependents" && to_disk /var/lib; } || :
+        forget_dependents || :
 } >/dev/null 2>&1
 
 report_dependents() { # UNIT ...: these, in addition to the current dependents

@@ -86,7 +86,6 @@ list)
 uninstall)
     expect_no_etcd
     rm -f /var/lib/etcd/restoring # of a run that has saved the data of this member
-    rm -f /var/lib/etcdops-dependents # see dependents.sh
     remove_if_empty /var/lib/etcd/restore-* /etc/systemd/system/etcd.service.d
     ! has_own_mount || move_data_folder /var/lib/etcd ''
     installed | while read -r path; do rm -rf -- "$path"; done

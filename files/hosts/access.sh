@@ -6,6 +6,7 @@
 #   pem        PATH, for each certificate or key
 #   key        PATH, for each private key
 #   reader     ACCOUNT PATH, for each account other than root and etcd's own
+#   unchecked  ACCOUNT, if its access could not be tested
 #   directory  PATH MODE OWNER:GROUP GROUPS_OF_OWNER
 # shellcheck disable=SC2154 # common.sh sets $tab and $newline
 etcd_account=$1
@@ -66,7 +67,7 @@ report_readers() { # FILE ...
         # shellcheck disable=SC2016 # the inner shell expands them
         setpriv --reuid="$uid" --regid="$gid" "$groups" sh -c 'for file; do
             if true <"$file"; then printf "reader\t%s\t%s\n" "$0" "$file"; fi
-        done' "$name" "$@" </dev/null
+        done' "$name" "$@" </dev/null || report unchecked "$name"
     done
 }
 

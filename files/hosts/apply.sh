@@ -49,7 +49,6 @@ merge_release() { # DIRECTORY: replaces only the binaries, and keeps the old one
         mv -fT -- "$new" "$1/$name"
     done
     touch -- "$1/archive.sha256" # see is_overwritten
-    grep -rqIs 'PRIVATE KEY' -- "$1" || chmod a+rx -- "$1"
     rmdir -- "$1.etcdops-new"
     to_disk "$1/before-etcdops" "$1" /opt/etcd
 }
@@ -149,6 +148,9 @@ done
 staged=
 
 [ -z "$taken" ] || taken_over # before `enable`: etcd does not start at boot while the record is there
+for each in /opt/etcd/[0-9]*/before-etcdops; do # a private directory stays private, but etcd must reach its binary
+    [ ! -d "$each" ] || [ -e "$member_record" ] || find "${each%/*}" -maxdepth 0 ! -perm -001 -exec chown etcd {} + || :
+done
 
 # `enable` also reloads the units.
 if grep -qx enable "$work/manifest"; then

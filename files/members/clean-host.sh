@@ -32,9 +32,6 @@ for each in server peer client; do rm -f -- "/etc/etcd/ssl/$each"*.pem.before-*Z
 for each; do # applications may still use the CA of the old installation
     [ "$each" = /etc/etcd/ssl/ca.pem ] && [ -e "/etc/etcd/adopted$each" ] || rm -f -- "$each"
 done
-for each in /etc/etcd/adopted/etc/etcd/ssl/*; do # our copies of keys from before `inv adopt`, whose CA may still be trusted
-    [ "${each##*/}" = ca.pem ] || rm -f -- "$each"
-done
 for each in /etc/etcd/ssl /etc/etcd /usr/local/lib/etcdops; do [ ! -d "$each" ] || rmdir --ignore-fail-on-non-empty -- "$each"; done
 sync -f /etc /usr/local /var/lib
 systemctl daemon-reload

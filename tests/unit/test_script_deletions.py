@@ -96,7 +96,7 @@ def test_removing_a_member_deletes_its_keys_but_no_unmanaged_files(
         "/etc/etcd/ssl/server-key.pem.before-20260101T000000Z": True,
         "/etc/etcd/ssl/peer.pem.before-20260101T000000Z": True,
         "/etc/etcd/ssl/client-key.pem.before-20260101T000000Z": True,
-        "/etc/etcd/adopted/etc/etcd/ssl/key.pem": True,
+        "/etc/etcd/adopted/etc/etcd/ssl/key.pem": False,
         "/var/lib/etcdops/times": True,
         "/etc/etcd/ssl/server.pem.mine": False,
         "/etc/etcd/ssl/calico-key.pem": False,

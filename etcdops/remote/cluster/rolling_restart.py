@@ -61,6 +61,7 @@ def one_by_one(
         return
     views = health_gate.wait_healthy(run, poll=health_gate.query_ignoring_nospace)
     compare_data.require_same_data(run, views)
+    run.announce_stop(names)
     run.announce(ClientImpact.RESTARTS)
     order = quorum_and_leader.leader_last(names, views)
     for index, name in enumerate(run.interrupts.one_by_one(order, outcome)):

@@ -99,7 +99,8 @@ class DesiredHost:
 def _shared(target: DesiredHost, new: Directory) -> Directory:
     """Return ``new``, unless a previous installation may have files in that place."""
     fact = target.facts.paths.get(new.path)
-    # The permissions of an old data directory protect only the data, which moves.
+    # An old data directory is opened, so that every account can still run etcdctl.
+    # takeover.sh keeps its other content private.
     is_data_dir = new.path == target.facts.runtime.data_dir == paths.RELEASES
     if fact and target.was_adopted and not is_data_dir:
         return admit_etcd(new.path, fact.mode, fact.owner)

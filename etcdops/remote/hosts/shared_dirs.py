@@ -25,8 +25,10 @@ def admit_etcd(path: str, mode: int, owner: str) -> Directory:
     mode &= ~(stat.S_IWGRP | stat.S_IWOTH)
     if mode & stat.S_IXOTH:
         return Directory(path, mode, f"root:{group}")
-    if mode & stat.S_IXGRP and group not in {"root", paths.USER}:
-        return Directory(path, mode, f"{paths.USER}:{group}")
+    # These bits may be the mask of an ACL, so changing the group may not admit etcd.
+    if mode & stat.S_IXGRP:
+        user = user if group == paths.USER else paths.USER
+        return Directory(path, mode, f"{user}:{group}")
     if user == paths.USER:
         user = "root"
     return Directory(path, mode | stat.S_IRGRP | stat.S_IXGRP, f"{user}:{paths.USER}")

@@ -40,9 +40,12 @@ class Dependents:
 
     states: dict[str, dict[str, str]] = field(default_factory=dict)
     affected: set[str] = field(default_factory=set)
+    _boot_ids: dict[str, str] = field(default_factory=dict)
 
     def observe(self, facts: HostFacts) -> None:
-        if facts.name not in self.affected:
+        # replace-member also inspects the old host, under the same name.
+        boot_id = self._boot_ids.setdefault(facts.name, facts.boot_id)
+        if boot_id == facts.boot_id and facts.name not in self.affected:
             self.states[facts.name] = dict(facts.dependents)
 
     def _units(self, name: str, *states: str) -> list[str]:
@@ -51,7 +54,7 @@ class Dependents:
     def warnings(self, names: Iterable[str]) -> Iterator[Reason]:
         """Note that the members ``names`` will stop, and name their dependents once."""
         for name in sorted(names):
-            if name in self.affected or not self.states.get(name):
+            if name in self.affected or name not in self.states:
                 continue
             self.affected.add(name)
             if units := ", ".join(self._units(name, "running")):
@@ -63,8 +66,8 @@ class Dependents:
         """The members whose dependents this run or an earlier one may have stopped."""
         return [
             name
-            for name in self.states
-            if name in self.affected or self._units(name, "waiting")
+            for name, units in self.states.items()
+            if (units and name in self.affected) or self._units(name, "waiting")
         ]
 
     def resume(self, fleet: Fleet, names: list[str]) -> Iterator[Reason]:

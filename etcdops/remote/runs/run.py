@@ -405,7 +405,9 @@ class Run:
         Call this before clients are affected, even in a dry run. Raise ``Refused`` if
         an application would be harmed.
         """
-        if ClientImpact.RESTARTS in effects or ClientImpact.OUTAGE in effects:
+        # A task that has not named the members that stop affects all of them.
+        stops = ClientImpact.RESTARTS in effects or ClientImpact.OUTAGE in effects
+        if stops and not self._dependents.affected:
             self.announce_stop([*self._dependents.states])
         if self.listener and effects:
             self.listener.announce(self, {*effects})

@@ -236,18 +236,22 @@ def _lost_files(transition: Transition, report: Report) -> Iterator[AccessChange
                 name,
                 Harm.OBSERVED if files & keys else Harm.UNLIKELY,
             )
-    # A program that runs as root keeps its access, but finds different content.
-    replaced = {*PRIVATE_FILES, paths.CLIENT_CA, paths.PEER_CA}
-    replaced &= {path for (path,) in report.of_kind("pem")}
+    if "unchecked" in report:
+        yield AccessChange("could not check who reads its keys", OWN_FILES_HINT, name)
+    if replaced := ", ".join(_replaced_files(transition, report)):
+        yield AccessChange(f"replaces or moves {replaced}", OWN_FILES_HINT, name)
+
+
+def _replaced_files(transition: Transition, report: Report) -> Iterator[str]:
+    """Yield the files that even root loses, because no equivalent takes their place."""
     # Only the names are compared, because etcd may reach the files through symlinks.
     used = {*map(basename, transition.old.values.values())}
-    unrelated = sorted(path for path in replaced if basename(path) not in used)
-    if unrelated and transition.uses_tls:
-        yield AccessChange(
-            f"replaces {', '.join(unrelated)}, which etcd's settings do not name",
-            OWN_FILES_HINT,
-            name,
-        )
+    written = {*PRIVATE_FILES, paths.CLIENT_CA, paths.PEER_CA}
+    for (path,) in report.of_kind("pem"):
+        is_unrelated = path in written and basename(path) not in used
+        is_moved = path.startswith(f"{paths.CURRENT}/")
+        if is_moved or (is_unrelated and transition.uses_tls):
+            yield path
 
 
 def _lost_by(

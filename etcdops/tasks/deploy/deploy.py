@@ -484,6 +484,7 @@ def confirm_overwrites(run: Run, plan: DeployPlan) -> None:
 def announce_restarts(run: Run, plan: DeployPlan) -> None:
     """Warn about the restarts' effects on applications, or refuse them."""
     if plan.restart:
+        run.announce_stop(plan.restart)
         closes = closed_client_ports(run.config, plan.facts)
         run.announce(
             ClientImpact.RESTARTS, *([ClientImpact.CLOSED_PORT] if closes else [])

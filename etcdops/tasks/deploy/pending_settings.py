@@ -126,7 +126,9 @@ def _render_loaded_unit(config: Config, facts: HostFacts) -> dict[str, str]:
         cluster = config.cluster.model_copy(update={"unit": unit})
         candidate = config.model_copy(update={"cluster": cluster})
         member = config.member(facts.name)
-        target = desired.DesiredHost(candidate, member, facts, facts.token, None)
+        target = desired.DesiredHost(
+            candidate, member, facts, facts.token, was_adopted=facts.was_adopted
+        )
         files = {
             file.path: file.content.decode()
             for file in desired.configure(target)

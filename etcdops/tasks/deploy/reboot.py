@@ -101,6 +101,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     names = leader_last(names, views)
     require_third_member(run, views, names)
     _refuse_closed_ports(run, names)
+    run.announce_stop(names)
     plan = RebootPlan(run, facts, if_needed, before)
     seconds = execute_plan(run, plan.steps(names), effects=[ClientImpact.RESTARTS])
     if seconds is None:

@@ -319,6 +319,7 @@ def restart(run: Run, members: str = "") -> None:
         within(starting(run, facts, hanging), [unresponsive]),
         within(running_canary(run), rolling),
     ]
+    run.announce_stop(names)
     seconds = execute_plan(run, steps, effects=[ClientImpact.RESTARTS])
     if seconds is None:
         return

@@ -42,6 +42,7 @@ MANUAL_CLEANUP = (
     f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.CLIENT_CA}"
     f" {paths.PEER_CA} {paths.REVOKED}`"
 )
+FORGET_DEPENDENTS = host_scripts.DEPENDENTS.then("forget_dependents")
 
 
 def skip_reason(config: Config, fact: HostFacts) -> str:
@@ -90,6 +91,7 @@ def lines(where: str, fact: HostFacts) -> list[str]:
     changes = []
     if is_installed(fact):
         changes.append("stop and disable etcd and its timers")
+        changes += [f"stop {unit}, which depends on etcd" for unit in fact.dependents]
         if fact.data:
             changes.append(f"set {paths.DATA_DIR} aside")
     for path in (*paths.BACKUP_FILES, *_own_files(fact)):
@@ -107,6 +109,16 @@ def remove_all(run: Run, name: str, fact: HostFacts) -> None:
         )
     if is_installed(fact):
         remove_member(run, name)
+    if fact.dependents:
+        run.fleet.on(name, lambda host: host.run(FORGET_DEPENDENTS))
+        run.ui.warn(
+            f"{name}: etcd.service is gone, so remove it from the dependencies of"
+            f" {', '.join(fact.dependents)}, and start what has stopped"
+        )
+    if paths.INHERITED_CA in fact.paths:
+        run.ui.line(
+            f"the files from before the takeover stay in {paths.CONF_DIR}/adopted"
+        )
 
 
 def clean(run: Run, name: str, fact: HostFacts) -> None:
@@ -141,6 +153,11 @@ def facts_after(fact: HostFacts) -> HostFacts:
     directories = {paths.SSL_DIR, paths.CONF_DIR, paths.LIBRARY, paths.ENABLED_TIMERS}
     gone = {*MEMBER_FILES, *directories}
     rest = {path: entry for path, entry in fact.paths.items() if path not in gone}
+    # These may survive with an old installation's files. They keep their permissions,
+    # and the different kind makes the plan create them in case they do not.
+    if fact.was_adopted:
+        for path in fact.paths.keys() & {paths.SSL_DIR, paths.CONF_DIR}:
+            rest[path] = replace(fact.paths[path], kind="directory of the old member")
     return replace(
         fact,
         identity={},

@@ -345,7 +345,7 @@ def _replace(plan: Replacement) -> None:
     member_list.warn_unreachable_hosts(run, join.survey.facts)
     client_access.confirm_stray_data(run, [join.survey.facts[join.name]])
     client_access.warn_of_lockouts(run, join.lockouts())
-    run.announce_stop([join.name])
+    run.announce_stop([plan.old.name])
     if not plan.keeps_keys:
         revoke_member.warn_of_other_copy(
             run, old.name, plan.old_host_facts, join.other_hosts

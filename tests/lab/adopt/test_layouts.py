@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from dataclasses import replace
 
 import pytest
 
-from tests.support.hosts import NAMES
+from tests.support.hosts import NAMES, install
 from tests.support.phrases import phrase
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import RELEASE, built, files_in
@@ -97,3 +98,25 @@ def test_takeover_keeps_or_announces_every_access(project, bare, name):
     if old_files:
         ours.inv("destroy", "--delete-data", "--yes").ok()
         assert old_files <= {*bare.sh(FIRST, OLD_FILES).split()}
+
+
+def test_access_through_an_acl_outlasts_the_member(project, bare):
+    kind = replace(LAYOUTS["directory for a group"].installation, prepare="")
+    ours = built(project, bare, kind, NAMES)
+    install(["acl"])
+    uid = bare.sh(FIRST, f"chmod 700 /etc/etcd/ssl; id -u {ACCOUNT}")
+    directory = guide.root(bare, FIRST) / "etc/etcd/ssl"
+    subprocess.run(["setfacl", "-m", f"u:{uid}:rx", directory], check=True, timeout=60)
+    ca, _, *pair = kind.tls
+    read = f"cat {ca} {' '.join(pair)}"
+
+    def run(task):
+        ours.start(*task.split()).end(400).ok()
+        bare.sh(FIRST, f"{AS_CLIENT} {read}")
+        bare.sh(FIRST, f"! setpriv --reuid=bin --regid=bin --clear-groups {read}")
+
+    run(f"adopt {guide.ALL[0]}")
+    run("deploy")
+    bare.sh(FIRST, "systemctl stop etcd; rm -r /var/lib/etcd/default.etcd")
+    run(f"replace-member {FIRST} --yes")
+    run(f"remove-member {FIRST} --yes")

@@ -155,6 +155,12 @@ LAYOUTS = {
             tls=files_in(f"/opt/etcd/{VERSION}/ssl", OWN_NAMES),
         )
     ),
+    "private directory named after the release": Layout(
+        shape(
+            programs=f"/opt/etcd/{VERSION}",
+            prepare=f"install -d -m 700 /opt/etcd/{VERSION}",
+        )
+    ),
     "directory named current": Layout(shape(programs="/opt/etcd/current")),
     "opt is a link": Layout(
         shape(

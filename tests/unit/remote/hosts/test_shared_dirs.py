@@ -7,9 +7,10 @@ import pytest
 from etcdops import paths
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import PathFact
-from etcdops.remote.hosts.resources import Directory
+from etcdops.remote.hosts.resources import Directory, diff
 from etcdops.remote.hosts.shared_dirs import admit_etcd
-from tests.unit.build import TOKEN, config, serving
+from etcdops.tasks.members import clean_host
+from tests.unit.build import TOKEN, config, path, serving
 
 
 @pytest.mark.parametrize(
@@ -20,6 +21,8 @@ from tests.unit.build import TOKEN, config, serving
         ((0o755, "UNKNOWN:UNKNOWN"), (0o755, "root:root")),
         ((0o700, "root:root"), (0o750, "root:etcd")),
         ((0o700, "etcd:etcd"), (0o750, "root:etcd")),
+        ((0o750, "etcd:etcd"), (0o750, "etcd:etcd")),
+        ((0o750, "root:root"), (0o750, "etcd:root")),
         ((0o2750, "root:postgres"), (0o2750, "etcd:postgres")),
         ((0o700, "postgres:postgres"), (0o750, "postgres:etcd")),
     ],
@@ -38,3 +41,14 @@ def test_only_an_adopted_cluster_keeps_its_directories_private(was_adopted, mode
     )
     shared = [item for item in desired.resources(target) if item.path in facts.paths]
     assert [directory.mode for directory in shared] == [mode, mode]
+
+
+def test_member_that_is_replaced_on_its_host_keeps_the_permissions():
+    private = PathFact("directory", 0o750, "etcd:postgres")
+    before = serving(paths={paths.CONF_DIR: private, paths.GUARD: path()})
+    facts = clean_host.facts_after(before)
+    target = desired.DesiredHost(
+        config(), config().member("etcd01"), facts, TOKEN, was_adopted=True
+    )
+    planned = [change.resource for change in diff(desired.configure(target), facts)]
+    assert Directory(paths.CONF_DIR, 0o750, "etcd:postgres") in planned

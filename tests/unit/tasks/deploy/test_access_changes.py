@@ -79,6 +79,8 @@ OLD_KEY = readable_key("/etc/etcd/ssl/node.key")
         ([*OLD_KEY, f"reader postgres {paths.SERVER}"], [Harm.OBSERVED]),
         ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps dba"], [Harm.OBSERVED]),
         ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps apps"], []),
+        (["unchecked 1"], [Harm.POSSIBLE]),
+        (["pem /opt/etcd/current/ssl/a.pem"], [Harm.POSSIBLE]),
         ([f"pem {paths.SERVER}"], []),
         ([f"pem {paths.CLIENT}"], [Harm.POSSIBLE]),
     ],
