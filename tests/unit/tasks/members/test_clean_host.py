@@ -48,6 +48,7 @@ def test_facts_after_cleaning_have_no_member_and_keep_the_releases() -> None:
             "/opt/etcd/current",
         )
     )
+    del paths["/etc/systemd/system/etcd.service.d/zz-etcdops.conf"]  # never adopted
     fact = clean_host.facts_after(serving("etcd04", paths=paths))
     assert list(fact.paths) == ["/opt/etcd/current"]
     assert not (
