@@ -47,22 +47,30 @@ next=$(printf '%s\n' "$voters" | sed -n "$((period % $(printf '%s\n' "$voters" |
 turn=${next%%|*}
 turn_name=$(part 3 "$next")
 turn_urls=$(part 5 "$next")
+# The deputy stands in if that member's data differs. On the leader's own turn, it is the first other voter.
+deputy=$leader
+[ "$turn" != "$leader" ] || deputy=$(part 1 "$voters" | grep -vx -m 1 "$leader")
+[ "$turn" = "$me" ] || [ "$deputy" = "$me" ] || pass "it is $turn_name's turn"
+statuses=$(endpoint_statuses 5s | of_cluster "$(echo "$status" | field ClusterID)")
 if [ "$turn" != "$me" ]; then
-    [ "$leader" = "$me" ] || pass "it is $turn_name's turn"
     turn_url=${turn_urls%%,*} # it may speak http and https; authentication may want a certificate
     for url in $(echo "$turn_urls" | tr , ' '); do
         case $url in "${ENDPOINT%%:*}":*) turn_url=$url ;; esac
     done
     # Not `endpoint health`: that says no under an alarm such as NOSPACE, too.
     # shellcheck disable=SC2086 # the words of $SECURE
-    ! timeout 15 etcdctl --endpoints="$turn_url" $SECURE get etcdops --keys-only >/dev/null 2>&1 || pass "it is $turn_name's turn"
-    echo "$turn_name, whose turn it is, does not answer: its leader stands in"
+    if said=$(timeout 15 etcdctl --endpoints="$turn_url" $SECURE get etcdops --keys-only --write-out=fields 2>/dev/null); then
+        verdict=$(data_verdict "$statuses" "$(echo "$said" | field Revision)" "$(echo "$said" | field MemberID)")
+        [ "$verdict" = differs ] || pass "it is $turn_name's turn"
+        echo "$turn_name, whose turn it is, holds different data: this member stands in"
+    else
+        [ "$leader" = "$me" ] || pass "it is $turn_name's turn"
+        echo "$turn_name, whose turn it is, does not answer: its leader stands in"
+    fi
 fi
 
 notice() { [ ! -r /usr/local/lib/etcdops/notify ] || sh /usr/local/lib/etcdops/notify "$@" || :; } # EVENT [TEXT]
 notice start
-
-statuses=$(endpoint_statuses 5s | of_cluster "$(echo "$status" | field ClusterID)")
 
 # What must not be older than what the cluster has acknowledged.  An election may be going on.
 agreed() { client get etcdops --keys-only --write-out=fields 2>/dev/null | field Revision; }
@@ -78,9 +86,11 @@ alarms=$(client endpoint status --write-out=fields 2>/dev/null) || fail 'its etc
 case $(echo "$alarms" | grep '^"Errors"') in
 *alarm:CORRUPT*) fail 'the alarm CORRUPT is on: its members differ, and the backups stay as they are; inv status' ;;
 esac
-if has_different_data "$statuses" "$asked" "$(echo "$status" | field MemberID)"; then
-    fail 'this member holds different data from the others; inv check-data'
-fi
+verdict=$(data_verdict "$statuses" "$asked" "$(echo "$status" | field MemberID)")
+case $verdict in
+differs) fail 'this member holds different data from the others; inv check-data' ;;
+disputed) echo 'no majority of members has the same data, so no backups are deleted; inv check-data' ;;
+esac
 
 dir=$ETCDOPS_DIR
 [ -d "$dir" ] || fail "$dir is not there"
@@ -102,6 +112,7 @@ cluster_id=$(printf %x "$(echo "$status" | field ClusterID)")
 token=$(sed -n 's/^ETCD_INITIAL_CLUSTER_TOKEN="\(.*\)"$/\1/p' /etc/etcd/etcd.conf 2>/dev/null)
 today=$(date -u -d "@$now" +%Y%m%d%H%M%S)
 prune() {
+    [ "$verdict" != disputed ] || return 0
     left=$1
     ids=" $cluster_id "
     set -- # newest first
@@ -192,6 +203,7 @@ name=$ETCDOPS_CLUSTER-$(date -u -d "@$now" +%Y%m%dT%H%M%SZ)-r$revision
     recorded_times "$(echo "$status" | field ClusterID)" | grep -aEx '[0-9TZ:-]+ [0-9]+' | sed -e 's/.*/    "&"/' -e '$!s/$/,/'
     echo '  ],'
     echo '  "scheduled": true,'
+    [ "$verdict" != disputed ] || echo '  "disputed": true,'
     echo "  \"size\": $size,"
     echo "  \"sha256\": \"$sum\","
     echo "  \"tool_version\": $(json "$ETCDOPS_VERSION"),"

@@ -30,11 +30,12 @@ is_outvoted() (
     [ "$against" -gt 0 ] && [ $((2 * against)) -ge "$members" ]
 )
 
-# STATUSES REVISION MEMBER_ID: succeeds if this member is missing writes or has a
-# different hash. REVISION must come from a linearizable read after STATUSES, so that
-# on an intact member it is at least as high as any of them.
-has_different_data() (
-    echo "$1" | is_outvoted revision -gt "$2" && return
+# STATUSES REVISION MEMBER_ID: prints "differs" if that member is missing writes or a
+# majority has another hash, "disputed" if no hash has a majority, and otherwise nothing.
+# REVISION must come from a linearizable read on that member after STATUSES, so that it
+# is at least as high as any of them if the member is intact.
+data_verdict() (
+    echo "$1" | is_outvoted revision -gt "$2" && echo differs && return
     # Hashes are comparable only within one release, and after the same compaction.
     version=$(echo "$1" | of_member "$3" | grep -o '"version":"[^"]*"') || return
     urls=$(echo "$1" | grep -F "$version" | cut -d '"' -f 4 | tr '\n' ,)
@@ -44,6 +45,13 @@ has_different_data() (
         endpoint hashkv --rev="$2" --write-out=json 2>/dev/null | split_endpoints)
     own=$(echo "$hashes" | of_member "$3") || return
     compaction=$(echo "$own" | grep -o '"compact_revision":[-0-9]*[,}]') || return
-    echo "$hashes" | grep -F "$compaction" |
-        is_outvoted hash -ne "$(echo "$own" | number hash)"
+    hashes=$(echo "$hashes" | grep -F "$compaction")
+    has_majority() { ! echo "$hashes" | is_outvoted hash -ne "$(echo "$1" | number hash)"; }
+    has_majority "$own" && return
+    echo "$hashes" | {
+        while read -r other; do
+            has_majority "$other" && echo differs && exit
+        done
+        echo disputed
+    }
 )

@@ -16,7 +16,7 @@ SCRIPT = HostScript(("common", "outvoted")).then(
     """
 client() { echo "$RESPONSE"; }
 etcdctl() { client | split_endpoints | grep -F "$(echo "${1#*=}" | tr , '\\n')"; }
-has_different_data "$(endpoint_statuses 5s | of_cluster 7)" 41 1
+data_verdict "$(endpoint_statuses 5s | of_cluster 7)" 41 1
 """
 )
 USUAL = {
@@ -29,23 +29,25 @@ USUAL = {
 
 
 @pytest.mark.parametrize(
-    ("others", "differs"),
+    ("others", "verdict"),
     [
-        ([], False),
-        ([{}, {}], False),
-        ([{"revision": 30}] * 2, False),
-        ([{"revision": 44}] * 2, True),
-        ([{"revision": 44}], True),
-        ([{"revision": 44}, {}], False),
-        ([{"revision": 44, "cluster_id": 8}] * 2, False),
-        ([{"hash": 6}] * 2, True),
-        ([{"hash": 6}, {}], False),
-        ([{"hash": 6}, {"hash": 6, "member_id": 2}, {}], False),
-        ([{"hash": 6, "compact_revision": 30}] * 2, False),
-        ([{"hash": 6, "version": "3.5.13"}] * 2, False),
+        ([], ""),
+        ([{}, {}], ""),
+        ([{"revision": 30}] * 2, ""),
+        ([{"revision": 44}] * 2, "differs"),
+        ([{"revision": 44}], "differs"),
+        ([{"revision": 44}, {}], ""),
+        ([{"revision": 44, "cluster_id": 8}] * 2, ""),
+        ([{"hash": 6}] * 2, "differs"),
+        ([{"hash": 6}], "disputed"),
+        ([{"hash": 6}, {"hash": 7}], "disputed"),
+        ([{"hash": 6}, {}], ""),
+        ([{"hash": 6}, {"hash": 6, "member_id": 2}, {}], ""),
+        ([{"hash": 6, "compact_revision": 30}] * 2, ""),
+        ([{"hash": 6, "version": "3.5.13"}] * 2, ""),
     ],
 )
-def test_member_differs_if_half_disagree(others: list[dict], differs: bool) -> None:
+def test_verdict_on_the_first_member(others: list[dict], verdict: str) -> None:
     endpoints = [
         {"Endpoint": f"url{id_}", "Status": {"member_id": id_, **USUAL, **fields}}
         for id_, fields in enumerate([{}, *others], 1)
@@ -53,4 +55,4 @@ def test_member_differs_if_half_disagree(others: list[dict], differs: bool) -> N
     response = json.dumps(endpoints, separators=(",", ":"))
     script = SCRIPT.with_variables(RESPONSE=response, SECURE="")
     done = subprocess.run(["sh", "-uc", script.text], capture_output=True, timeout=60)
-    assert (done.returncode, done.stderr) == (0 if differs else 1, b"")
+    assert (done.stdout.decode().strip(), done.stderr) == (verdict, b"")

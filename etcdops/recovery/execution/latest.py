@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import chain
 
-from etcdops.errors import OpsError, UsageError
+from etcdops.errors import OpsError
 from etcdops.recovery.execution.executor import Executor, access_denied_refusal
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.omitted_writes import skipped_backup_warnings
@@ -124,12 +124,11 @@ def _newer_on_hosts(
     executor: Executor, latest: Manifest | None = None, timeline: str = ""
 ) -> str:
     """Return a message if a host has or may have a newer backup, or else ''."""
-    if not executor.backups.repository.is_own:
+    backups = executor.backups
+    if not backups.repository.is_own:
         return ""
-    try:
-        on_hosts = executor.backups.on_hosts
-    except UsageError as error:  # reading the store requires no login to the hosts
-        return f"the hosts were not checked for a newer backup: {error}"
+    is_restore = backups.run.task == "restore"
+    on_hosts = backups.on_hosts if is_restore else backups.on_available_hosts
     catalog = executor.stored
     ids = [timeline] if timeline else catalog.history.chosen
     stored = {backup.name for backup in catalog.listing.backups}
@@ -144,7 +143,7 @@ def _newer_on_hosts(
     if newer := [*filter(is_newer, chain(*on_hosts.values()))]:
         name = max(newer, key=by_age).name
         message = "a host has a newer backup than the store"
-        if executor.backups.run.task == "restore":
+        if is_restore:
             return f"{message}; to lose fewer writes: `inv restore {name}`"
         return f"{message}; specify {name} instead of latest"
     if on_hosts.errors:

@@ -28,6 +28,7 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.snapshots.take_snapshot import DATABASE_SIZE
 from etcdops.recovery.store.manifest import Manifest, by_age
+from etcdops.remote.cluster.compare_data import DIFFERS_HINT
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, optional_time
@@ -48,9 +49,20 @@ class ClusterRollback:
     revision: int
     furthest: HighWaterMark
     command: str  # a hint with the command that recovers the most writes, or ''
+    # The serving members that are ahead, if they are the only evidence. They may have
+    # applied writes twice, in which case the majority has lost nothing.
+    only_on: tuple[str, ...] = ()
 
     @property
     def reason(self) -> Reason:
+        if self.only_on:
+            verb = "holds" if len(self.only_on) == 1 else "hold"
+            return Reason(
+                f"{', '.join(self.only_on)} {verb} different data from the majority"
+                f" (revision {self.furthest.revision} instead of {self.revision})",
+                f"{DIFFERS_HINT}; if the majority was rolled back and writes are"
+                f" missing, {self.command}",
+            )
         before = f"{self.furthest.revision} ({self.furthest.source})"
         description = (
             f"the cluster is at revision {self.revision}, but had previously reached"
@@ -237,9 +249,10 @@ def find(
     seen = FellBehind.read(run.config)
     known = [*backups, *([last.manifest] if last else []), *_scheduled(views)]
     intact = views.without(minority_behind(views))
+    ahead = members_ahead(intact)
     reached = [
         *marks_from_records(intact),
-        *members_ahead(intact).values(),
+        *ahead.values(),
         *filter(None, read.values()),
         *_unresponsive_member_marks(run, views, read),
         *([seen.furthest] if seen else []),
@@ -260,7 +273,16 @@ def find(
         if (backup.cluster, backup.purpose) == (run.config.cluster.name, "backup")
         and backup.addresses & run.config.peer_hosts
     ]
-    missing = compare(query_members(run, list(intact)), reached, own)
+    current = query_members(run, list(intact))
+    missing = compare(current, reached, own)
+    claims = [
+        *ahead.values(),
+        *marks_from_records({name: views[name] for name in ahead}),
+    ]
+    if missing and not compare(
+        current, [mark for mark in reached if mark not in claims]
+    ):
+        return replace(missing, only_on=tuple(ahead))
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
         _remember(run, missing)
     return missing

@@ -39,6 +39,11 @@ def effective_retention(
     if health.shortfall:
         return Retention(blocker=health.shortfall.text)
     catalog = health.catalog
+    if not is_explicit and catalog.own_backups and catalog.own_backups[0].disputed:
+        return Retention(
+            blocker="no majority of members agreed on the data in the newest backup;"
+            " `inv check-data`"
+        )
     now = health.now
     own = RetentionSettings.of(config, keep)
     longest, pinned_by_others = longest_retention(own, catalog.own_backups, now)

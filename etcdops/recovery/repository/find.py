@@ -64,6 +64,19 @@ class Backups:
         """The scheduled backups on each host."""
         return backups_on_hosts.manifests_by_host(self.run)
 
+    @cached_property
+    def on_available_hosts(self) -> HostResults[list[Manifest]]:
+        """Like ``on_hosts``, for a task that must also work without the hosts."""
+        run = self.run.best_effort()
+        try:
+            if run is self.run:
+                return self.on_hosts
+            return backups_on_hosts.manifests_by_host(run)
+        except OpsError as error:
+            if run.operation:  # failing to take the lock must end the task
+                raise
+            return HostResults(dict.fromkeys(run.names, error))
+
     @property
     def everywhere(self) -> list[Manifest]:
         """All backups, both in the store and on the hosts."""

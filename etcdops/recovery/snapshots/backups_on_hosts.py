@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import shlex
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -14,36 +14,41 @@ from etcdops.formats.etcd_files.verify import SnapshotInfo, verify_snapshot
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
 LIST_MANIFESTS = r"""
-cd -- "$1" 2>/dev/null || exit 0
-set --
-for file in *Z-r*.json; do
-    [ ! -f "${file%.json}.db" ] || set -- "$@" "key=manifest$tab$file" "$file"
-done
-[ $# = 0 ] || report_files "$@"
+list_manifests() (
+    cd -- "$1" 2>/dev/null || exit 0
+    set --
+    for file in *Z-r*.json; do
+        [ ! -f "${file%.json}.db" ] || set -- "$@" "key=manifest$tab$file" "$file"
+    done
+    [ $# = 0 ] || report_files "$@"
+)
 """
 
 
-def manifests_by_host(
-    run: Run, names: Collection[str] | None = None
-) -> HostResults[list[Manifest]]:
-    """Return the manifests of the complete backups on these hosts (default: all)."""
+def manifests_probe(run: Run) -> Probe[list[Manifest]]:
+    """Return a probe for the manifests of the complete backups on a host."""
+    command = shlex.join(["list_manifests", run.config.backup.schedule.dir])
+    return Probe(_parse, host_scripts.COMMON.then(LIST_MANIFESTS).then(command))
 
-    def read(host: Host) -> list[Manifest]:
-        text = host.run(
-            host_scripts.COMMON.then(LIST_MANIFESTS), run.config.backup.schedule.dir
-        ).stdout
-        manifests = []
-        for name, document in Report(text).texts("manifest").items():
-            with suppress(OpsError):  # a backup needs a readable manifest
-                manifests.append(Manifest.load(document.encode(), name))
-        return manifests
 
-    return run.fleet.try_all(read, names)
+def _parse(report: Report) -> list[Manifest]:
+    manifests = []
+    for name, document in report.texts("manifest").items():
+        with suppress(OpsError):  # a backup needs a readable manifest
+            manifests.append(Manifest.load(document.encode(), name))
+    return manifests
+
+
+def manifests_by_host(run: Run) -> HostResults[list[Manifest]]:
+    """Return the manifests of the complete backups on each reachable host."""
+    script = manifests_probe(run).program
+    return run.fleet.try_all(lambda host: _parse(Report(host.run(script).stdout)))
 
 
 def copy(

@@ -150,6 +150,11 @@ def snapshot_member(
         raise HostError("its data differs from the majority's", host=name)
     if result.bad:
         run.ui.warn(f"{result.reason}; {compare_data.DIFFERS_HINT}")
+    elif len(names) > 1 and (name in result.silent or result.good == (name,)):
+        run.ui.warn(
+            f"the data of {name} could not be compared with the other members', for"
+            " example because of a compaction or an upgrade; later: `inv check-data`"
+        )
     # A test restore compares its result with this. The backup is valid without it.
     data = by_member.get(name, compare_data.MemberData())
     return manifest.model_copy(
@@ -157,6 +162,7 @@ def snapshot_member(
             "keys": data.keys,
             "hash": data.hash,
             "compact_revision": data.compact_revision,
+            "disputed": bool(result.bad) and name not in result.good,
         }
     )
 

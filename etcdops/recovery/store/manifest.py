@@ -94,6 +94,7 @@ class Manifest(BaseModel):
     # The cluster's revision once a minute, such as '2026-12-20T14:31:02Z 81240'.
     times: tuple[str, ...] = ()
     scheduled: bool = False  # scheduled backups were enabled on the member's host
+    disputed: bool = False  # the members differed, and no majority confirmed this data
     retention: RetentionSettings | None = None  # the writer's settings
     trust: HostTrust | None = None  # what the hosts enforced; None without TLS
     # The state of this timeline in the store just before the backup: whether it was
@@ -154,7 +155,7 @@ class Manifest(BaseModel):
         return {
             "name": self.name,
             "file": self.file,
-            **self.model_dump(mode="json", exclude={"times"}),
+            **self.model_dump(mode="json", exclude={"times", "disputed"}),
             "since": since,
         }
 
@@ -184,7 +185,9 @@ class Manifest(BaseModel):
         # Omit unused optional fields, so that the file is the same as from releases
         # without those features.
         omitted = {
-            key for key in ("compressed", "recipients") if not getattr(self, key)
+            key
+            for key in ("compressed", "recipients", "disputed")
+            if not getattr(self, key)
         }
         optional = ("retention", "trust", "accepted", "stored_revision")
         omitted |= {key for key in optional if getattr(self, key) is None}

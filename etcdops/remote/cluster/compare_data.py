@@ -228,15 +228,20 @@ def query_at(
 
 
 def without_incomparable_hashes(views: Views, by_member: DataByMember) -> DataByMember:
-    """Drop the hashes if a compaction or an upgrade could make them differ."""
+    """Keep only the hashes from the most common release and compaction revision."""
     conditions = {
-        (status.version, data.compact_revision)
+        name: (status.version, data.compact_revision)
         for name, status in statuses_of(views).items()
         if (data := by_member.get(name)) and data.hash is not None
     }
-    if len(conditions) > 1:
-        return by_member.map(lambda data: replace(data, hash=None))
-    return by_member
+    if len(set(conditions.values())) <= 1:
+        return by_member
+    unhashed = by_member.map(lambda data: replace(data, hash=None))
+    if any(data.is_behind for data in by_member.values()):
+        return unhashed  # the revisions alone show which members differ
+    ((usual, _),) = Counter(conditions.values()).most_common(1)
+    kept = {name: by_member[name] for name in conditions if conditions[name] == usual}
+    return HostResults({**unhashed, **kept, **by_member.errors})
 
 
 def find_skipped_writes(run: Run, views: Views) -> Reason | None:

@@ -472,6 +472,8 @@ def with_queries(program: HostScript, queries: str, also: Probes) -> HostScript:
     """
     for probe in also:
         program = program.including(*probe.program.scripts)
+        for commands in probe.program.tail:
+            program = program.then(commands)
         queries += f" {probe.query}"
     querying = program.with_variables(QUERIES=queries.strip(), WAIT=RESPONSE_TIMEOUT)
     return querying.then('report ended "$(date +%s.%N)"')

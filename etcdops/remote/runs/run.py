@@ -44,6 +44,8 @@ from etcdops.remote.ssh.cluster_check import ClusterCheck, Policy
 if TYPE_CHECKING:
     from etcdops.pki.keystore import Keystore
 
+BRIEF_CONNECT_TIMEOUT = 3  # seconds
+
 
 class EffectListener(Protocol):
     def announce(self, run: Run, effects: set[Effect]) -> None:
@@ -78,6 +80,7 @@ class Run:
     trusts_wal: bool = False  # continue a replay even if a witness contradicts it
     takes_over: bool = False  # a restore may supersede a cluster that is still running
     is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder
+    asks_for_passwords: bool = True
     on_other_cluster: Policy = "refuse"
     # The comma-separated members to skip, or None if the task does not support
     # --without.
@@ -208,7 +211,7 @@ class Run:
         password that was entered earlier.
         """
         ask = password_prompt()
-        if ask is None:
+        if ask is None or not self.asks_for_passwords:
             return None
 
         def answer(prompt: str) -> str:
@@ -518,6 +521,22 @@ class Run:
         other = replace(self, _fleet=None, _base=self)
         other.config = config
         other.credentials = self.credentials
+        return other
+
+    def best_effort(self) -> Run:
+        """Return a run for optional queries, which never prompts and waits briefly.
+
+        A run that needs the hosts anyway returns itself, to avoid a second login.
+        """
+        if self._fleet or self.operation:
+            return self
+        timeout = min(self.config.ssh.connect_timeout, BRIEF_CONNECT_TIMEOUT)
+        ssh = self.config.ssh.model_copy(update={"connect_timeout": timeout})
+        other = replace(self, asks_for_passwords=False, _base=None)
+        other.config = self.config.model_copy(update={"ssh": ssh})
+        other._cluster_check = self._cluster_check
+        if not os.environ.get(credentials.PASSWORD_ENV_VAR):
+            other.credentials = Credentials()
         return other
 
     def fresh(self, config: Config) -> Run:

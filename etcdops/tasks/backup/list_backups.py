@@ -33,7 +33,7 @@ from etcdops.recovery.repository.unreadable_files import (
     describe_cold_file,
     undecryptable_backups,
 )
-from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
+from etcdops.recovery.snapshots.backups_on_hosts import manifests_probe
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.archive.file_names import ARCHIVE_DIR
 from etcdops.recovery.store.manifest import (
@@ -128,19 +128,21 @@ def _query_hosts(
 
     The backups are (host name, manifest) pairs, newest first.
     """
+    manifests = manifests_probe(run)
     try:
-        views = query_members(run, queries="status", also=(SCHEDULE, WALS))
-        by_host = manifests_by_host(run, list(views))
+        views = query_members(
+            run.best_effort(), queries="status", also=(SCHEDULE, WALS, manifests)
+        )
     except OpsError as error:  # e.g. a wrong password, which must not fail the listing
         run.ui.line(f"could not list the backups on the hosts: {error}")
         return None, []
-    if failed := [*views.errors, *by_host.errors]:
-        run.ui.line(f"could not list the backups on {', '.join(failed)}")
+    if views.errors:
+        run.ui.line(f"could not list the backups on {', '.join(views.errors)}")
     stored = {backup.name for backup in catalog.listing.backups}
     on_hosts = [
         (host, backup)
-        for host, backups in by_host.items()
-        for backup in backups
+        for host, view in views.items()
+        for backup in manifests.of(view)
         if backup.name not in stored
     ]
     on_hosts.sort(key=lambda pair: by_age(pair[1]), reverse=True)

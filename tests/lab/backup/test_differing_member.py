@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from functools import partial
 
 import pytest
@@ -17,14 +18,15 @@ from tests.support.phrases import phrase
 DIFFERS = f"etcd01 holds {phrase('different data from the majority')}"
 
 
-def scheduled_backup_succeeds(hosts: Hosts, name: str) -> bool:
-    """Run a host's scheduled backup as if it were that member's turn."""
-    hosts.sh(name, f"sed -i.orig 's/^turn=.*/turn=$me/' {paths.BACKUP}")
-    _, made = scheduled_backups.run(hosts, (name,))
-    if not made:
-        assert phrase("holds different data") in scheduled_backups.said(hosts, name)
-    hosts.sh(name, f"mv {paths.BACKUP}.orig {paths.BACKUP}; systemctl reset-failed")
-    return bool(made)
+def scheduled_backup_source(hosts: Hosts, turn: str) -> str:
+    """Run the scheduled backup on the turn of one member, and return who took it."""
+    choice = f'next=$(echo "$voters" | grep "|{turn}|")'
+    hosts.each(f"sed -i.orig 's/^next=.*/{choice}/' {paths.BACKUP}")
+    _, ((source, _),) = scheduled_backups.run(hosts)
+    if source != turn:
+        assert phrase("holds different data") in scheduled_backups.said(hosts, turn)
+    hosts.each(f"mv {paths.BACKUP}.orig {paths.BACKUP}; systemctl reset-failed")
+    return source
 
 
 def test_member_that_skipped_writes_is_named_until_it_is_replaced(
@@ -52,8 +54,8 @@ def test_member_that_skipped_writes_is_named_until_it_is_replaced(
     cluster.etcdctl("etcd02", "put /only-in-the-wal 1")
     cluster.inv("upkeep").failed(5, f"{phrase('reading the WAL from')} etcd02")
     cluster.inv("restore", "latest", "--dry-run").ok()
-    assert not scheduled_backup_succeeds(hosts, "etcd01")
-    assert scheduled_backup_succeeds(hosts, "etcd02")
+    assert scheduled_backup_source(hosts, "etcd01") != "etcd01"
+    assert scheduled_backup_source(hosts, "etcd02") == "etcd02"
     cluster.inv("replace-member", "etcd02", "--yes").failed(3, DIFFERS)
 
     hosts.sh("etcd01", "systemctl stop etcd")
@@ -77,5 +79,18 @@ def test_member_with_a_flipped_byte_is_not_backed_up(
 
     assert DIFFERS in cluster.inv("backup").ok().stderr
     assert cluster.inv("get", "/a", "--snapshot=latest").ok().lines == ["the-truth-and"]
-    assert not scheduled_backup_succeeds(hosts, "etcd01")
-    assert scheduled_backup_succeeds(hosts, "etcd02")
+    assert scheduled_backup_source(hosts, "etcd01") != "etcd01"
+    assert scheduled_backup_source(hosts, "etcd02") == "etcd02"
+    assert len(cluster.inv("snapshot.list", "--json").ok().json()["on_hosts"]) == 2
+    assert (
+        phrase("a newer backup than")
+        in cluster.inv("snapshot.verify", "latest").ok().stderr
+    )
+
+    (status,) = json.loads(cluster.etcdctl("etcd01", "endpoint status -w json"))
+    id_ = status["Status"]["header"]["member_id"]
+    for name in ("etcd02", "etcd03"):  # only the leader accepts this
+        cluster.etcdctl(name, f"move-leader {id_:x} || true")
+    (status,) = json.loads(cluster.etcdctl("etcd01", "endpoint status -w json"))
+    assert status["Status"]["leader"] == id_
+    assert scheduled_backup_source(hosts, "etcd01") != "etcd01"

@@ -169,7 +169,11 @@ def read_from(
         ), OTHER_SOURCE_HINT
     if not source or isinstance(source, Latest):
         backups.repository.require_store()
-    if not (source or backups.repository.manifests() or backups.everywhere):
+    if not (
+        source
+        or backups.repository.manifests()
+        or any(backups.on_available_hosts.values())
+    ):
         raise OpsError(
             f"{backups.store.where}: there is no backup",
             hint=(

@@ -146,7 +146,7 @@ def test_permission_error_is_reported_even_if_there_is_damage_too(
 
 
 def test_equivalent_backup_replaces_an_inaccessible_one(backups, monkeypatch):
-    backups.on_hosts = HostResults({})
+    backups.on_available_hosts = HostResults({})
     older = store(backups, 2)
     fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
     assert latest_in_store(backups, Latest()).manifest == older

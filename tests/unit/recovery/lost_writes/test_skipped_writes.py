@@ -67,10 +67,18 @@ def test_skipped_writes_are_not_a_rollback(skipped, tmp_path, is_one_down) -> No
     assert backup_source(skipped, tmp_path) != "etcd02"
 
 
-def test_majority_that_is_behind_is_a_rollback(skipped) -> None:
+@pytest.mark.parametrize("backed_up", [38, 41])
+def test_minority_ahead_is_a_rollback_only_with_evidence(skipped, backed_up) -> None:
     skipped.views["etcd03"] = view("etcd03", status=status("etcd03", revision=38))
     views = query_members(skipped.run, also=rollback.PROBES)
-    assert rollback.find(Repository(skipped.run), views)
+    backups = [manifest(revision=backed_up, cluster_id="c1")]
+    message = rollback.find(Repository(skipped.run), views, backups).reason.message
+    is_lost = backed_up > 38
+    assert ("reverted" if is_lost else "etcd01 holds different data") in message
+    assert bool(known_loss(skipped.run.config)) == is_lost
+    skipped.data["etcd01"] = (CLUSTER_ID, 41)
+    with pytest.raises(Refused, match="only copy"):
+        last_copy.refuse_if_last_copy(skipped.run, "etcd01")
     assert find_skipped_writes(skipped.run, views) is None
 
 
@@ -111,12 +119,24 @@ def test_backup_only_warns_if_no_majority_agrees(cluster, data, tmp_path) -> Non
     assert "no majority agrees" in cluster.warnings[-1]
 
 
-@pytest.mark.parametrize("cause", ["compaction", "upgrade"])
+@pytest.mark.parametrize("cause", ["compaction", "upgrade", "no hash"])
 def test_incomparable_hashes_are_no_difference(cluster, data, tmp_path, cause) -> None:
     data["etcd02"] = replace(INTACT, hash=2)
     if cause == "compaction":
         data["etcd02"] = replace(data["etcd02"], compact_revision=30)
+    elif cause == "no hash":
+        data["etcd02"] = MemberData()
     else:
         cluster.views["etcd02"] = view(status=status("etcd02", version="3.5.13"))
     assert backup_source(cluster, tmp_path) == "etcd02"
-    assert cluster.warnings == []
+    (warning,) = cluster.warnings
+    assert "etcd02 could not be compared" in warning
+
+
+@pytest.mark.parametrize("differs", [False, True])
+def test_remaining_hashes_are_still_compared(cluster, data, tmp_path, differs) -> None:
+    data["etcd01"] = replace(INTACT, hash=7, compact_revision=30)
+    data["etcd02"] = replace(INTACT, hash=2 if differs else 1)
+    views = query_members(cluster.run)
+    taken = create.snapshot_cluster(cluster.run, views, tmp_path / "db")
+    assert taken.disputed == bool(cluster.warnings) == differs

@@ -51,7 +51,9 @@ def test_each_member_takes_every_third_backup(
         assert len(follower.files()) == 2
     else:
         follower.skips(f"it is etcd0{period % 3 + 1}'s turn")
-        assert "192.0.2" not in follower.asked()
+        # On the leader's turn, the first other voter checks the leader's data.
+        is_deputy = (number, period % 3) == (0, 1)
+        assert ("192.0.2" in follower.asked()) == is_deputy
 
 
 def test_leader_skips_the_backup_if_the_due_member_responds(
@@ -71,6 +73,47 @@ def test_leader_takes_the_backup_if_the_due_member_is_down(
     out = leader.backs_up()
     assert out.startswith("etcd01, whose turn it is, does not answer")
     assert json.loads(next(leader.dir.glob("*.json")).read_text())["member"] == "etcd03"
+
+
+def set_hashes(member: Member, *hashes: int) -> None:
+    """Give each member a data hash, and let the first respond to the others."""
+    usual = {"cluster_id": 0xC1, "revision": 41, "version": "3", "compact_revision": 1}
+    endpoints = [
+        {"Endpoint": f"url{id_}", "Status": {"member_id": id_, **usual, "hash": hash_}}
+        for id_, hash_ in zip(IDS, hashes, strict=True)
+    ]
+    member.set_answer("endpoints", json.dumps(endpoints, separators=(",", ":")))
+    member.set_answer("first", f'"MemberID" : {IDS[0]}\n"Revision" : 41\n')
+    responses = """#!/bin/sh
+case $* in
+*=json) exec cat "$FAKE/endpoints" ;;
+--endpoints=https*) exec cat "$FAKE/first" ;;
+esac
+"""
+    member.program("etcdctl", responses + ETCDCTL)
+
+
+@pytest.mark.parametrize("leader", [0, 1])
+def test_deputy_stands_in_only_for_an_outvoted_member(
+    tmp_path: Path, leader: int
+) -> None:
+    deputy = Member(tmp_path, 1, leader)
+    for hashes in ((5, 5, 5), (5, 6, 5), (5, 6, 7)):
+        set_hashes(deputy, *hashes)
+        deputy.skips("it is etcd01's turn")
+    set_hashes(deputy, 6, 5, 5)
+    assert "holds different data" in deputy.backs_up()
+
+
+def test_backup_without_a_majority_deletes_nothing(tmp_path: Path) -> None:
+    member = Member(tmp_path)
+    for day in (1, 2, 3):
+        member.add_backup(f"etcd-cluster-2020010{day}T000000Z-r1")
+    set_hashes(member, 5, 6, 7)
+    member.backs_up()
+    *older, newest = sorted(member.dir.glob("*.json"))
+    assert len(older) == 3
+    assert Manifest.read(newest).disputed
 
 
 def test_unstarted_members_and_learners_have_no_turn(tmp_path: Path) -> None:
@@ -267,7 +310,7 @@ def test_manifest_has_the_same_fields_as_inv_backup(tmp_path: Path, shell: str) 
     assert db.exists()
     assert {path.stat().st_mode & 0o777 for path in (made, db)} == {0o600}
     of_the_store = {"digits", "entry", "compressed", "accepted", "stored_revision"}
-    fields = set(Manifest.model_fields) - of_the_store - {"trust"}
+    fields = set(Manifest.model_fields) - of_the_store - {"trust", "disputed"}
     assert set(json.loads(made.read_text())) == fields
     assert (manifest.size, manifest.sha256) == (
         len(snapshot()),

@@ -27,11 +27,13 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import AccessDenied
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Fleet
 from etcdops.tasks.backup.backup import backup as back_up
 from etcdops.tasks.backup.list_backups import list_
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
+from etcdops.tasks.keys.history.historical_keys import read_from
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import documented
@@ -379,6 +381,38 @@ def test_latest_works_without_the_hosts(
     run._fleet = Answering({"etcd01": HostError("no answer")})
     verify(run, "latest")
     assert "is 7 h old, and etcd01 could not be checked" in capsys.readouterr().err
+
+
+def test_reading_the_store_never_prompts_and_waits_briefly(config, monkeypatch) -> None:
+    timeouts = []
+
+    def connect(fleet: Fleet, member: object) -> None:
+        timeouts.append(fleet.ssh.connect_timeout)
+        fleet.password.of("etcd01", "admin")  # raises HostError without a password
+
+    prompt = Mock(return_value="")
+    monkeypatch.setattr("etcdops.remote.runs.run.password_prompt", lambda: prompt)
+    monkeypatch.setattr(Fleet, "connect", connect)
+    config.write_text(CONFIG + "auth: {user: root}")
+    run = Run(config)
+    run.config.resolve("store").mkdir()
+    with pytest.raises(OpsError, match="there is no backup"):
+        read_from(backups(run), None, b"/")
+    store(run)
+    verify(run, "latest")
+    list_(run)
+    prompt.assert_not_called()
+    assert timeouts == [3, 3, 3]
+
+
+def test_nothing_expires_while_the_newest_backup_is_disputed(run: Run) -> None:
+    old = store(run, 3, cluster_id="a")
+    store(run, 2, cluster_id="a", disputed=True)
+    prune(run, "a")
+    assert old.file in names(run)
+    store(run, 1, cluster_id="a")
+    prune(run, "a")
+    assert old.file not in names(run)
 
 
 def test_latest_names_the_clusters_that_the_store_has(run: Run) -> None:
