@@ -151,7 +151,7 @@ def task(
         read_only: The task changes nothing, so it may run under Invoke's ``--dry``.
         unless: The arguments that cause a read-only task to make changes after all.
         on_other_cluster: What to do if a host is in a different cluster. By default, a
-            read-only task warns, and any other is refused.
+            read-only invocation warns, and any other is refused.
         sync: How the task syncs the project directory with the store. By default, a
             task with a mutating flag uses ``Sync.DEFAULT``, and others do not sync.
         help: The help text for each of the function's own parameters.
@@ -163,7 +163,6 @@ def task(
     if changes:
         defaults["break_lock"] = False
         sync = sync or Sync.DEFAULT
-    cluster_policy = on_other_cluster or ("warn" if read_only else "refuse")
     if canary is not None:
         defaults |= {"canary": canary, "max_gap": MAX_GAP}
 
@@ -188,9 +187,11 @@ def task(
             arguments = _bind(body, context, args, kwargs)
             is_dry = context.config.run.dry
             is_echoed = context.config.run.echo
+            only_reads = read_only and not any(arguments[name] for name in unless)
+            cluster_policy = on_other_cluster or ("warn" if only_reads else "refuse")
             if is_dry and "dry_run" in arguments:
                 arguments["dry_run"] = True
-            elif is_dry and (not read_only or any(arguments[name] for name in unless)):
+            elif is_dry and not only_reads:
                 _refuse_dry(task_.full_name)
             applications = _ApplicationListener()
             run = Run(

@@ -116,6 +116,8 @@ def changes(
     positional="snapshot",
     read_only=True,
     unless=("drill", "to"),
+    # --drill uses a temporary etcd and --to a local file; neither changes the cluster.
+    on_other_cluster="warn",
     help={
         "snapshot": "A file, a backup name, or latest (default: latest).",
         "drill": "Also run a test restore into a temporary etcd, and compare the data.",

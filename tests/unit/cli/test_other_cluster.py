@@ -8,9 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from invoke.context import Context
 
 from etcdops import paths
 from etcdops.cli import main
+from etcdops.cli.task import Run, task
 from etcdops.cli.tasks import ns
 from tests.unit.build import NAMES, VERSION
 from tests.unit.fake_host import FakeHosts
@@ -124,3 +126,16 @@ def test_task_is_refused(inv: Inv, fake_hosts: FakeHosts, task: str) -> None:
 def test_task_continues_with_one_warning(inv: Inv, task: str) -> None:
     _, messages = inv(f"{task} {ARGUMENTS.get(task, '')}")
     assert messages.count("is a member of cluster prod, not staging") == 1, messages
+
+
+@pytest.mark.usefixtures("inv")
+def test_argument_that_makes_changes_turns_the_warning_into_a_refusal() -> None:
+    policies = []
+
+    @task(read_only=True, unless=("fix",))
+    def inspect(run: Run, fix: bool = False) -> None:
+        policies.append(run.on_other_cluster)
+
+    inspect(Context(), fix=True)
+    inspect(Context())
+    assert policies == ["refuse", "warn"]
