@@ -19,7 +19,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.runtime import Runtime
 from etcdops.pki import extra_cas
 from etcdops.pki.layout import CLIENT_CA, CLIENTS, PEER_CA
-from etcdops.pki.read_certificate import CertInfo, PemError, inspect
+from etcdops.pki.read_certificate import CertInfo, PemError, inspect, to_pem
 from etcdops.pki.renewal import issuers_of, renew_from
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
 from etcdops.remote.hosts.probe import Probes
@@ -107,6 +107,10 @@ def in_use(run: Run, views: Views) -> list[Certificate]:
             certificates += _on_host(run, name, view)
     if run.config.cluster.tls:
         with suppress(OSError):
+            # Empty or unreachable hosts report no CA.
+            if not any(item.kind == "ca" for item in certificates):
+                for stem in (CLIENT_CA, PEER_CA):
+                    certificates += _in_pki(run, "ca", f"{stem}.pem", CA_HINT)
             certificates += _of_clients(run)
         # The operator's certificate is not renewed before the takeover.
         if not any(CERTIFICATES.of(view).runtime.is_adopted for view in views.values()):
@@ -180,8 +184,13 @@ def _of_clients(run: Run) -> Iterator[Certificate]:
                 yield from _in_pki(run, "prometheus", file, PROMETHEUS_HINT)
     for directory in (extra_cas.FOR_CLIENTS, extra_cas.FOR_PEERS):
         for path in extra_cas.files_in(keystore, directory):
-            file = f"{directory}/{path.name}"
-            yield from _in_pki(run, "extra ca", file, EXTRA_CA_HINT)
+            file = f"{run.config.pki.dir}/{directory}/{path.name}"
+            with suppress(UsageError):
+                cas = extra_cas.parse_file(keystore.read(path) or b"", path)
+                for ca in cas:
+                    info = inspect(to_pem([ca]))
+                    label = f"{file} ({info.common_name})" if len(cas) > 1 else file
+                    yield Certificate("extra ca", label, info, EXTRA_CA_HINT)
 
 
 def _in_pki(run: Run, kind: Kind, file: str, hint: str) -> Iterator[Certificate]:

@@ -145,3 +145,18 @@ def test_damaged_file_does_not_hide_the_members(tmp_path: Path, file: str) -> No
     run = deployed(tmp_path)
     (tmp_path / file).write_text("damaged")
     assert advice(run, YEAR)["server"] == ["distribute"]
+
+
+def test_every_ca_in_a_bundle_is_inspected(tmp_path: Path) -> None:
+    run = deployed(tmp_path)
+    (tmp_path / "trusted").mkdir()
+    bundle = (tmp_path / "ca.pem").read_bytes() + OLD_CA
+    (tmp_path / "trusted/company.pem").write_bytes(bundle)
+    assert [*advice(run, DAY)] == ["pki/trusted/company.pem (old)"]
+
+
+def test_local_cas_are_inspected_if_no_host_reports_one(tmp_path: Path) -> None:
+    found = expiry.in_use(deployed(tmp_path), HostResults({}))
+    assert expiry.expiring(found, NOW) == []
+    due = expiry.expiring(found, NOW + 11 * YEAR)
+    assert [item.file for item in due] == ["pki/ca.pem", "pki/peer-ca.pem"]
