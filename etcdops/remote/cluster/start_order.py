@@ -41,12 +41,7 @@ def start_members(
     # etcd down.
     run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)
     for name in start_first(run.config, verbs, with_data):
-        run.fleet.on(
-            name,
-            lambda host: apply.control_etcd(
-                host, "begin", seconds=PEER_RESPONSE_TIMEOUT
-            ),
-        )
+        begin_members(run, [name])
     seconds = run.timeout + timeout_for_size(size)
     wait_message = f"waiting: etcd is not ready yet; the timeout is {seconds} s"
     try:
@@ -66,6 +61,14 @@ def start_members(
         raise
     # A crash of etcd during this run stops its dependents without leaving a record.
     run.resume_dependents()
+
+
+def begin_members(run: Run, names: Collection[str]) -> None:
+    """Start members without waiting for a quorum."""
+    run.fleet.all(
+        lambda host: apply.control_etcd(host, "begin", seconds=PEER_RESPONSE_TIMEOUT),
+        names,
+    )
 
 
 def restart_unresponsive(run: Run, names: Collection[str]) -> None:

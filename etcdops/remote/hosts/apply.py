@@ -130,19 +130,23 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     )
     if result.rc != 0:
         verb = {"restart": "come back", "begin": "start"}.get(action, action)
-        reason = _diagnose_failure(host, result)
-        raise HostError(
-            f"etcd did not {verb}: {reason.message}", host=host.name, hint=reason.hint
-        )
+        report = host.run(
+            host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
+        ).stdout
+        service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
+        reason = _diagnose_failure(host, result, service)
+        message = f"etcd did not {verb}: {reason.message}"
+        for path in service.drop_ins:
+            if path not in message:
+                message += f"; {path} overrides its unit"
+        raise HostError(message, host=host.name, hint=reason.hint)
     return result.stdout.strip() == "notify"
 
 
-def _diagnose_failure(host: Host, result: CommandResult) -> Reason:
+def _diagnose_failure(
+    host: Host, result: CommandResult, service: why_down.ServiceFacts
+) -> Reason:
     """Return why etcd did not start or stop, given the result of service.sh."""
-    report = host.run(
-        host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
-    ).stdout
-    service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
     if script_output := result.stdout.strip() or result.stderr.strip():
         last = f"; last log message: {service.failure}" if service.failure else ""
         hint = "on the host: `journalctl -u etcd -e`"

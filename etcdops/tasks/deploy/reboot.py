@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import wait
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -40,7 +40,7 @@ from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.remote.ssh import CommandKilled, Host
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.echo import HiddenArgument
-from etcdops.tasks.deploy import settings_rollback
+from etcdops.tasks.deploy import pending_settings, settings_rollback
 
 BOOT_TIMEOUT = 1800.0  # seconds; large servers run a long memory test
 BEFORE_COMMAND_TIMEOUT = 7200.0  # seconds; the command may be a package upgrade
@@ -181,7 +181,7 @@ class RebootPlan:
         if reasons := [*preflight.restart_safety.unsafe_reboot(facts, [name])]:
             raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
         wait_until_safe(run, name)  # the --before command may have taken hours
-        _reboot_host(run, name)
+        _reboot_host(run, name, pending_settings.find(run.config, fact).names)
         with settings_rollback.starting(run, facts, [name]):
             _wait_until_serving(run, name)
         self.rebooted.append(name)
@@ -235,8 +235,13 @@ def _trigger_reboot(host: Host) -> str:
     return boot
 
 
-def _reboot_host(run: Run, name: str) -> None:
+def _reboot_host(run: Run, name: str, pending: Sequence[str] = ()) -> None:
     run.ui.step(f"Reboot {name}")
+    if pending:
+        run.ui.line(
+            f"this applies the change of {', '.join(pending)}, which can be rolled back"
+            " only while this run is waiting"
+        )
     # Use a fresh boot ID, since the host may have rebooted after the run started.
     boot = run.fleet.on(name, _trigger_reboot)
 
@@ -257,10 +262,10 @@ def _reboot_host(run: Run, name: str) -> None:
 
     still_booting = Reason(
         f"{name} has not booted yet; waiting up to {BOOT_TIMEOUT / 60:.0f} min, or"
-        " press Ctrl-C to stop waiting"
+        f" press Ctrl-C{' twice' if pending else ''} to stop waiting"
     )
-    # Allow Ctrl-C here: the host boots without our help, and may never come back.
-    with run.interrupts.allow(f"{name} is still booting"):
+    # The host may never come back, so allow Ctrl-C unless a rollback may be needed.
+    with nullcontext() if pending else run.interrupts.allow(f"{name} is still booting"):
         health_gate.wait_until(
             run,
             current_boot,

@@ -12,12 +12,13 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 from etcdops import paths
-from etcdops.errors import LockLost, OpsError, Reason, cause, reason_lines
+from etcdops.errors import HostError, LockLost, OpsError, Reason, cause, reason_lines
+from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.remote.cluster import health_gate, host_changes, rolling_restart
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
-from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.cluster.start_order import begin_members, start_members
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import Facts, read_facts
 from etcdops.remote.hosts.resources import Change, File, Resource, Symlink, diff
@@ -59,6 +60,8 @@ def starting(
     facts: Facts,
     names: Iterable[str],
     changes: Mapping[str, Sequence[Change]] = {},
+    *,
+    has_quorum: bool = True,
 ) -> AbstractContextManager[None]:
     """Return ``applying`` for a block that starts the members ``names``.
 
@@ -68,14 +71,18 @@ def starting(
         pending_settings.find(run.config, facts[name], changes.get(name, ()))
         for name in names
     ]
-    return applying(
-        run, [pending for pending in settings if not pending.may_fix_failure]
-    )
+    revertible = [pending for pending in settings if not pending.may_fix_failure]
+    return applying(run, revertible, has_quorum=has_quorum)
 
 
 @contextmanager
-def applying(run: Run, settings: Sequence[PendingSettings]) -> Iterator[None]:
-    """Roll back the members that do not serve after the block has started them."""
+def applying(
+    run: Run, settings: Sequence[PendingSettings], *, has_quorum: bool = True
+) -> Iterator[None]:
+    """Roll back the members that do not serve after the block has started them.
+
+    No member can serve without a quorum, so then only a failed unit is rolled back.
+    """
     members = {pending.facts.name: pending for pending in settings if pending.names}
     if not members:
         yield
@@ -83,21 +90,25 @@ def applying(run: Run, settings: Sequence[PendingSettings]) -> Iterator[None]:
     with run.interrupts.defer():
         try:
             yield
-            _wait_until_serving(run, members)
+            if has_quorum:
+                _wait_until_serving(run, members)
+            elif _failed(run, members):
+                raise HostError("its unit has failed")
         except LockLost:
             raise
         except OpsError as error:
-            down = {name: members[name] for name in _not_serving(run, members)}
+            find_down = _not_serving if has_quorum else _failed
+            down = {name: members[name] for name in find_down(run, members)}
             if not down:
                 raise
-            rollback = _rollback(run, down)
+            rollback = _rollback(run, down, has_quorum=has_quorum)
             message = f"did not start with {rollback.new}: {cause(error).message}"
             raise roll_back(
                 run, ", ".join(down), message, rollback.hint, rollback
             ) from None
 
 
-def _rollback(run: Run, members: Members) -> Rollback:
+def _rollback(run: Run, members: Members, *, has_quorum: bool = True) -> Rollback:
     names = [name for pending in members.values() for name in pending.names]
     settings = ", ".join(dict.fromkeys(names))
     hint = f"correct or revert {settings} in {run.path.name}"
@@ -108,7 +119,7 @@ def _rollback(run: Run, members: Members) -> Rollback:
 
     def undo() -> None:
         try:
-            _restart_with_previous_files(run, members)
+            _restart_with_previous_files(run, members, has_quorum=has_quorum)
         finally:
             _revert_others(run, [name for name in run.names if name not in members])
 
@@ -122,8 +133,14 @@ def _rollback(run: Run, members: Members) -> Rollback:
 
 
 def _not_serving(run: Run, names: Collection[str]) -> list[str]:
-    views = query_members(run, [*names])
+    views = query_members(run, [*names]).map(View.without_alarms)
     return [name for name in names if not (name in views and views[name].can_commit)]
+
+
+def _failed(run: Run, names: Collection[str]) -> list[str]:
+    time.sleep(health_gate.SETTLE)
+    views = query_members(run, names, queries="")
+    return [name for name, view in views.items() if view.has_failed]
 
 
 def _wait_until_serving(run: Run, names: Collection[str]) -> None:
@@ -140,10 +157,17 @@ def _previous_files(pending: PendingSettings) -> list[Resource]:
     return [File(path, text.encode()) for path, text in pending.previous.items()]
 
 
-def _restart_with_previous_files(run: Run, members: Members) -> None:
+def _restart_with_previous_files(
+    run: Run, members: Members, *, has_quorum: bool = True
+) -> None:
+    facts = run.fleet.try_all(read_facts, members)
+    if not facts:
+        facts.raise_errors()
+    for name, error in facts.errors.items():
+        run.ui.warn(f"{name} may still have the new settings: {error.message}")
     changes = {}
     names = []
-    for name, now in run.fleet.all(read_facts, members).items():
+    for name, now in facts.items():
         before = members[name].facts
         files = _previous_files(members[name])
         if before.installed_version in before.releases:
@@ -154,8 +178,13 @@ def _restart_with_previous_files(run: Run, members: Members) -> None:
         if not (now.is_running and is_same):
             names.append(name)
     host_changes.push(run, changes, conf_is_tested=True)
-    start_members(run, dict.fromkeys(names, "restart"), names)
-    _wait_until_serving(run, members)
+    if has_quorum:
+        start_members(run, dict.fromkeys(names, "restart"), names)
+        _wait_until_serving(run, facts)
+    else:
+        begin_members(run, names)
+    if facts.errors:
+        raise HostError(f"only {', '.join(facts)} could be rolled back")
 
 
 def _revert_others(run: Run, names: Sequence[str]) -> None:

@@ -22,7 +22,7 @@ from etcdops.remote.cluster import (
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import require_third_member
 from etcdops.remote.cluster.start_order import (
-    PEER_RESPONSE_TIMEOUT,
+    begin_members,
     restart_unresponsive,
     start_members,
 )
@@ -179,10 +179,10 @@ def start_existing_members(
         Step.on(stopped, "systemctl start etcd", start),
         Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging)),
     ]
-    # Without a quorum, a member does not serve with any settings.
     up = {name for name in members if name in stopped or not _is_down(facts[name])}
-    if len(up) >= quorum(len(run.names)):
-        steps = [within(starting(run, facts, [*stopped, *hanging]), steps)]
+    can_serve = len(up) >= quorum(len(run.names))
+    rollback = starting(run, facts, [*stopped, *hanging], has_quorum=can_serve)
+    steps = [within(rollback, steps)]
     started = ", ".join([*stopped, *hanging])
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd is running on {started}")
@@ -194,12 +194,7 @@ def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
     if has_quorum:
         start_members(run, dict.fromkeys(names, "start"), names)
     else:  # without a quorum, no member would become ready
-        run.fleet.all(
-            lambda host: apply.control_etcd(
-                host, "begin", seconds=PEER_RESPONSE_TIMEOUT
-            ),
-            names,
-        )
+        begin_members(run, names)
 
 
 def stop(run: Run, members: Sequence[str] = ()) -> None:

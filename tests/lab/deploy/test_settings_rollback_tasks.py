@@ -113,3 +113,28 @@ def test_rollback_survives_ctrl_c_and_a_dropped_connection(
         process.end().failed(4, ROLLED_BACK)
     hosts.sh("etcd01", "test ! -e /usr/local/sbin/rmdir")
     single.inv("health").ok()
+
+
+@pytest.mark.slow
+def test_start_without_a_quorum_is_rolled_back(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project()
+    ours.inv("deploy").ok()
+    ours.inv("stop", "--yes").ok()
+    files = hosts.each(FILES)
+    with ours.changed("cluster", **BAD_UNIT):
+        ours.inv("configure").ok()
+        ours.inv("start", "etcd01").failed(4, ROLLED_BACK)
+    assert hosts.each(FILES) == files
+    ours.inv("start").ok()
+
+
+@pytest.mark.slow
+def test_failed_start_names_a_drop_in(single: Project, hosts: Hosts) -> None:
+    drop_in = f"{paths.UNIT}.d/mine.conf"
+    hosts.sh("etcd01", f"mkdir -p {paths.UNIT}.d")
+    hosts.put("etcd01", drop_in, "[Service]\nExecStartPre=/bin/false\n", 0o644)
+    hosts.sh("etcd01", "systemctl daemon-reload")
+    single.inv("restart").failed(4, drop_in)
+    single.inv("start", "etcd01").failed(4, drop_in)

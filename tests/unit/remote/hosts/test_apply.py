@@ -264,6 +264,21 @@ def test_systemd_retry_does_not_hide_why_the_start_failed() -> None:
     assert caught.value.hint == "its data is damaged: `inv replace-member etcd01`"
 
 
+@pytest.mark.parametrize("log", [b"", b"panic: limit is too low"])
+def test_failed_restart_names_every_drop_in_once(log: bytes) -> None:
+    report = f"service\tjournal\t{base64.b64encode(log).decode()}\n"
+    report += "service\tdrop_in\t/a.conf\nservice\tdrop_in\t/b.conf\n"
+
+    class Overridden(Host):
+        def run(self, script: str, *args: str, **options: Any) -> CommandResult:
+            return ended(1) if args else ended(0, report)
+
+    with pytest.raises(HostError) as caught:
+        control_etcd(cast(Any, Overridden(ended(1))), "restart", seconds=30)
+    message = caught.value.message
+    assert message.count("/a.conf") == message.count("/b.conf") == 1
+
+
 def test_overwritten_file_is_saved_and_recorded_before_it_is_replaced(
     tmp_path: Path,
 ) -> None:

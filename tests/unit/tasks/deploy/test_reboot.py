@@ -103,6 +103,24 @@ def test_first_ctrl_c_stops_waiting_for_an_unresponsive_host(
     assert "etcd01 has not booted yet; waiting up to 30 min" in capsys.readouterr().err
 
 
+def test_first_ctrl_c_keeps_waiting_if_settings_are_pending() -> None:
+    boots = ["first", "", "second"]
+
+    def answer(script: str) -> CommandResult:
+        if script == reboot.REBOOT:
+            signal.raise_signal(signal.SIGINT)
+        return CommandResult(0, boots.pop(0), "", 0.0)
+
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=answer))
+    with run.interrupts, run.interrupts.defer():
+        reboot._reboot_host(run, "etcd01", ["log-level"])
+    assert boots == []
+    with pytest.raises(Interrupted):
+        run.interrupts.stop_if_interrupted()
+
+
 def test_the_cluster_is_checked_again_after_the_operators_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -116,7 +134,7 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
         "running_canary": lambda run: nullcontext(),
         "wait_until_safe": lambda run, name: done.append("check"),
         "_run_before_command": lambda run, name, command: done.append(command),
-        "_reboot_host": lambda run, name: done.append("reboot"),
+        "_reboot_host": lambda run, name, pending: done.append("reboot"),
     }
     for name, fake in fakes.items():
         monkeypatch.setattr(reboot, name, fake)

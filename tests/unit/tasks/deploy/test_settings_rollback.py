@@ -13,6 +13,7 @@ import pytest
 from etcdops import paths
 from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.why_down import ServiceFacts
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File, Symlink, facts_after
@@ -65,7 +66,7 @@ def test_previous_files_and_release_are_put_back_unchanged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     run, push = Mock(), Mock()
-    run.fleet.all.return_value = {"etcd01": replace(MEMBER, paths={})}
+    run.fleet = Answering({"etcd01": replace(MEMBER, paths={})})
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
     monkeypatch.setattr(settings_rollback, "start_members", Mock())
     monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
@@ -119,9 +120,10 @@ def test_rollback_of_a_moved_member_keeps_its_new_address() -> None:
     [
         ({}, View(), True),
         ({}, view(), False),
+        ({}, replace(view(), healthy=False, error="Active Alarm(s): CORRUPT"), False),
         ({"paths": {paths.CONF: replace(path(), is_ours=False)}}, View(), False),
     ],
-    ids=["down", "serving", "edited by hand"],
+    ids=["down", "serving", "alarm", "edited by hand"],
 )
 def test_stopped_member_is_rolled_back_if_it_stays_down(
     monkeypatch: pytest.MonkeyPatch, known: Any, now: View, is_rolled_back: bool
@@ -130,7 +132,7 @@ def test_stopped_member_is_rolled_back_if_it_stays_down(
     monkeypatch.setattr(
         settings_rollback,
         "_restart_with_previous_files",
-        lambda _, old: undone.extend(old),
+        lambda _, old, has_quorum: undone.extend(old),
     )
     monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
     run = Run(Path("config.yaml"))
@@ -156,3 +158,40 @@ def test_stopped_member_is_not_rolled_back_without_the_lock() -> None:
         settings_rollback.starting(run, stopped, stopped, {"etcd01": CHANGES}),
     ):
         raise LockLost("another run has taken the lock")
+
+
+def test_unreachable_host_does_not_cancel_the_other_rollbacks(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    run, push, start = Mock(), Mock(), Mock()
+    down = replace(MEMBER, unit=UnitFact())
+    run.fleet = Answering({"etcd01": down, "etcd02": HostError("timed out")})
+    monkeypatch.setattr(settings_rollback.host_changes, "push", push)
+    monkeypatch.setattr(settings_rollback, "start_members", start)
+    monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
+    members = dict.fromkeys(["etcd01", "etcd02"], find(config(), MEMBER, CHANGES))
+    with pytest.raises(HostError, match="only etcd01"):
+        settings_rollback._restart_with_previous_files(run, members)
+    assert [*push.call_args.args[1]] == [*start.call_args.args[1]] == ["etcd01"]
+    assert "etcd02" in run.ui.warn.call_args.args[0]
+
+
+def test_only_a_failed_unit_is_rolled_back_without_a_quorum(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    undo = Mock()
+    monkeypatch.setattr(settings_rollback, "_restart_with_previous_files", undo)
+    monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
+    monkeypatch.setattr(settings_rollback.health_gate, "SETTLE", 0)
+    views: dict[str, View] = {}
+    run = Run(Path("config.yaml"), _fleet=Answering(views))
+    run.config = config()
+    pending = [find(config(), MEMBER, CHANGES)]
+    with settings_rollback.applying(run, pending, has_quorum=False):
+        views["etcd01"] = View(service=ServiceFacts("activating"))
+    with (
+        pytest.raises(HostError, match="rolled back"),
+        settings_rollback.applying(run, pending, has_quorum=False),
+    ):
+        views["etcd01"] = View(service=ServiceFacts("activating", "exit-code"))
+    undo.assert_called_once()
