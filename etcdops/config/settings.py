@@ -333,16 +333,17 @@ class AuthSection(Section):
 
 
 class KeepSection(Section):
-    """The retention policy: the last backups, and the newest per UTC day and week."""
+    """The retention policy: the last backups, and one per UTC day, week and month."""
 
     last: int = Field(default=0, ge=0, le=10000, examples=[7])
     daily: int = Field(default=0, ge=0, le=10000, examples=[14])
     weekly: int = Field(default=0, ge=0, le=10000, examples=[8])
+    monthly: int = Field(default=0, ge=0, le=10000, examples=[12])
 
     @property
     def deletes_backups(self) -> bool:
         """Whether any backup is ever deleted."""
-        return bool(self.last or self.daily or self.weekly)
+        return bool(self.last or self.daily or self.weekly or self.monthly)
 
 
 class S3Section(Section):

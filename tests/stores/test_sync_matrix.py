@@ -81,6 +81,7 @@ SETTINGS = {
     "backup.keep.last": (1, 2),
     "backup.keep.daily": (1, 2),
     "backup.keep.weekly": (1, 2),
+    "backup.keep.monthly": (1, 2),
     "backup.compress": (True, False),
     "backup.schedule.every": ("1h", "2h"),
     "backup.schedule.at": ("02:30", "03:30"),

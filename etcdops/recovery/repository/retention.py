@@ -167,6 +167,7 @@ def kept_by_rule(
     for label, candidates, name_group, number in (
         ("the newest", past, _day, keep.daily),
         ("the newest", past, _week, keep.weekly),
+        ("the newest", past, _month, keep.monthly),
         ("the newest", past, _timeline, None),
         ("the highest revision", highest_first, _timeline, None),
     ):
@@ -184,6 +185,10 @@ def _day(backup: Manifest) -> str:
 
 def _week(backup: Manifest) -> str:
     return f"week {backup.taken:%G-W%V}"
+
+
+def _month(backup: Manifest) -> str:
+    return f"month {backup.taken:%Y-%m}"
 
 
 def _timeline(backup: Manifest) -> str:

@@ -21,6 +21,7 @@ class RetentionSettings(BaseModel):
     last: int = 0
     daily: int = 0
     weekly: int = 0
+    monthly: int = 0
     wal_s: int = 0  # backup.continuous.keep, in seconds
 
     @classmethod
@@ -34,14 +35,14 @@ class RetentionSettings(BaseModel):
 
     @property
     def keep(self) -> KeepSection:
-        return KeepSection(last=self.last, daily=self.daily, weekly=self.weekly)
+        return KeepSection(**self.model_dump(include=set(KeepSection.model_fields)))
 
     def at_least(self, other: RetentionSettings) -> RetentionSettings:
         """Return these settings, raised to at least the values in ``other``.
 
         If these settings never delete backups, or never delete WAL, that is preserved.
         """
-        names = ["last", "daily", "weekly"] if self.keep.deletes_backups else []
+        names = list(KeepSection.model_fields) if self.keep.deletes_backups else []
         names += ["wal_s"] if self.wal_s else []
         larger = {
             name: max(getattr(self, name), getattr(other, name)) for name in names

@@ -47,6 +47,11 @@ EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
         DAYS,
         ["11-22 14", "11-15 14", "11-08 14"],
     ),
+    "monthly: months without a backup do not count": (
+        KeepSection(monthly=3),
+        [at("01-05 02"), at("07-01 02"), at("07-31 23"), at("08-01 00"), *DAYS],
+        ["11-22 14", "08-01 00", "07-31 23"],
+    ),
     "all three": (
         KeepSection(last=2, daily=2, weekly=2),
         DAYS,
