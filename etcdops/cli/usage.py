@@ -12,7 +12,8 @@ from invoke.exceptions import Exit, ParseError
 from invoke.parser import ParserContext
 from invoke.program import Program
 
-from etcdops.cli import did_you_mean, preprocess_argv
+from etcdops.cli import did_you_mean, help_text, preprocess_argv
+from etcdops.cli.parser import TaskContext
 from etcdops.cli.task import OpsTask, is_destructive
 from etcdops.errors import UsageError
 from etcdops.output import Reporter
@@ -90,17 +91,19 @@ class _Explainer:
         task_name = context.name or ""
         if word.startswith("-"):
             # Invoke splits a value such as -foo into single-letter flags.
-            if task_name == "put" and not word.startswith("--"):
-                return f"unknown flag '{word}'", preprocess_argv.DASH_HINT
-            takes_keys = task_name in preprocess_argv.KEY_TASKS
-            if takes_keys:
+            if task_name in preprocess_argv.KEY_TASKS and not word.startswith("--"):
                 hint = preprocess_argv.DASH_HINT
+                if task_name == "put":
+                    return f"unknown flag '{word}'", hint
+            elif isinstance(context, TaskContext):
+                hint = f"usage: {task_name} {help_text.usage(context)}; see {hint}"
             # Of the global flags, suggest only --config and --help after a task.
             flags = [*context.flags, "--config", "--help"]
             known = flags if task_name else self._program.initial_context.flags
             if matches := did_you_mean.similar_flags(word, known):
                 question = f"did you mean {', '.join(matches)}?"
-                hint = f"{question} {hint}" if takes_keys else question
+                may_be_key = hint == preprocess_argv.DASH_HINT
+                hint = f"{question} {hint}" if may_be_key else question
             suggestion = did_you_mean.hint_for_flag(
                 task_name, word, self._value_of(word)
             )

@@ -42,5 +42,20 @@ def is_named(key: str, typed: str) -> bool:
     )
 
 
+def contains(key: str, typed: str) -> bool:
+    """Return whether ``key`` has the words of ``typed`` in a row, apart from typos."""
+    words = _words(key)
+    given = _words(typed)
+    return bool(given) and any(
+        all(map(_is_similar, given, words[start:]))
+        for start in range(len(words) - len(given) + 1)
+    )
+
+
+def _is_similar(word: str, other: str) -> bool:
+    similarity = difflib.SequenceMatcher(None, word, other).ratio()
+    return word[0] == other[0] and similarity >= TYPO_CUTOFF  # keep is not upkeep
+
+
 def _words(text: str) -> list[str]:
     return re.findall("[a-z0-9]+", text.lower())

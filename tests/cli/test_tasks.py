@@ -290,6 +290,8 @@ def test_key_or_value_may_start_with_a_dash(
     [
         ("put /n -Xmx2g", "starts with a dash after --"),
         ("put /n -foo", "starts with a dash after --"),
+        ("keys --leases", "usage: keys ["),
+        ("put /n 1 --bogus", "usage: put "),
         ("put /n --key=-x --value=1", "the key was given twice"),
         ("del /a -- --dry-run", "unexpected argument '--dry-run'"),
         ("keys restore -- latest", "restore accepts nothing after --"),

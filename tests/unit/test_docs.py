@@ -296,9 +296,12 @@ def test_every_key_is_documented_with_its_default() -> None:
         (ROOT / "docs/config.md").read_text(),
         re.MULTILINE,
     )
-    assert dict(rows) == {key: shown(default) for key, default in keys(Config)}, (
-        "update the tables in docs/config.md"
-    )
+    expected = {
+        key: shown(default)
+        for key, default in keys(Config)
+        if not key.startswith(("copy_of.s3.", "copy_of.sftp."))  # the same as backup's
+    }
+    assert dict(rows) == expected, "update the tables in docs/config.md"
 
 
 def yaml_blocks() -> Iterator[Any]:

@@ -41,6 +41,11 @@ def renew(run: Run, name: str = "") -> None:
         issue(keystore, client, now)
         directory = application.display_dir(run.config, client.name)
         run.ui.result(f"renewed {client.name}: copy {directory}/*.pem to its host")
+        run.ui.line(
+            "the old key stays valid until its certificate expires; if it has leaked,"
+            " revoke the application and then add it again:"
+            f" `inv client.revoke {client.name}`"
+        )
         if client.kind.uses_gateway:
             run.ui.line(
                 "its password is unchanged; for a new one:"

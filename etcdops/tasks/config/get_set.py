@@ -12,6 +12,7 @@ from etcdops.config.edit_config import Draft
 from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
 from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
+from etcdops.formats.etcd.releases import parse_version
 from etcdops.output.markup import quoted
 from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.age_keys import key_mismatch
@@ -37,6 +38,10 @@ WARNINGS = {
     "cluster.client_port": (
         "this replaces the port: the next deploy closes port {old}, which cuts off"
         " every client that still uses it"
+    ),
+    "backup.schedule.dir": (
+        "any backups in {old} stay on the hosts, unencrypted, and neither restore nor"
+        " destroy looks there: move or delete them yourself"
     ),
 }
 # Subcommands that git and other tools take before the key, and our equivalent flags.
@@ -209,14 +214,9 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
     before = leaves(old.values)
     after = leaves(new.values)
     changed = [name for name in before | after if before.get(name) != after.get(name)]
-    tasks = dict.fromkeys(
-        task
-        for section, task in FOLLOW_UP_TASKS.items()
-        if any(is_within(name, section) for name in (key, *changed))
-    )
     result += f" (before: {quoted(keys.format_value(key, _effective_value(old, key)))})"
-    commands = [f"`inv {task}`" for names in tasks for task in names.split()]
-    result += f"; next: {'; and '.join(commands)}" if tasks else ""
+    if step := _next_step([key, *changed], old.valid_part, new.valid_part):
+        result += f"; {step}"
     run.emit(listing.document(listing.effective_settings(new, key)), result)
     for name in changed:
         if not is_within(name, key):
@@ -228,6 +228,44 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
         for warning in _warnings(key, old.valid_part, new.valid_part):
             run.ui.warn(warning)
     _warn_of_new_store(run, _with_store(old), _with_store(new))
+
+
+def _next_step(changed: list[str], old: Config | None, new: Config | None) -> str:
+    """Return how to apply the ``changed`` keys, or '' if no task is needed.
+
+    Only the hosts know whether the cluster exists, so the advice covers both cases.
+    """
+    if old and new and old.cluster.name != new.cluster.name:
+        return ""
+    if old and new and (steps := list(_steps_instead_of_deploy(old, new))):
+        return (
+            f"next, if the cluster is running: {'; and '.join(steps)};"
+            " for a new cluster: `inv deploy`"
+        )
+    commands = dict.fromkeys(
+        f"`inv {task}`"
+        for section, tasks in FOLLOW_UP_TASKS.items()
+        if any(is_within(name, section) for name in changed)
+        for task in tasks.split()
+    )
+    return f"next: {'; and '.join(commands)}" if commands else ""
+
+
+def _steps_instead_of_deploy(old: Config, new: Config) -> Iterator[str]:
+    """Yield a step for each change that deploy may refuse on a running cluster."""
+    before = old.cluster
+    after = new.cluster
+    if before.version != after.version:
+        is_newer = parse_version(after.version) > parse_version(before.version)
+        yield f"`inv {'upgrade' if is_newer else 'downgrade'} {after.version}`"
+    if before.tls != after.tls:
+        yield "`inv enable-tls`" if after.tls else "`inv disable-tls`"
+    if before.peer_port != after.peer_port:
+        for member in new.members:
+            if member.peer_port is None:
+                yield f"`inv move-member {member.name}`"
+    if (before.data_dir, before.wal_dir) != (after.data_dir, after.wal_dir):
+        yield "see docs/config.md#move-the-data"
 
 
 def _warn_of_new_store(run: Run, old: Config | None, new: Config | None) -> None:

@@ -24,7 +24,7 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.recovery.store.address import parse_address
 
 LIST_HINT = "to list all settings: `inv config`"
-MAX_GUESSES = 3
+MAX_MATCHES = 8
 # Matches a key, known or not, under which people look for the address of the store.
 STORE_KEY = re.compile(r"(?!copy).*(backup|store|s3|sftp|bucket)")
 # Words that people type to turn something on or off.
@@ -49,30 +49,37 @@ def for_unknown_key(
     version = (
         draft.config.cluster.version if draft.config else max(LATEST_PATCHES.values())
     )
-    candidates = [setting.key for setting in search(version, key)]
-    if unset or typed is not None:
-        guesses = [name for name in candidates if not security.is_named(name, key)]
-        candidates = [name for name in candidates if name not in guesses[MAX_GUESSES:]]
-    lines = _store_suggestions(draft, key, typed or "") or [
-        _for_guessed_key(draft, name, key, typed, unset=unset) for name in candidates
-    ]
-    hint = f"{LIST_HINT}; did you mean:" if lines else LIST_HINT
-    return InvalidSetting(f"{key}: there is no such setting", hint, lines)
+    matches = search(version, key)
+    is_unambiguous = len(matches) == 1 and security.is_named(matches[0], key)
+    if is_unambiguous and unset:
+        lines = [_labeled(f"inv config --unset {matches[0]}", matches[0])]
+    elif is_unambiguous and typed is not None:
+        lines = [_suggestion(draft, matches[0], typed)]
+    else:
+        lines = [
+            _labeled(f"inv config {name}", name)
+            for name in matches
+            if not security.can_weaken(name) or security.is_named(name, key)
+        ]
+    lines = _store_suggestions(draft, key, typed or "") or lines
+    message = f"{key}: there is no such setting"
+    if 0 < len(lines) <= MAX_MATCHES:
+        return InvalidSetting(message, f"{LIST_HINT}; did you mean:", lines)
+    return InvalidSetting(message, _section_hint(key), [])
 
 
-def _for_guessed_key(
-    draft: Draft, key: str, typed_key: str, typed: str | None, *, unset: bool
-) -> str:
-    """Suggest a command for ``key``.
-
-    The command only shows the setting, unless ``typed_key`` spells out its name.
-    """
-    is_named = security.is_named(key, typed_key)
-    if is_named and unset:
-        return _labeled(f"inv config --unset {key}", key)
-    if is_named and typed is not None:
-        return _suggestion(draft, key, typed)
-    return _labeled(f"inv config {key}", key)
+def _section_hint(key: str) -> str:
+    """List the settings of the innermost section that encloses ``key``, if any."""
+    section = key
+    while section := section.rpartition(".")[0]:
+        names = dict.fromkeys(
+            name.removeprefix(f"{section}.").partition(".")[0]
+            for name in keys.FIELDS
+            if name.startswith(f"{section}.")
+        )
+        if names:
+            return f"{section} has {', '.join(names)}; {LIST_HINT}"
+    return LIST_HINT
 
 
 def for_invalid_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:

@@ -354,6 +354,8 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
             run.emit(
                 {"key": key, "deleted": 0, "plan": [line]}, lambda: run.ui.data(line)
             )
+            if prefix and matches:
+                run.ui.line(f"to list them: `inv keys --prefix={as_argument(name)}`")
             return
         if matches:
             run.confirm(f"This deletes {what}")

@@ -394,10 +394,10 @@ def propagation_steps(
 
 def _warn_stale_addresses(run: Run) -> None:
     if names := application.with_stale_endpoints(run.config, run.keystore):
+        commands = "; and ".join(f"`inv client.add {name}`" for name in names)
         run.ui.warn(
             f"{', '.join(names)}: the members' addresses have changed; to update the"
-            " files, which you then copy to the application's host:"
-            f" `inv client.add {names[0]}`"
+            f" files, which you then copy to the application's host: {commands}"
         )
 
 

@@ -440,12 +440,16 @@ def data_dir_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
         misplaced.append(
             ("write-ahead log", "wal_dir", facts.wal_path, member.wal_path)
         )
+    remedy = (
+        f"replace the affected members one at a time: `inv replace-member {facts.name}`"
+        if len(config.members) > 1
+        else "a single member needs a backup and restore: docs/config.md#move-the-data"
+    )
     for what, key, old, new in misplaced:
         yield facts.refused(
             f"its {what} is in {old or default_location}, but belongs in"
             f" {new or default_location} according to {config.path.name}",
-            "replace the affected members one at a time:"
-            f" `inv replace-member {facts.name}`; or change {key} back",
+            f"{remedy}; or change {key} back",
             kind="data-in-other-folder",
         )
 

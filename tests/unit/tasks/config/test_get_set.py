@@ -191,6 +191,7 @@ def test_the_old_value_is_shown_and_can_be_typed_again(
     [
         ("auth.user root", "(before: not set)"),
         ("election-timeout 3000", "(before: not set); next: inv deploy"),
+        ("cluster.name shop", "(before: prod)"),
         ("pki {}", "; next: inv deploy"),
         ("--unset notify", "; next: inv upkeep.schedule; and inv snapshot.schedule"),
     ],
@@ -213,6 +214,7 @@ def test_dry_run_reports_the_same_and_changes_nothing(user: User, typed: str) ->
     [
         ("", "cluster.name shop", "to revert: inv config cluster.name prod"),
         ("", "cluster.client_port 12379", "inv config cluster.client_port 2379"),
+        ("", "backup.schedule.dir /backup", "in /var/backups/etcd stay on the hosts"),
         (S3, "backup.dir /mnt", "directory instead: inv config --unset backup.s3"),
         (AGE, "--unset backup", "new backups are not encrypted"),
         ("", f"backup.age.recipients [{EXAMPLE_RECIPIENT}]", "is only an example"),
@@ -276,7 +278,9 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         (NAMES, "--unset pki.names[1]", """pki.names '["a.example"]'\n"""),
         ("", "--unset members[0]", "remove-member"),
         ("", "--unset gateway", "inv config --unset ssh.gateway"),
-        ("", "--unset bastion", "inv config ssh.gateway\n"),
+        ("", "--unset bastion", "to list all settings: inv config\n"),
+        ("", "backup.keep.yearly 1", "backup.keep has last, daily, weekly, monthly;"),
+        ("", "notify.webhook.x a", "notify has url, command"),
         ("", "--unset", "the setting is missing"),
         ("", "unset ssh.user", "inv config --unset ssh.user\n"),
         ("", "members.0.address 192.0.2.2", "move-member"),
@@ -414,18 +418,8 @@ def test_no_warning_if_the_old_store_is_empty_or_the_same(
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
-        ("backup.retention", "backup.keep.last"),
-        ("backup.encrypt", "backup.age.recipients"),
-        ("notify.webhook", "notify.url"),
-        ("notify.mail", "notify.command"),
-        ("pki.days", "pki.leaf_lifetime"),
-        ("cert.expiry", "pki.leaf_lifetime"),
         ("keep", "backup.keep.last"),
-        ("bastion", "ssh.gateway"),
-        ("pki.sans", "pki.names"),
-        ("dns", "pki.names"),
-        ("hostname", "pki.names"),
-        ("backup.drectory", "backup.dir"),
+        ("etcd.port", "cluster.client_port"),
         ("quota", "cluster.settings.quota-backend-bytes"),
         ("tls.min-version", "cluster.settings.tls-min-version"),
         ("ssh_user", "ssh.user"),
@@ -468,6 +462,11 @@ def test_guess_never_weakens_security(user: User, typed: str, unsafe: str) -> No
     [
         ("backup.server NEW", []),
         ("tls.days 90", []),
+        ("etcd.port 9090", []),
+        ("metrics.port 9090", []),
+        ("port 9090", []),
+        ("backup.path /NEW", []),
+        ("data_dir /mnt/NEW", ["cluster.data_dir"]),
         ("backup NEW", []),
         ("ssh=NEW", []),
         ("release.mirror s3://NEW/etcd", []),
@@ -480,13 +479,25 @@ def test_value_is_suggested_only_for_a_setting_of_that_name(
 ) -> None:
     said = user.types(*typed.split(), into=BASE + SFTP)
     suggested = re.findall(r"inv config (\S+) .*(?:NEW|90|debug)", said.err)
-    assert (said.code, suggested[:1]) == (2, receivers)
+    assert (said.code, suggested) == (2, receivers)
 
 
-def test_guesses_for_a_change_are_limited_to_three(user: User) -> None:
-    commands = user.types("backup.server", "NEW", into=BASE + SFTP).commands
-    assert [len(command) for command in commands] == [1, 1, 1]
-    assert ["backup.sftp.host"] in commands
+@pytest.mark.parametrize(
+    ("typed", "step"),
+    [
+        ("cluster.version 3.7.4", "inv upgrade 3.7.4"),
+        ("cluster.version 3.5.30", "inv downgrade 3.5.30"),
+        ("cluster.tls false", "inv disable-tls"),
+        ("cluster.peer_port 2480", "inv move-member a"),
+        ("cluster.data_dir /mnt/etcd", "config.md#move-the-data"),
+        ("cluster.wal_dir /mnt/wal", "config.md#move-the-data"),
+    ],
+)
+def test_next_step_for_a_change_that_deploy_refuses(
+    user: User, typed: str, step: str
+) -> None:
+    said = user.types(*typed.split())
+    assert said.out.endswith(f"{step}; for a new cluster: inv deploy\n")
 
 
 def test_unsafe_setting_is_suggested_if_it_was_named(user: User) -> None:
