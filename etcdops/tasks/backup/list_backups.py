@@ -224,7 +224,8 @@ def _show_window(
     run: Run, catalog: Catalog, damage: Damage, window: Sequence[Span]
 ) -> None:
     bars = list(timeline_bars(catalog, damage))
-    if any(bar.times for bar in bars):
+    # For one timeline without a WAL archive, the chart would only repeat the table.
+    if (window or len(bars) > 1) and any(bar.times for bar in bars):
         title = "recovery window of the store" if window else "backups"
         run.ui.result(f"{title}, by timeline:")
         for line in ("", *draw(bars, window, TerminalInfo.of(sys.stdout)), ""):

@@ -18,6 +18,7 @@ from etcdops.output.text import one_line
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor.inspection import Inspection
+from etcdops.tasks.doctor.rules.latency import TOO_FEW_SAMPLES
 from etcdops.tasks.doctor.rules.members import one_cluster
 from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 
@@ -177,8 +178,9 @@ class RuleResult:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether the check passed, or could not run and did not report why."""
-        return self.state == "ok" or not (self.findings or self.summary)
+        """Whether the check passed, or could not run for no noteworthy reason."""
+        is_routine = self.summary in ("", TOO_FEW_SAMPLES)
+        return self.state == "ok" or (is_routine and not self.findings)
 
     def reasons(self, state: str, omitted_hints: Collection[str] = ()) -> list[Reason]:
         """Return what the table shows for this result in the rows with ``state``."""

@@ -30,6 +30,7 @@ FASTER_DISK_HINT = (
 )
 MAX_LOAD = 4  # per processor; the load includes processes waiting for the disk
 SLOW_REQUEST_THRESHOLD = 100  # requests slower than 300 ms, per hour
+TOO_FEW_SAMPLES = f"not known yet: fewer than {MIN_SAMPLES} samples since etcd started"
 
 
 def disk_before_deploy(cluster: Inspection) -> FindingsAndSummary:
@@ -146,8 +147,7 @@ def _latency_summary(cluster: Inspection, *kinds: str) -> str:
         known = [metrics.p99.get(what, 0.0) for metrics in cluster.metrics.values()]
         if any(known):
             shown.append(f"p99 of {what} is at most {1000 * max(known):.1f} ms")
-    few = f"not known yet: fewer than {MIN_SAMPLES} samples since etcd started"
-    return ", ".join(shown) or NotKnownYet(few)
+    return ", ".join(shown) or NotKnownYet(TOO_FEW_SAMPLES)
 
 
 def requests(cluster: Inspection) -> FindingsAndSummary:

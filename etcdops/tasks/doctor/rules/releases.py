@@ -97,12 +97,10 @@ def release(cluster: Inspection) -> FindingsAndSummary:
         )
         if manager := cluster.runtime.manager:
             hint = f"upgrade to {fixed_in} or newer with {manager}"
-        for bug in (*bugs, *less_serious):
-            yield Finding(
-                "note" if bug in less_serious else "warning",
-                bug.describe(f"etcd {etcd_version}"),
-                hint=hint,
-            )
+        if effects := "; it ".join(bug.what for bug in bugs):
+            yield Finding("warning", f"etcd {etcd_version} {effects}", hint=hint)
+        if effects := "; it ".join(bug.what for bug in less_serious):
+            yield Finding("note", f"etcd {etcd_version} {effects}", hint=hint)
         if ended := END_OF_LIFE.get(minor(etcd_version)):
             yield Finding(
                 "note",

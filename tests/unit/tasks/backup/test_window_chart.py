@@ -148,7 +148,7 @@ def test_narrow_listing_marks_the_backups_of_another_cluster(
     lines = capsys.readouterr().out.splitlines()
     assert "member" not in lines[1]
     assert [lines[number].split()[-1] for number in (1, 3, 4)] == ["own", "no", "yes"]
-    assert "backups, by timeline:" in lines
+    assert "backups, by timeline:" not in lines
     assert any(re.match(r"(\S.*)?restore --at", line) for line in lines)
     assert not any("--timeline" in line for line in lines)
 

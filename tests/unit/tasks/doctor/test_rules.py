@@ -45,6 +45,7 @@ from etcdops.tasks.doctor.findings_table import apply
 from etcdops.tasks.doctor.inspection import Connection, HostInspection, Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.applications import NO_API_SERVER_HINT, NO_NODE_HINT
+from etcdops.tasks.doctor.rules.latency import TOO_FEW_SAMPLES
 from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER_HINT
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
 from tests.unit import snapshots, stored_log
@@ -222,6 +223,13 @@ def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
 def test_undetermined_result_is_not_shown_as_ok() -> None:
     (result,) = apply({"disk": lambda _: iter([NotKnownYet("too early")])}, cluster())
     assert (result.state, result.summary) == ("unseen", "too early")
+    assert not result.is_quiet
+
+
+def test_latency_check_without_enough_samples_is_only_counted() -> None:
+    summary = NotKnownYet(TOO_FEW_SAMPLES)
+    (result,) = apply({"disk": lambda _: iter([summary])}, cluster())
+    assert (result.state, result.is_quiet) == ("unseen", True)
 
 
 def test_slow_response_is_not_mistaken_for_clock_skew() -> None:
@@ -997,26 +1005,11 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             (
                 "warning -: etcd 3.5.22 can damage data when a member is defragmented"
-                " while it receives a snapshot; to get the fix, which newer releases"
-                " also have: inv upgrade 3.5.36"
-            ),
-            (
-                "warning -: etcd 3.5.22 has vulnerabilities (GHSA-6vch: unbounded TLS"
-                " handshakes; GHSA-xg4h: watches); to get the fix, which newer"
-                " releases also have: inv upgrade 3.5.36"
-            ),
-            (
-                "warning -: etcd 3.5.22 may fail to start after a power failure if it"
-                " has just received a snapshot (etcd issue 22340); to get the fix,"
-                " which newer releases also have: inv upgrade 3.5.36"
-            ),
-            (
-                "warning -: etcd 3.5.22 can report a wrong hash of its data while it"
-                " receives a snapshot; to get the fix, which newer releases also have:"
-                " inv upgrade 3.5.36"
-            ),
-            (
-                "warning -: etcd 3.5.22 lets any user disable authentication while the"
+                " while it receives a snapshot; it has vulnerabilities (GHSA-6vch:"
+                " unbounded TLS handshakes; GHSA-xg4h: watches); it may fail to start"
+                " after a power failure if it has just received a snapshot (etcd issue"
+                " 22340); it can report a wrong hash of its data while it receives a"
+                " snapshot; it lets any user disable authentication while the"
                 " quota is full (etcd pull request 22386); to get the fix, which newer"
                 " releases also have: inv upgrade 3.5.36"
             ),
@@ -1028,11 +1021,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             (
                 "warning -: etcd 3.6.14 may fail to start after a power failure if it"
-                " has just received a snapshot (etcd issue 22340); to get the fix,"
-                " which newer releases also have: inv config cluster.version 3.6.16"
-            ),
-            (
-                "warning -: etcd 3.6.14 can report a wrong hash of its data while it"
+                " has just received a snapshot (etcd issue 22340); it can report a"
+                " wrong hash of its data while it"
                 " receives a snapshot; to get the fix, which newer releases also have:"
                 " inv config cluster.version 3.6.16"
             ),
