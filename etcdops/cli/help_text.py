@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import textwrap
 from collections.abc import Mapping, Sequence
+from importlib.util import find_spec
 
 from invoke.parser import Argument
 
@@ -57,13 +57,6 @@ METAVARS = {
     "with": "NAME",
     "without": "MEMBER",
 }
-# A paragraph, list item or table row of Markdown. Code blocks are matched too, so that
-# their lines are not taken for paragraphs.
-CODE_OR_PROSE = r"""(?mx)
-    ^[ ]*``` (?s:.*?) ^[ ]*```
-    | ^(?P<marker> [ ]*(?:-|\d+\.|\|)[ ] | [ ]{0,3}) [^\s\#].*
-      (?:\n (?![ ]*(?:-[ ]|\d+\.[ ]|\||```|$)) .*)*  # its remaining lines
-"""
 
 
 def usage(context: TaskContext) -> str:
@@ -179,17 +172,13 @@ def format_columns(rows: Sequence[tuple[str, str | None]], width: int) -> str:
 
 
 def format_page(markdown: str, width: int) -> str:
-    """Rewrap the prose in a page of the manual, whose lines exceed most terminals."""
+    """Render a page of the manual, or return its source if ``width`` is 0 (a pipe)."""
+    # Rich is missing if a clone was updated without reinstalling its requirements.
+    if not width or not find_spec("rich"):
+        return markdown
+    from etcdops.cli.render_page import render
 
-    def rewrap(block: re.Match[str]) -> str:
-        if block["marker"] is None:
-            return block[0]
-        text = re.sub(r"\n *", " ", block[0])
-        # Keep each command on one line, so that it can be copied.
-        text = re.sub("`[^`]*`", lambda code: code[0].replace(" ", "\0"), text)
-        return _wrap(text, width, len(block["marker"])).replace("\0", " ")
-
-    return re.sub(CODE_OR_PROSE, rewrap, markdown) if width else markdown
+    return render(markdown, width)
 
 
 def _wrap(text: str, width: int, indent: int = 0) -> str:

@@ -107,7 +107,7 @@ def _handle_help_command(program: Program) -> None:
     if not topic:
         pages = help_text.format_page_list(manual.titles(), program_name.NAME, width)
         _print_and_exit(pages)
-    if topic[0] not in program.collection and f"{topic[0]}.md" in manual.titles():
+    if topic[0] not in program.collection and manual.has_page(f"{topic[0]}.md"):
         topic[0] += ".md"
     if manual.is_link(topic[0]):
         page = help_text.format_page(manual.read(topic[0]), width)

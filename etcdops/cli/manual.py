@@ -1,6 +1,6 @@
 """Read the pages of the manual for the ``help`` command.
 
-``inv help docs/night.md#check-data-consistency`` prints a page or one of its sections.
+``inv help docs/runbook.md#check-data-consistency`` prints a page or a section of it.
 Messages suggest this command when the path to the page would be long, as it is in an
 installed package.
 """
@@ -17,6 +17,11 @@ from etcdops.program_name import MANUAL_DIR
 LINK = r"(?:docs/)?(?P<page>[\w-]+\.md)(?:#(?P<anchor>[\w-]*))?[.,;:)]?"
 # Code blocks are matched too, so that a # comment in one is not taken for a heading.
 CODE_OR_HEADING = r"(?ms)^```.*?^```|^(?P<level>#+) (?P<title>[^\n]*)"
+ALIASES = {"night.md": "runbook.md"}  # names that earlier releases print
+
+
+def has_page(name: str) -> bool:
+    return name in ALIASES or name in _page_names()
 
 
 def is_link(word: str) -> bool:
@@ -33,6 +38,7 @@ def read(link: str) -> str:
     match = re.fullmatch(LINK, link)
     assert match
     name, anchor = match.groups()
+    name = ALIASES.get(name, name)
     pages = _page_names()
     if name not in pages:
         raise UsageError(

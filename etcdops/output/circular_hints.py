@@ -15,7 +15,7 @@ from etcdops.output import markup
 
 # Replaces a circular hint in an error. Other messages simply drop the hint.
 FALLBACK_HINT = (
-    "repeating the command will not help: docs/night.md#if-a-command-does-not-help"
+    "repeating the command will not help: docs/runbook.md#if-a-command-does-not-help"
 )
 # Flags that are ignored when comparing a hint with the running command.
 IGNORED_FLAGS = re.compile(r" (-f|--config)[ =]('[^']*'|\S+)| (-y|--yes|--json)(?= |$)")

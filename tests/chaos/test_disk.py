@@ -110,7 +110,7 @@ def test_corrupted_member_is_detected_and_replaced(ours: Project, five: Hosts) -
         with Writer(ours) as writer:
             writer.goes_on()
             done = ours.inv("check-data", "--json")
-            done.failed(5, "docs/night.md#check-data-consistency")
+            done.failed(5, "docs/runbook.md#check-data-consistency")
             assert done.json()["minority"] == ["etcd02"]
             ours.inv("restart").failed(
                 5, phrase("different data from the majority"), "etcd01, etcd03"

@@ -17,13 +17,13 @@ def test_help_lists_every_page_with_its_title(inv: Inv, tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
     listed = dict(re.findall(r"(?m)^  (\S+\.md) +(.+)$", done.stdout))
     assert set(listed) == {page.name for page in (ROOT / "docs").glob("*.md")}
-    first_line = inv("help", "night.md").stdout.splitlines()[0]
-    assert first_line == f"# {listed['night.md']}"
+    first_line = inv("help", "runbook.md").stdout.splitlines()[0]
+    assert first_line == f"# {listed['runbook.md']}"
     assert "`" not in done.stdout
 
 
 def test_page_needs_no_suffix_unless_a_task_has_its_name(inv: Inv) -> None:
-    assert inv("help", "night").stdout == inv("help", "night.md").stdout
+    assert inv("help", "night").stdout == inv("help", "runbook.md").stdout
     assert inv("help", "restore").stdout == inv("--help", "restore").stdout
 
 

@@ -12,11 +12,12 @@ from contextlib import closing
 import pytest
 
 import tasks
-from etcdops.cli import manual
+from etcdops.cli import help_text, manual
 from tests.support.standard_invoke import ROOT
 from tests.support.terminal import Terminal, visible_lines
 
 WIDTH = 80
+RUNBOOK = help_text.format_page(manual.read("runbook.md"), WIDTH)
 NAMES = sorted(tasks.ns.task_names)
 PROGRAMS = {
     "standard": (
@@ -88,14 +89,14 @@ def test_standard_list_numbers_the_steps_of_the_guide(show: Show) -> None:
 
 
 def test_page_goes_through_the_pager(show: Show) -> None:
-    lines = show("-m", "invoke", "help", "night", PAGER="sed 's/^/paged /'")
+    lines = show("-m", "invoke", "help", "runbook", PAGER="sed 's/^/paged /'")
     assert all(line.startswith("paged") for line in lines)
     words = [word for line in lines for word in line.removeprefix("paged").split()]
-    assert words == manual.read("night.md").split()
+    assert words == RUNBOOK.split()
 
 
 def test_quitting_the_pager_early_is_not_an_error(show: Show) -> None:
-    (line,) = show("-m", "invoke", "help", "night", PAGER="head -n 1")
+    (line,) = show("-m", "invoke", "help", "runbook", PAGER="head -n 1")
     assert line.startswith("# ")
 
 
@@ -111,12 +112,12 @@ def test_quitting_the_pager_early_is_not_an_error(show: Show) -> None:
     ids=["turned off", "not installed", "no default", "dumb terminal", "page fits"],
 )
 def test_page_is_printed_without_a_pager(show: Show, variables: dict[str, str]) -> None:
-    lines = show("-m", "invoke", "help", "night", **variables)
-    assert " ".join(lines).split() == manual.read("night.md").split()
+    lines = show("-m", "invoke", "help", "runbook", **variables)
+    assert " ".join(lines).split() == RUNBOOK.split()
 
 
 def test_piped_page_is_neither_paged_nor_rewrapped(
     inv: Callable[..., subprocess.CompletedProcess[str]], environment: dict[str, str]
 ) -> None:
     environment |= {"PAGER": "true", "TERM": "xterm"}
-    assert inv("help", "night").stdout == (ROOT / "docs/night.md").read_text()
+    assert inv("help", "night").stdout == (ROOT / "docs/runbook.md").read_text()

@@ -37,7 +37,7 @@ from etcdops.cli.tasks import (
 # The headings and tasks that `inv --list` shows, in order.
 GROUPS = {
     "Start here": "lab.demo init config check deploy adopt",
-    "Step by step, as in the etcd cluster guide": (
+    "Deploy step by step": (
         "gen-ca gen-server-cert install distribute configure start health backup"
         " restore members remove-member add-member keys put del status move-leader"
     ),

@@ -95,14 +95,14 @@ def renew(run: Run, name: str = "", password: bool = False) -> None:
 
 @task("dry_run", "yes", "without", help={"name": "The application."})
 def revoke(run: Run, name: str) -> None:
-    """Permanently revoke an application's access.
+    """Revoke an application's access, or its leaked key.
 
         inv client.revoke shop
 
     Deletes the application's user and role, and adds its certificates to the
     revocation list on every member. Members that have no revocation list yet are
     restarted, one at a time. Then checks that every member rejects the
-    certificate.
+    certificate. To grant access again with a new key, use client.add.
     """
     from etcdops.tasks.clients.revoke import revoke
 

@@ -103,7 +103,7 @@ HINTS = {
     ),
     DATA_INCONSISTENT: (
         "to find the member whose data differs: `inv check-data`; see"
-        " docs/night.md#check-data-consistency"
+        " docs/runbook.md#check-data-consistency"
     ),
     MEMBER_LOST_ITS_DATA: (
         "this member belongs to the cluster, but has lost its data:"

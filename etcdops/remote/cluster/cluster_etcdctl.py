@@ -87,7 +87,7 @@ def _require_response(run: Run, name: str, unreachable: list[str]) -> None:
         raise OpsError(
             f"no quorum: no member responded to a read from {name}, and"
             f" {', '.join(unreachable)} could not be reached",
-            hint="`inv status`; see docs/night.md for what to do",
+            hint="`inv status`; see docs/runbook.md for what to do",
         )
 
 

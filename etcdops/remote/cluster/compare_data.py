@@ -22,7 +22,7 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, timeout_for_size
 
-DIFFERS_HINT = "do not change anything yet; see docs/night.md#check-data-consistency"
+DIFFERS_HINT = "do not change anything yet; see docs/runbook.md#check-data-consistency"
 SCRIPT = r"""
 seconds=60
 ask() { client --command-timeout=${seconds}s "$@" 2>/dev/null; }

@@ -156,7 +156,7 @@ def _warnings(views: Views) -> Iterator[Reason]:
     yield from quota.nearly_full(views)
     if has_lost_quorum(views):
         yield Reason(
-            "the cluster has no quorum and cannot accept writes", "see docs/night.md"
+            "the cluster has no quorum and cannot accept writes", "see docs/runbook.md"
         )
 
 

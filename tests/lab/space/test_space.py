@@ -376,7 +376,7 @@ def test_check_data_identifies_the_member_with_a_flipped_byte(
         "The-truth"
     )
     done = new.inv("check-data", "--json").failed(
-        5, "etcd02", "docs/night.md#check-data-consistency"
+        5, "etcd02", "docs/runbook.md#check-data-consistency"
     )
     document = done.json()
     assert not document["same"]
@@ -385,7 +385,7 @@ def test_check_data_identifies_the_member_with_a_flipped_byte(
     assert json.dumps(document).count(str(document["members"][0]["hash"])) == 2
     assert phrase("NO") in new.inv("check-data").failed(5).stdout
 
-    # Follow the procedure in docs/night.md#check-data-consistency.
+    # Follow the procedure in docs/runbook.md#check-data-consistency.
     hosts.sh("etcd02", "systemctl stop etcd")
     assert new.inv("backup", "--json").ok().json()["member"] != "etcd02"
     new.inv("restore", "latest", "--yes").ok()

@@ -135,7 +135,7 @@ def test_advice_repairs_a_noexec_mount(cluster: Project, hosts: Hosts) -> None:
 @pytest.mark.parametrize(
     ("line", "way_out"),
     [
-        ("ExecStartPre=/bin/false", "night.md#"),
+        ("ExecStartPre=/bin/false", "runbook.md#"),
         ("NoExecPaths=/opt/etcd", phrase("security software")),
     ],
     ids=["unknown cause", "execution denied"],

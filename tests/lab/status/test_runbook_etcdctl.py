@@ -9,8 +9,8 @@ from tests.support.hosts import members
 
 
 def test_runbook_etcdctl_command_reaches_every_member(cluster, hosts):
-    runbook = (ROOT / "docs/night.md").read_text()
-    (command,) = re.findall(r"/usr/local/bin/etcdctl .*\\\n.*", runbook)
+    runbook = (ROOT / "docs/runbook.md").read_text()
+    (command,) = re.findall(r"/usr/local/bin/etcdctl (?:.*\\\n)+.*", runbook)
     first = members()[0]
     table = hosts.sh(first["name"], command.replace("ADDRESS", first["address"]))
     assert all(member["address"] in table for member in members())

@@ -81,17 +81,16 @@ def test_every_task_has_examples_that_parse(
         assert tasks_in(words) == [words[3] if words[1] == "-f" else words[1]]
 
 
-def test_page_is_rewrapped_except_for_code() -> None:
-    code = "```\na line of output that is long\n```\n\n    inv a command that is long\n"
+def test_page_is_rendered_without_breaking_commands() -> None:
     page = (
-        "# Title\n\nOne two three four five\nsix.\n\n"
-        "- Then run `inv start now`\n  again.\n- Done.\n\n"
-        "| a cell | another wide cell |\n| b | c |\n\n"
+        "# Title\n\nSee [the **page**](a.md), run `inv start now`.\n\n"
+        "| Text | Fix |\n|---|---|\n| a | b |\n| c | d |\n\n"
+        "    inv a command that is longer than a line\n"
     )
-    assert help_text.format_page(page + code, 20) == (
-        "# Title\n\nOne two three four\nfive six.\n\n"
-        "- Then run\n  `inv start now`\n  again.\n- Done.\n\n"
-        "| a cell | another\n  wide cell |\n| b | c |\n\n" + code
+    assert help_text.format_page(page, 26) == (
+        "# Title\n\nSee the page, run\n`inv start now`.\n\n"
+        "a\n    Fix: b\n\nc\n    Fix: d\n\n"
+        "inv a command that is longer than a line"
     )
 
 

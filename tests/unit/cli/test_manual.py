@@ -36,20 +36,20 @@ def test_installed_program_links_through_the_help_command(
     monkeypatch.setattr(program_name, "NAME", "etcdops")
     monkeypatch.setattr(program_name, "_options", ["-f", "other.yaml"])
     monkeypatch.chdir(tmp_path)
-    shown = with_typed_name("docs/night.md#check-data-consistency")
-    assert shown == "etcdops help docs/night.md#check-data-consistency"
+    shown = with_typed_name("docs/runbook.md#check-data-consistency")
+    assert shown == "etcdops help docs/runbook.md#check-data-consistency"
     assert with_typed_name(shown) == shown  # upkeep's errors are rendered twice
     with pytest.raises(SystemExit) as end:
         Inv().run(shlex.split(shown))
     printed = capsys.readouterr().out
     assert end.value.code == 0
     assert printed.startswith("## Check data consistency\n")
-    assert printed in (installed / "night.md").read_text()
+    assert printed in (installed / "runbook.md").read_text()
 
 
 def test_short_manual_path_is_shown_as_a_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(paths.ROOT / "tests")
-    assert with_typed_name("see docs/night.md") == "see ../docs/night.md"
+    assert with_typed_name("see docs/runbook.md") == "see ../docs/runbook.md"
 
 
 def test_each_link_in_the_code_can_be_read() -> None:
@@ -68,7 +68,8 @@ def test_a_section_has_its_subsections(anchor: str, first: int, last: int) -> No
 
 
 @pytest.mark.parametrize(
-    ("link", "way"), [("nite.md", "night.md"), ("night.md#no", "inv help night.md")]
+    ("link", "way"),
+    [("nite.md", "runbook.md"), ("runbook.md#no", "inv help runbook.md")],
 )
 def test_invalid_link_gets_a_hint(link: str, way: str) -> None:
     with pytest.raises(UsageError) as caught:

@@ -304,7 +304,8 @@ def test_commands_in_messages_repeat_the_config_flag(
 
 
 @pytest.mark.parametrize(
-    "key", ["docs/nope.md", "docs/night.md", "ask inv about", "a; inv stop", "a\ninv b"]
+    "key",
+    ["docs/nope.md", "docs/runbook.md", "ask inv about", "a; inv stop", "a\ninv b"],
 )
 def test_typed_key_is_not_rewritten(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
     monkeypatch.setattr(program_name, "NAME", "etcdops")
@@ -317,7 +318,7 @@ def test_typed_key_is_not_rewritten(monkeypatch: pytest.MonkeyPatch, key: str) -
 
 @pytest.mark.parametrize(
     "words",
-    ["get docs/night.md", "get 'ask inv about'", "keys --prefix=docs/night.md"],
+    ["get docs/runbook.md", "get 'ask inv about'", "keys --prefix=docs/runbook.md"],
 )
 def test_key_in_a_hint_is_not_rewritten(
     monkeypatch: pytest.MonkeyPatch, words: str

@@ -160,8 +160,8 @@ def test_put_shows_the_key_as_it_was_written(
 ) -> None:
     """Paths in docs/ are rewritten in messages, but not in the user's own text."""
     monkeypatch.setattr(KeyClient, "send", lambda *_: {"header": {"revision": 5}})
-    key_tasks.put(run_of(Fleet(ended(""))), "docs/night.md", "1")
-    assert capsys.readouterr().out == "docs/night.md set at revision 5\n"
+    key_tasks.put(run_of(Fleet(ended(""))), "docs/runbook.md", "1")
+    assert capsys.readouterr().out == "docs/runbook.md set at revision 5\n"
 
 
 def test_empty_ttl_is_a_usage_error() -> None:
