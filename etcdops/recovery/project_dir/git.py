@@ -9,13 +9,15 @@ from functools import cached_property
 from pathlib import Path
 
 TIMEOUT = 20  # seconds
+# The headers of the index formats that do not compress paths.
+PLAIN_INDEX = (b"DIRC\0\0\0\2", b"DIRC\0\0\0\3")
 # Git sets these for a hook, where they may describe a different directory.
 HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 
 
 @dataclass
 class FileHistory:
-    """The commits of a file, which has none if it is outside a repository.
+    """The commits of a file, which has none if it is not tracked.
 
     Attributes:
         error: Git's message if a query has failed. The results are then incomplete.
@@ -27,7 +29,7 @@ class FileHistory:
     @cached_property
     def commits(self) -> dict[str, int]:
         """The time of each commit that changed the file, newest first."""
-        if not any(map(_is_work_tree, self.path.parents)) or not self._exists("HEAD"):
+        if not _may_be_tracked(self.path) or not self._exists("HEAD"):
             return {}
         # By default, Git omits the side of a merge whose version was discarded.
         lines = self._rev_list("--full-history", "--topo-order", "--timestamp")
@@ -77,11 +79,19 @@ class FileHistory:
         return b""
 
 
-def _is_work_tree(directory: Path) -> bool:
-    """Return whether ``directory`` has a .git other than an empty directory."""
-    try:
-        return any((directory / ".git").iterdir())
-    except FileNotFoundError:
-        return False
-    except OSError:  # it is a linked worktree's file, or only its owner can read it
-        return True
+def _may_be_tracked(path: Path) -> bool:
+    """Return False if no index lists ``path``, which needs no working Git."""
+    for directory in path.parents:
+        repository = directory / ".git"
+        try:
+            index = (repository / "index").read_bytes()
+        except FileNotFoundError:
+            continue
+        except OSError:  # .git is a linked worktree's file, or is not ours to read
+            return True
+        lists_all = index.startswith(PLAIN_INDEX) and not any(
+            repository.glob("sharedindex.*")
+        )
+        if not lists_all or bytes(path.relative_to(directory)) in index:
+            return True
+    return False

@@ -19,11 +19,9 @@ def find(
     before: Mapping[str, str], now: Mapping[str, str], members: Container[str]
 ) -> set[str]:
     """Return the missing files that are still in use, given each file's digest."""
-    moved = {
-        digest
-        for name, digest in now.items() - before.items()
-        if name.endswith((".pem", "/password"))
-    }
+    added = now.items() - before.items()
+    moved = {digest for _, digest in added}
+    revoked = {digest for name, digest in added if name.startswith("pki/revoked/")}
     missing = before.keys() - now.keys()
     lost = set()
     for name in missing:
@@ -32,7 +30,8 @@ def find(
             continue
         certificate = name.replace("-key.pem", ".pem")
         is_replaced = now.get(certificate) not in (None, before.get(certificate))
-        if is_replaced or before[name] in moved:
+        # A rotation moves its files on. Any other renamed file is still missing.
+        if is_replaced or before[name] in (moved if match[1] == "next/" else revoked):
             continue
         lost.add(name)
         if match[1]:  # an application also needs the other files in its directory

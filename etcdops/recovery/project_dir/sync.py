@@ -25,14 +25,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file
 from etcdops.config import edit_config
 from etcdops.config.keys import full_key
 from etcdops.config.load import load_config
 from etcdops.config.values import is_within
 from etcdops.errors import NeedsAttention, OpsError, Reason, Refused, UsageError
 from etcdops.pki import passwords
-from etcdops.recovery.project_dir import received, save, versions
+from etcdops.recovery.project_dir import applied, received, save, versions
 from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import ORIGIN, ProjectDir, store_settings
 from etcdops.recovery.project_dir.history import History
@@ -99,13 +99,13 @@ def syncing(
             run.ui.warn(stale.text)  # this may be why the task failed
         syncer.push_after_failure(error)
         raise
-    has_applied = syncer.drafts and (syncer.is_changing_hosts or Sync.DEPLOYS in policy)
-    has_decided = has_applied or (setting and syncer.has_copies)
+    syncer.accept_drafts(has_succeeded=True)
+    has_decided = syncer.accepted or (setting and syncer.has_copies)
     if syncer.has_changed or syncer.has_compared or has_decided:
         observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
         syncer.push(observes=observes, has_succeeded=True)
     # A task such as upgrade edits config.yaml after it has changed the hosts.
-    if Sync.DEPLOYS in policy or syncer.is_changing_hosts:
+    if Sync.DEPLOYS in policy or syncer.is_changing_hosts or syncer.accepted:
         syncer.record_on_hosts()
 
 
@@ -181,6 +181,7 @@ class Syncer:
         self._warned: set[str] = set()
         self._version: Version = {}
         self.drafts: Values = {}  # as they were when the task started
+        self.accepted: set[str] = set()  # the drafts that the task has applied
         self.is_changing_hosts = False
         self._supersedes_store = False
         self.has_compared = False
@@ -442,7 +443,7 @@ class Syncer:
                 if has_succeeded and self._advance_password_counts(comparison):
                     directory = ProjectDir(comparison.directory.config)
                     comparison = replace(comparison, directory=directory)
-                comparison = self._with_decisions(comparison, has_succeeded, is_final)
+                comparison = self._with_decisions(comparison, has_succeeded)
                 has_changed = fingerprint_of(run.path) != self._at_start
                 comparison = self._merge(comparison, changes_files=is_final)
                 self._synced = fingerprint_of(run.path)
@@ -473,11 +474,11 @@ class Syncer:
         run = self._run
         # Not every refusal precedes the plan: etcd validates the settings on the hosts.
         is_refused = isinstance(error, Refused) and not run.restarted
-        if not isinstance(error, NeedsAttention):  # which a completed task raises
-            if is_refused or run.interrupts.has_rolled_back:
-                self.drafts = {}  # they stay local
-            if not run.restarted:
-                run.sync.sent.clear()  # no member is known to use these files
+        is_complete = isinstance(error, NeedsAttention)
+        is_undone = is_refused or (run.interrupts.has_rolled_back and not is_complete)
+        is_connected = isinstance(error, OpsError | Interrupted)
+        if is_connected and not is_undone:
+            self.accept_drafts(has_succeeded=False)
         # An observing task also fails just to report a finding, so its observations are
         # still worth storing.
         has_observed = Sync.OBSERVES in self._policy and not isinstance(
@@ -486,13 +487,12 @@ class Syncer:
         has_acted = run.interrupts.has_touched_hosts and not is_refused
         if has_observed or has_acted or self.is_changing_hosts or self.has_changed:
             self.push(observes=has_observed)
-        is_connected = isinstance(error, OpsError | Interrupted)
-        if self.drafts and self.is_changing_hosts and is_connected:
+        if self.accepted:
             with suppress(OpsError):
                 self.record_on_hosts()
 
     def _with_decisions(
-        self, comparison: StoreComparison, has_succeeded: bool, is_final: bool
+        self, comparison: StoreComparison, has_succeeded: bool
     ) -> StoreComparison:
         """Add what the task has decided, as opposed to what someone did meanwhile."""
         if not comparison.is_synced or Sync.REPORTS_STALE in self._policy:
@@ -507,29 +507,33 @@ class Syncer:
         ours = self._chosen(comparison) if has_succeeded else set()
         accepted = made | ours
         has_touched_hosts = self._run.interrupts.has_touched_hosts
-        if not (has_touched_hosts or self._applied(versions.MEMBERS, has_succeeded)):
+        if not (has_touched_hosts or self._has_checked_members(has_succeeded)):
             accepted.discard(versions.MEMBERS)  # only the hosts can confirm a new list
-        if is_final:
-            # The task has not used what someone saved while it was running.
-            drafts = self.drafts.keys() - changed
-            accepted |= {name for name in drafts if self._applied(name, has_succeeded)}
+        # The task has not used what someone saved while it was running.
+        accepted |= self.accepted - changed
         made |= comparison.decisions.made
         decisions = Decisions(made | accepted, ours, accepted=accepted)
         return replace(comparison, decisions=decisions)
 
-    def _applied(self, draft: str, has_succeeded: bool) -> bool:
-        """Return whether the task has applied a hand edit."""
-        if is_file(draft):
-            return False
-        if draft == versions.MEMBERS:
-            is_checked = bool(self._policy & (Sync.DEPLOYS | Sync.NEW_MEMBERS))
-            return self.is_changing_hosts or (has_succeeded and is_checked)
-        if has_succeeded and (self._policy == Sync.DEPLOYS or draft == self._setting):
-            return True
-        if draft.startswith("cluster.unit."):
-            return paths.UNIT in self._run.sync.sent
-        is_release = draft.startswith(("cluster.version", "release."))
-        return (paths.CURRENT if is_release else paths.CONF) in self._run.sync.sent
+    def accept_drafts(self, *, has_succeeded: bool) -> None:
+        """Decide which hand edits the finished task has applied."""
+        if Sync.REPORTS_STALE in self._policy:
+            return
+        run = self._run
+        drafts = {name for name in self.drafts if not is_file(name)}
+        settings = drafts - {versions.MEMBERS}
+        if self._has_checked_members(has_succeeded):
+            self.accepted |= drafts - settings
+        if has_succeeded:
+            self.accepted |= settings & {self._setting}
+        is_deployed = has_succeeded and self._policy == Sync.DEPLOYS
+        may_have_applied = settings and run.operation and run.interrupts.planned
+        if is_deployed or (may_have_applied and applied.is_in_use(run)):
+            self.accepted |= settings
+
+    def _has_checked_members(self, has_succeeded: bool) -> bool:
+        checks = bool(self._policy & (Sync.DEPLOYS | Sync.NEW_MEMBERS))
+        return self.is_changing_hosts or (has_succeeded and checks)
 
     def _chosen(self, comparison: StoreComparison) -> set[str]:
         """Return the conflicts that the task decides by setting a new value."""

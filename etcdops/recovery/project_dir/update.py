@@ -142,7 +142,13 @@ class Update:
         }
         members = self.directory.config.names
         missing = lost_files.find(before, digests(self.own), members)
-        undecided = self._edited - self.decisions.made
+        revoked = {
+            name
+            for name in map(entry_of, missing)
+            if name.startswith(f"{PKI}{CLIENTS}/")
+            and self._stored_serials(name) & revocation.read(self.directory.pki)
+        }
+        undecided = self._edited - self.decisions.made - revoked
         lost = {file for file in missing if entry_of(file) in undecided}
         fetched = {
             file: self.stored[file] for file in lost if stored.get(file) == before[file]
@@ -551,13 +557,20 @@ class Update:
         for name in self.decisions.ours | self.decisions.theirs:
             if name.startswith((f"{PKI}{CLIENTS}/", f"{PKI}{MEMBERS}/")):
                 path = self.directory.path_of(name)
-                former = self.stored.get(f"{name}/{revocation.SERIALS}", b"").split()
-                theirs = {int(serial, 16) for serial in former}
-                for leaf in revocation.LEAVES:
-                    pem = self.stored.get(f"{name}/{leaf}", b"")
-                    theirs.update(revocation.serials_of(pem))
-                serials[path] = [revocation.serials_in(path), frozenset(theirs)]
+                serials[path] = [
+                    revocation.serials_in(path),
+                    self._stored_serials(name),
+                ]
         return serials
+
+    def _stored_serials(self, name: str) -> frozenset[int]:
+        """Return the serial numbers that the copy has for an application or member."""
+        former = self.stored.get(f"{name}/{revocation.SERIALS}", b"").split()
+        serials = {int(serial, 16) for serial in former}
+        for leaf in revocation.LEAVES:
+            pem = self.stored.get(f"{name}/{leaf}", b"")
+            serials.update(revocation.serials_of(pem))
+        return frozenset(serials)
 
     def _keep_revocable(self, contested: Mapping[Path, list[frozenset[int]]]) -> None:
         """Record the certificates that lost a conflict, so they can still be revoked.

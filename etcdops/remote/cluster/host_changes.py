@@ -29,7 +29,7 @@ from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.hosts.preflight.settings import files_to_read
 from etcdops.remote.hosts.release_archives import ReleaseArchives
-from etcdops.remote.hosts.resources import Change, File, Release, diff, written_paths
+from etcdops.remote.hosts.resources import Change, File, Release, diff
 from etcdops.remote.hosts.unmanaged_files import UnmanagedFile
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
@@ -191,8 +191,6 @@ def push(
             ),
             names,
         )
-    if not conf_is_tested:
-        run.sync.sent.update(*map(written_paths, changes.values()))
 
 
 def on_hosts(

@@ -23,7 +23,6 @@ class SyncState:
         issued: Application names by certificate serial number, covering every copy of
             the project directory. None if the store does not have this information.
         lost: The files in pki.dir that were missing although they are in use.
-        sent: The paths that the run has written on hosts.
         refresh: Merges the store's changes again.
         on_lock: Called when the run has taken the cluster lock.
         checkpoint: Called before the hosts receive settings or certificates.
@@ -34,7 +33,6 @@ class SyncState:
     store_error: str = ""
     issued: Mapping[int, str] | None = None
     lost: set[Path] = field(default_factory=set)
-    sent: set[str] = field(default_factory=set)
     refresh: Callable[[], object] = lambda: None
     on_lock: Callable[[], object] = lambda: None
     checkpoint: Callable[[], object] = lambda: None

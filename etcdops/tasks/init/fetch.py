@@ -83,10 +83,11 @@ def fetch_directory(
     if not existing:  # the file may be the unmodified sample
         update = replace(update, own={**update.own, CONFIG: update.stored[CONFIG]})
     conflicts = update.merge.conflicts
+    lost = {file for file in update.lost if entry_of(file) not in update.merge.incoming}
     # A decision on a conflict must not delete a key as a side effect.
-    if keep == "mine" and existing and update.lost and not conflicts:
-        run.ui.warn(f"this deletes {describe(update.lost)} in every directory")
-        update = plan(Decisions(made={*map(entry_of, update.lost)}))
+    if keep == "mine" and existing and lost and not conflicts:
+        run.ui.warn(f"this deletes {describe(lost)} in every directory")
+        update = plan(Decisions(made={*map(entry_of, lost)}))
     elif keep == "mine":
         update = update.keeping(ours=conflicts)
     elif keep:

@@ -58,6 +58,24 @@ def correct_mistakes(ours: Project, theirs: Project) -> None:
             assert has_nothing_to_deploy(theirs)
 
 
+def correct_a_configured_mistake(ours: Project, theirs: Project) -> None:
+    with ours.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
+        run_all(ours, "configure")
+        ours.inv("restart").failed(4)
+    run_all(ours, "configure")
+    run_all(theirs, "backup")
+    assert "ExecStartPre" not in (theirs.directory / "config.yaml").read_text()
+
+
+def upgrade_to_an_edited_version(ours: Project, theirs: Project) -> None:
+    with ours.changed("cluster", version=PATCH):
+        for task in ("install", "upgrade --no-canary"):
+            run_all(ours, task)
+            run_all(theirs, "backup")
+            (version,) = theirs.inv("config", "cluster.version").ok().lines
+            assert version == (VERSION if task == "install" else PATCH)
+
+
 def render_a_template(ours: Project, theirs: Project) -> None:
     for _ in range(2):
         ours.write()
@@ -161,6 +179,8 @@ def move_the_store(ours: Project, theirs: Project) -> None:
 WORKFLOWS = (
     undo_edits,
     correct_mistakes,
+    correct_a_configured_mistake,
+    upgrade_to_an_edited_version,
     render_a_template,
     restrict_tls,
     turn_off_the_gateway,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops import paths
 from etcdops.errors import HostError, OpsError, Refused
+from etcdops.recovery.project_dir import applied
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import decrypt
 from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
@@ -62,12 +62,15 @@ def test_refused_task_stores_nothing(machines: Machines) -> None:
 
 
 @pytest.mark.parametrize("is_rolled_back", [False, True])
-def test_failed_deploy_shares_only_what_it_leaves_in_use(machines, is_rolled_back):
+def test_failed_deploy_shares_only_what_it_leaves_in_use(
+    machines, monkeypatch, is_rolled_back
+):
+    monkeypatch.setattr(applied, "is_in_use", lambda run: True)
     machines.set("first", "members", [{"name": "etcd01", "address": "192.0.2.1"}])
     with pytest.raises(OpsError), machines.task("first", Sync.DEPLOYS) as run:
         machines.hosts.lock(run)
         machines.hosts.change(run)
-        run.sync.sent.add(paths.CONF)
+        run.interrupts.planned = True
         run.restarted.add("etcd01")
         if is_rolled_back:
             rollback = Rollback(new="a", old="b", is_serving_new=bool, undo=bool)

@@ -52,6 +52,12 @@ def test_failing_filter_is_an_error(encrypted: git.FileHistory, tmp_path: Path) 
     assert not encrypted.content("HEAD") and "crypt" in encrypted.error
 
 
+def test_untracked_file_needs_no_git(encrypted, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("PATH", "/nonexistent")
+    history = git.FileHistory(tmp_path / "prod/config.yaml")
+    assert (history.commits, history.error) == ({}, "")
+
+
 def test_missing_git_is_an_error(encrypted: git.FileHistory, monkeypatch) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
     assert not encrypted.commits and "'git'" in encrypted.error

@@ -37,6 +37,13 @@ def test_backup_fetches_what_is_missing(machines: Machines, capsys, name: str) -
     assert machines.pki("first") == machines.pki("second") == before
 
 
+def test_renamed_key_is_fetched_again(machines: Machines) -> None:
+    (machines.root / KEY).rename(machines.root / "first/pki/ca-key.bak.pem")
+    for name in ("first", "second"):
+        machines.sync(name, Sync.REPORTS_STALE)
+        assert "ca-key.pem" in machines.pki(name)
+
+
 def test_loss_during_an_outage_is_not_recorded(machines: Machines, capsys) -> None:
     (machines.root / KEY).unlink()
     with machines.store_down():
@@ -51,7 +58,7 @@ def test_lost_file_that_a_colleague_has_replaced_is_no_conflict(machines) -> Non
     with machines.task("second"):
         machines.write("second/pki/ca-key.pem", "new")
     (machines.root / KEY).unlink()
-    machines.sync("first")
+    machines.fetch("first", keep="mine")
     assert machines.pki("first")["ca-key.pem"] == b"new"
 
 

@@ -110,7 +110,8 @@ def test_interrupted_task_stores_its_changes(machines: Machines) -> None:
 def test_changes_on_both_sides_are_merged(machines: Machines) -> None:
     machines.set("second", "backup.keep.last", 3)
     pki = machines.root / "second/pki"
-    (pki / "members/etcd02").rename(pki / "revoked")
+    shutil.copytree(pki / "members/etcd02", pki / "revoked/etcd02")
+    shutil.rmtree(pki / "members/etcd02")
     revocation.add(machines.root / "second/pki", [2], keystore.NOW, for_members=False)
     with machines.task("first") as run:
         machines.set("first", "backup.compress", True)
@@ -145,7 +146,7 @@ def test_revocation_covers_a_concurrent_renewal(
     renewed = issue("second" if revoker == "first" else "first")
     pki = machines.root / revoker / "pki"
     revocation.add(pki, original, keystore.NOW, for_members=False)
-    (pki / "clients/shop").rename(pki / "revoked")
+    shutil.rmtree(pki / "clients/shop")
     push(machines.run("first"))
     run = machines.fetch("second", keep=keep)
     assert revocation.read(run.keystore.directory) == renewed > original
