@@ -1,4 +1,4 @@
-"""Find settings by name, and describe them.
+"""Find settings by name or by description.
 
 The descriptions come from docs/config.md, which ships with every installation.
 """
@@ -40,6 +40,15 @@ def search(version: str, query: str) -> list[str]:
     if name != query:
         return [key for key in matches if key.startswith("cluster.")]
     return [key for key in matches if key in FIELDS] or matches
+
+
+def search_descriptions(text: str) -> list[str]:
+    """Return the keys whose description in the manual contains ``text``."""
+    return [
+        key
+        for key, setting in _documented_settings().items()
+        if text.lower() in setting.description.lower()
+    ]
 
 
 def describe_setting(key: str) -> Setting:

@@ -17,14 +17,13 @@ from typing import Any
 from etcdops.config import keys, security, yaml_edit
 from etcdops.config.edit_config import Draft, parse_value
 from etcdops.config.load import MISSING
-from etcdops.config.search import describe_setting, search
+from etcdops.config.search import describe_setting, search, search_descriptions
 from etcdops.config.values import as_text, find, is_within
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.recovery.store.address import parse_address
 
 LIST_HINT = "to list all settings: `inv config`"
-MAX_MATCHES = 8
 # Matches a key, known or not, under which people look for the address of the store.
 STORE_KEY = re.compile(r"(?!copy).*(backup|store|s3|sftp|bucket)")
 # Words that people type to turn something on or off.
@@ -56,14 +55,17 @@ def for_unknown_key(
     elif is_unambiguous and typed is not None:
         lines = [_suggestion(draft, matches[0], typed)]
     else:
-        lines = [
-            _labeled(f"inv config {name}", name)
+        names = [
+            name
             for name in matches
             if not security.can_weaken(name) or security.is_named(name, key)
         ]
+        if typed is None and not unset:  # a search, such as `config retention`
+            names += [name for name in search_descriptions(key) if name not in names]
+        lines = [_labeled(f"inv config {name}", name) for name in names]
     lines = _store_suggestions(draft, key, typed or "") or lines
     message = f"{key}: there is no such setting"
-    if 0 < len(lines) <= MAX_MATCHES:
+    if lines:
         return InvalidSetting(message, f"{LIST_HINT}; did you mean:", lines)
     return InvalidSetting(message, _section_hint(key), [])
 

@@ -500,6 +500,16 @@ def test_next_step_for_a_change_that_deploy_refuses(
     assert said.out.endswith(f"{step}; for a new cluster: inv deploy\n")
 
 
+@pytest.mark.parametrize(
+    ("word", "key"), [("retention", "backup.keep.last"), ("bastion", "ssh.gateway")]
+)
+def test_descriptions_are_searched_only_without_a_value(
+    user: User, word: str, key: str
+) -> None:
+    assert [key] in user.types(word).commands
+    assert key not in user.types(word, "7").err
+
+
 def test_unsafe_setting_is_suggested_if_it_was_named(user: User) -> None:
     assert ["cluster.tls", "false"] in user.types("tls", "off").commands
     flag = "cluster.settings.peer-skip-client-san-verification"
