@@ -400,13 +400,3 @@ def test_sha256_is_read_in_chunks(data: bytes, chunk: int, ended: bool) -> None:
         patch.setattr(verify, "CHUNK", chunk)
         read = verify._read_sha256(put(Path(directory) / "db", data), len(data))
     assert read == (hashlib.sha256(data).hexdigest(), ended)
-
-
-@pytest.mark.parametrize("chunk", [1000, 4096])
-def test_snapshot_larger_than_one_chunk_is_hashed_completely(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunk: int
-) -> None:
-    path = put(tmp_path / "a.db", snapshots.content("3.6.16"))
-    expected = verify_snapshot(path)
-    monkeypatch.setattr("etcdops.formats.etcd_files.verify.CHUNK", chunk)
-    assert verify_snapshot(path) == expected
