@@ -732,7 +732,12 @@ def change_files(
                 changes=trust_changes.without_trust_changes(plan.changes, withheld),
             )
     confirm_overwrites(run, plan)
-    client_access.confirm_restrictions(run, plan.configured)
+    lockouts = client_access.find_lockouts(run, plan.configured)
+    # The old port stays open until a separate restart, so its clients can still move.
+    if closed_client_ports(run.config, facts):
+        client_access.warn_of_lockouts(run, [item for item in lockouts if item.host])
+        lockouts = [item for item in lockouts if not item.host]
+    client_access.confirm_lockouts(run, lockouts)
     record_plan(run, plan)
     if run.dry_run:
         check_config_and_release(run, plan)
