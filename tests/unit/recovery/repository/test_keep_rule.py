@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from etcdops.config.settings import KeepSection
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.store.manifest import Manifest, by_age
+from etcdops.recovery.store.retention_settings import RetentionSettings
 from tests.unit.snapshots import NOW, manifest
 
 NONE = KeepSection()
@@ -201,3 +202,9 @@ def test_backups_kept_outside_the_rule_have_reasons() -> None:
     ]
     why = "backup.keep is not set, so no backup is deleted"
     assert {*kept(manifests, NONE).values()} == {why}
+
+
+def test_monthly_retention_of_another_directory_applies() -> None:
+    ours = RetentionSettings(folder="a", last=1)
+    theirs = RetentionSettings(folder="b", monthly=12)
+    assert ours.at_least(theirs).keep == KeepSection(last=1, monthly=12)

@@ -227,3 +227,17 @@ def test_member_is_found_by_name_id_or_address(who: str) -> None:
     assert member_list.find_any((*BEFORE, added), who) == added
     assert member_list.find_any((*BEFORE, added), "etcd09") is None
     assert member_list.find_any(BEFORE, who) is None
+
+
+def test_stale_address_warning_has_a_command_for_each_application(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(
+        member_list.application, "with_stale_endpoints", lambda *_: ["blog", "shop"]
+    )
+    warnings: list[str] = []
+    ui = SimpleNamespace(warn=warnings.append)
+    member_list._warn_stale_addresses(
+        SimpleNamespace(config=None, keystore=None, ui=ui)
+    )
+    assert warnings[0].endswith("`inv client.add blog`; and `inv client.add shop`")
