@@ -18,8 +18,13 @@ from tests.support.hosts import install
 from tests.support.machines.newcomer import Newcomer, copy_project
 
 PAGE = (ROOT / "docs/install.md").read_text()
-INSTALLS = re.findall(r"(?m)^    ((?:uv tool|pipx) install .*)$", PAGE)
-(BUILD,) = re.findall(r"(?m)^    (uv build .*)$", PAGE)
+DOCUMENTED = re.findall(r"(?m)^    ((?:uv tool|pipx) install .*)$", PAGE)
+INSTALLS = [
+    f"{tool} install {source}"
+    for tool in ("uv tool", "pipx")
+    for source in ("git+URL", "dist/etcdops-*.whl", "'WHEEL[s3,age,verify]'")
+] + DOCUMENTED
+(BUILD,) = re.findall(r"`(uv build .*?)`", PAGE)
 COMMIT = "git add . && git -c user.name=a -c user.email=a@localhost commit -qm a"
 # Nothing listens on these ports.
 CLUSTER = {
