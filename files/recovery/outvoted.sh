@@ -31,7 +31,7 @@ is_outvoted() (
 )
 
 # STATUSES REVISION MEMBER_ID: prints "differs" if that member is missing writes or a
-# majority has another hash, "disputed" if no hash has a majority, and otherwise nothing.
+# majority has another hash, "disputed" if no hash has a majority, or else nothing.
 # REVISION must come from a linearizable read on that member after STATUSES, so that it
 # is at least as high as any of them if the member is intact.
 data_verdict() (
@@ -46,7 +46,9 @@ data_verdict() (
     own=$(echo "$hashes" | of_member "$3") || return
     compaction=$(echo "$own" | grep -o '"compact_revision":[-0-9]*[,}]') || return
     hashes=$(echo "$hashes" | grep -F "$compaction")
-    has_majority() { ! echo "$hashes" | is_outvoted hash -ne "$(echo "$1" | number hash)"; }
+    has_majority() {
+        ! echo "$hashes" | is_outvoted hash -ne "$(echo "$1" | number hash)"
+    }
     has_majority "$own" && return
     echo "$hashes" | {
         while read -r other; do
