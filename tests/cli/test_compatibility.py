@@ -198,6 +198,8 @@ def test_stored_backups_are_listed_and_verified(inv: Inv, stored: Path) -> None:
     (manifest,) = stored.parent.glob("backups/*.json")
     recorded = json.loads(manifest.read_text())
     recorded.pop("times", None)  # too long for a listing
+    if "retention" in recorded:
+        recorded["retention"].setdefault("monthly", 0)  # added after 0.4.0
     assert recorded.items() <= listing["backups"][0].items()
     done = inv("snapshot.verify", manifest.stem, "--json", config=stored)
     assert (done.returncode, json.loads(done.stdout)["name"]) == (0, manifest.stem)

@@ -150,15 +150,6 @@ def _query_hosts(
     return earliest_restore_time(catalog, views, damage), on_hosts
 
 
-def _show_on_hosts(run: Run, on_hosts: Sequence[tuple[str, Manifest]]) -> None:
-    run.ui.result("only on the hosts, and lost with them; latest does not use these:")
-    rows = [
-        (backup.name, describe_age(run.now() - backup.taken), host, backup.cluster_id)
-        for host, backup in on_hosts
-    ]
-    run.ui.table(("name", "age", "host", "timeline"), rows)
-
-
 def _show(
     run: Run,
     catalog: Catalog,
@@ -218,6 +209,15 @@ def _show(
         for row, manifest in zip(rows, manifests, strict=True):
             row.append("yes" if manifest.name in own_names else "no")
     run.ui.table(columns, rows)
+
+
+def _show_on_hosts(run: Run, on_hosts: Sequence[tuple[str, Manifest]]) -> None:
+    run.ui.result("only on the hosts, and lost with them; latest does not use these:")
+    rows = [
+        (backup.name, describe_age(run.now() - backup.taken), host, backup.cluster_id)
+        for host, backup in on_hosts
+    ]
+    run.ui.table(("name", "age", "host", "timeline"), rows)
 
 
 def _show_window(

@@ -167,6 +167,7 @@ def test_recorded_report_of_a_running_member_is_parsed() -> None:
         *paths.BACKUP_FILES,  # no backup schedule
         *paths.METRICS_FILES,
         *(paths.DROP_INS, paths.GUARD, paths.TAKEN_OVER),  # not adopted
+        paths.INHERITED_CA,
     }
     assert facts.conf["ETCD_INITIAL_CLUSTER_TOKEN"] == facts.identity["token"] == TOKEN
     assert facts.conf["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
