@@ -74,7 +74,7 @@ def test_keys_deleted_before_a_recovery_can_be_restored(
     new.config["members"] = members("etcd01")
     new.write()
     # A lost host may have made its first record a moment before the survivor did.
-    # A record from before the first write is in times.compacted.
+    # The records of compacted revisions are in times.compacted.
     records = "cd /var/lib/etcd/aside-* && cat times.compacted times"
     first_record = hosts.sh("etcd01", records, check=False).split()[0]
     assert back_to(new) in {promised, first_record.replace("Z", "+00:00")}

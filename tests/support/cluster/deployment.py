@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.support.hosts import NAMES, Done, Project
+from tests.support.phrases import phrase
 
 
 def shown(done: Done) -> list[str]:
@@ -10,7 +11,7 @@ def shown(done: Done) -> list[str]:
     by_host: dict[str, list[str]] = {"here": [], **{name: [] for name in NAMES}}
     for line in done.stderr.splitlines():
         text = line.removeprefix("    ")
-        if text == line:
+        if text == line or text.startswith(phrase("the certificates expire on")):
             continue
         hosts = [word for word in text.split() if word in NAMES]
         change = text.split("  ", 1)[-1].strip() if hosts else text
