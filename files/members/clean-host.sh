@@ -35,4 +35,4 @@ done
 for each in /etc/etcd/ssl /etc/etcd /usr/local/lib/etcdops; do [ ! -d "$each" ] || rmdir --ignore-fail-on-non-empty -- "$each"; done
 sync -f /etc /usr/local /var/lib
 systemctl daemon-reload
-systemctl reset-failed etcd.service 2>/dev/null || :
+systemctl reset-failed etcd.service etcdops-backup.service 2>/dev/null || :

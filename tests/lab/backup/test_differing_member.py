@@ -29,6 +29,7 @@ def scheduled_backup_source(hosts: Hosts, turn: str) -> str:
     return source
 
 
+@pytest.mark.slow
 def test_member_that_skipped_writes_is_named_until_it_is_replaced(
     project: NewProject, hosts: Hosts
 ) -> None:
