@@ -146,6 +146,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             restarted=set(),
             interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
             announce=lambda *effects: None,
+            announce_stop=lambda names: None,
             ui=SimpleNamespace(
                 step=lambda text: None, position=Reporter().position, warn=said.append
             ),
