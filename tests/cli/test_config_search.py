@@ -18,18 +18,19 @@ def arguments_in(suggestion: str) -> list[str]:
 @pytest.mark.parametrize(
     ("guess", "value", "meant"),
     [
-        ("backup.retention", "7", "backup.keep.last"),
-        ("notify.webhook", "https://h.example/a?b=1&c=2", "notify.url"),
+        ("backup.retention", "7", "keep"),
+        ("notify.webhook", "https://h.example/a?b=1&c=2", "url"),
     ],
 )
-def test_first_suggestion_shows_the_intended_key_without_setting_it(
+def test_unknown_setting_lists_its_section_without_the_value(
     inv, config: Path, guess, value, meant
 ) -> None:
     before = config.read_text()
     done = inv("config", guess, value, config=config)
     assert (done.returncode, config.read_text()) == (2, before)
-    words = arguments_in(done.stderr.splitlines()[1])
-    assert words == ["config", meant]
+    assert f" {meant}," in done.stderr
+    words = arguments_in(done.stderr)
+    assert words == ["config"]
     assert (inv(*words, config=config).returncode, config.read_text()) == (0, before)
 
 
