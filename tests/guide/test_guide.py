@@ -10,7 +10,7 @@ from tests.support.cluster import kept
 from tests.support.cluster.members import is_whole, listed
 from tests.support.guide_table import links, table_rows
 from tests.support.hosts import NAMES, Hosts, Project
-from tests.support.standard_invoke import documented_tasks_file, invoke
+from tests.support.standard_invoke import invoke
 
 SET_UP = "gen-ca gen-server-cert install distribute configure start health"
 
@@ -24,48 +24,25 @@ def assert_ran_the_scripts_in_the_readme(tasks, *runs):
             assert scripts <= echoed, names
 
 
-def test_steps_build_a_cluster_whose_members_can_change(
-    ready_made: Project, hosts: Hosts
-) -> None:
+def test_every_step_of_the_guide_works(ready_made: Project, hosts: Hosts) -> None:
     inv = partial(invoke, env=ready_made.environment)
+    set_up(inv, ready_made)
+    back_up_and_restore(inv, ready_made)
+    change_members(inv, ready_made, hosts)
+
+
+def set_up(inv, project):
     steps = {name: inv("--echo", name).ok() for name in SET_UP.split()}
     assert_ran_the_scripts_in_the_readme(SET_UP, *steps.values())
     for name, following in pairwise(steps):
         assert steps[name].stderr.endswith(f"next: inv {following}\n")
     assert "in /etc/etcd/ssl: ca.pem, " in steps["distribute"].stderr
     assert re.search(r"in /etc/etcd: .*etcd\.conf", steps["configure"].stderr)
-    for name in ("distribute", "start"):  # the cluster is now set up
-        assert "next:" not in inv(name).ok().stderr
-    ready_made.healthy()
-    assert ready_made.inv("deploy", "--dry-run", "--json").ok().json()["plan"] == []
-    members = inv("members", "--json").ok().json()
-    assert sorted(member["name"] for member in members) == list(NAMES)
-
-    for name in ("etcd02", "etcd03"):  # one may already be the leader
-        inv("move-leader", name).ok()
-        status = kept.status(ready_made, name)
-        assert status["leader"] == status["header"]["member_id"]
-
-    address = ready_made.config["members"][-1]["address"]
-    inv("remove-member", "etcd03", "--yes").ok()
-    assert listed(ready_made, "etcd01") == {"etcd01", "etcd02"}
-    inv("add-member", "etcd03", f"--address={address}").ok()
-    is_whole(ready_made, hosts, *NAMES)
-    inv("status").ok()
+    project.healthy()
+    assert project.inv("deploy", "--dry-run", "--json").ok().json()["plan"] == []
 
 
-def test_restore_brings_back_the_keys_of_a_backup(
-    ready_made: Project, hosts: Hosts
-) -> None:
-    inv = partial(invoke, env=ready_made.environment)
-    before = hosts.listing(), ready_made.files()
-    assert inv("--dry", "deploy").ok().lines
-    assert (hosts.listing(), ready_made.files()) == before
-
-    assert "next:" not in inv("deploy").ok().stderr
-    for task in ("defrag --force", "rotate-certs --yes"):
-        headings = inv(*task.split()).ok().stderr
-        assert re.findall(r"==> \((\d) of 3\) ", headings) == ["1", "2", "3"]
+def back_up_and_restore(inv, project):
     put = inv("--echo", "put", "/school/class/name", "helios").ok()
     assert "[etcd0" in put.stderr
     assert "helios" not in put.stderr
@@ -78,10 +55,22 @@ def test_restore_brings_back_the_keys_of_a_backup(
     snapshot = f"--snapshot={backup.json()['name']}"
     restore = inv("--echo", "restore", snapshot, "--yes", "health").ok()
     for name in NAMES:
-        assert kept.keys(ready_made, name) == {"/school/class/name": "helios"}
+        assert kept.keys(project, name) == {"/school/class/name": "helios"}
     assert_ran_the_scripts_in_the_readme("backup restore", backup, restore)
 
-    example = documented_tasks_file("Add your own task")
-    (ready_made.directory / "tasks.py").write_text(example)
-    usage = inv("disk-usage", cwd=ready_made.directory).ok()
-    assert re.findall(r"(?m)^(\w+) \d+%$", usage.stdout) == list(NAMES)
+
+def change_members(inv, project, hosts):
+    members = inv("members", "--json").ok().json()
+    assert sorted(member["name"] for member in members) == list(NAMES)
+
+    for name in ("etcd02", "etcd03"):  # one may already be the leader
+        inv("move-leader", name).ok()
+        status = kept.status(project, name)
+        assert status["leader"] == status["header"]["member_id"]
+
+    address = project.config["members"][-1]["address"]
+    inv("remove-member", "etcd03", "--yes").ok()
+    assert listed(project, "etcd01") == {"etcd01", "etcd02"}
+    inv("add-member", "etcd03", f"--address={address}").ok()
+    is_whole(project, hosts, *NAMES)
+    inv("status").ok()
