@@ -37,9 +37,20 @@ dependent_state() {
     esac
 }
 
+# UNIT: whether it stopped within 10 s of etcd's crash, when systemd tried a restart
+followed_crash() {
+    [ "$(member_property Result)" != success ] || return 1
+    crashed=$(member_property ActiveExitTimestampMonotonic)
+    delay=$(($(unit_property "$1" ActiveExitTimestampMonotonic) - ${crashed:-0}))
+    [ $delay -gt 0 ] && [ $delay -lt 10000000 ]
+}
+
 remember_dependents() {
     for dependent in $(dependents); do
-        [ "$(dependent_state "$dependent")" = running ] || continue
+        case $(dependent_state "$dependent") in
+        idle) continue ;;
+        stopped) followed_crash "$dependent" || continue ;;
+        esac
         since=$(unit_property "$dependent" ActiveEnterTimestampMonotonic)
         printf '%s %s\n' "$dependent" "$since" >>"$stopped_dependents"
         to_disk "$stopped_dependents" /var/lib

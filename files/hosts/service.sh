@@ -21,6 +21,7 @@ fi
 # A command that somebody ran as root may have left files there that etcd cannot open.
 is_adopted || [ ! -d "$member_data" ] ||
     find "$member_data/" "$member_wal/" ! -user etcd -exec chown -h etcd:etcd {} + 2>/dev/null
+remember_dependents
 systemctl reset-failed "$member_unit" 2>/dev/null
 # Whether somebody listens on PORT, in hexadecimal. Stops after the sockets that listen, which come first: the kernel
 # takes 10 ms to list the others.
@@ -48,7 +49,6 @@ if [ "$1" = restart ]; then
     # The time that the old process takes to stop does not count: with an open client that may be all of TimeoutStopSec.
     # systemd completes the restart even if this script is killed.
     old=$(member_property MainPID)
-    remember_dependents
     timeout "$2" systemctl restart --no-block "$member_unit" 2>/dev/null
     waited=0
     while [ "${old:-0}" != 0 ] && [ -e "/proc/$old" ]; do

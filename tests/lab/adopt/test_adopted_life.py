@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from tests.support.cluster.adoption import skeleton
@@ -95,10 +93,7 @@ def test_postgres_accepts_writes_after_every_task(project, disposable):
     def run(task, leaves_patroni_paused=False):
         done = ours.start(*task.split()).end(LONG)
         print(f"$ inv {task}", done.stderr, done.stdout, sep="\n")
-        starts = re.findall(r"on (etcd\d+): .*(systemctl start .*)", done.ok().stderr)
-        assert not starts or task.startswith("replace") or leaves_patroni_paused
-        for name, command in starts:
-            hosts.sh(name, command)
+        done.ok()
         if leaves_patroni_paused:
             hosts.eventually(follow_doctor, 240)
         check()

@@ -89,6 +89,19 @@ def test_repeated_run_starts_only_what_a_task_has_stopped(project, bare):
 
 
 @pytest.mark.slow
+def test_repair_starts_a_service_that_a_crash_has_stopped(project, bare):
+    ours = project(members=members(FIRST))
+    ours.inv("deploy").ok()
+    ours.inv("backup").ok()
+    add_services(bare)
+    bare.sh(FIRST, "systemctl start test-off; systemctl stop test-off")
+    bare.sh(FIRST, "rm -r /var/lib/etcd/default.etcd; systemctl kill -s KILL etcd")
+    bare.eventually(lambda: "test-requires" not in running(bare))
+    ours.inv("restore", "latest", "--yes").ok()
+    assert running(bare) & {"test-requires", "test-off"} == {"test-requires"}
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kind",
     [
