@@ -61,8 +61,9 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     [ "$member_kind" != kubeadm ] || stop_container # see leave-kubeadm.sh
     install -d -m 700 -- "$kept"
     # shellcheck disable=SC2086 # paths without spaces
-    keep "$fragment" $drop_ins /etc/etcd/*.conf /etc/etcd/ssl/* /etc/systemd/system/etcd.service \
+    keep "$fragment" $drop_ins /etc/etcd/*.conf /etc/etcd/ssl/ca.pem /etc/systemd/system/etcd.service \
         /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl
+    for each in /etc/etcd/ssl/*.etcdops-new; do keep "${each%.*}"; done # no needless copy of a CA key
     required_names=
     [ -z "$(dependents)$(waiting_dependents)" ] || required_names=$(member_property Names)
     remember_dependents

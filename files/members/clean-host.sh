@@ -29,6 +29,12 @@ else
 fi
 rm -f -- /etc/etcd/written.sha256 /etc/etcd/previous-settings.json
 for each in server peer client; do rm -f -- "/etc/etcd/ssl/$each"*.pem.before-*Z; done # copies with keys
+for each in /etc/etcd/adopted/etc/etcd/ssl/*; do # 0.4.0 also copied files that stayed in place, such as the CA key
+    case ${each##*/} in
+    ca.pem | server.pem | server-key.pem | peer.pem | peer-key.pem | peer-ca.pem | client.pem | client-key.pem) ;;
+    *) rm -f -- "$each" ;;
+    esac
+done
 for each; do # applications may still use the CA of the old installation
     [ "$each" = /etc/etcd/ssl/ca.pem ] && [ -e "/etc/etcd/adopted$each" ] || rm -f -- "$each"
 done

@@ -39,8 +39,8 @@ MEMBER_FILES = (
 # keys there.
 MANUAL_CLEANUP = (
     f"`systemctl disable --now etcd etcdops-backup.timer`; `rm -f {paths.CONF}"
-    f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.CLIENT_CA}"
-    f" {paths.PEER_CA} {paths.REVOKED}`"
+    f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.PEER_CA}"
+    f" {paths.REVOKED}`; `test -e {paths.INHERITED_CA} || rm -f {paths.CLIENT_CA}`"
 )
 FORGET_DEPENDENTS = host_scripts.DEPENDENTS.then("forget_dependents")
 

@@ -81,3 +81,11 @@ def test_unit_is_enabled_only_after_the_adoption_record_is_gone(
         take_over(fake_hosts)
     assert f"{paths.DATA_DIR}/{WAL_FILE}" in host.files()
     assert not any(call.startswith("enable") for call in host.systemctl_calls())
+
+
+def test_only_replaced_keys_are_copied(fake_hosts: FakeHosts, host: FakeHost) -> None:
+    for name in ("ca-key.pem", "server-key.pem", "server-key.pem.etcdops-new"):
+        host.put(f"{paths.SSL_DIR}/{name}", name)
+    take_over(fake_hosts)
+    copies = host.path(f"{paths.CONF_DIR}/adopted").rglob("*.pem")
+    assert [copy.read_text() for copy in copies] == ["server-key.pem"]
