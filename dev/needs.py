@@ -24,7 +24,16 @@ HOST_PACKAGES = [
 TIER_PACKAGES = {
     "unit": ["busybox-static", "curl", "jq"],
     "ssh": ["fish", "tcsh", "zsh"],
-    "lab": ["age", "bindfs", "curl", "e2fsprogs", "golang-cfssl", "jq", "xfsprogs"],
+    "lab": [
+        "acl",
+        "age",
+        "bindfs",
+        "curl",
+        "e2fsprogs",
+        "golang-cfssl",
+        "jq",
+        "xfsprogs",
+    ],
 }
 
 SSHD = Path("/usr/sbin/sshd")

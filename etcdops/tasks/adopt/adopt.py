@@ -48,7 +48,7 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from etcdops.tasks.deploy import access_changes, deploy
+from etcdops.tasks.deploy import access_changes, client_access, deploy
 from etcdops.tasks.deploy.access_changes import AccessChange, Harm
 from etcdops.tasks.init.new_config import is_sample_config
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
@@ -78,13 +78,13 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         _recreate_deployed_config(run, old, running, ssh_user)
         return
     plan = _plan_adoption(config, old, running, name, ssh_user, run.now())
-    plan = replace(plan, access=_find_access_changes(run, plan))
     if plan.written and not run.dry_run:
         run.record_plan(plan.lines())
         _write_adoption(run, old, plan)
     if plan.manager == "kubeadm":
         keep_binaries(run, plan.config.cluster.version)
-    changes, deploy_error = _preview_deploy(run, plan)
+    changes, access, deploy_error = _preview_deploy(run, plan)
+    plan = replace(plan, access=access)
     document = plan.document(changes, dry_run=run.dry_run)
     run.emit(plain_document(document), lambda: _show(run, plan, changes))
     if deploy_error:
@@ -185,7 +185,8 @@ class Adoption:
                 members_by_difference.setdefault(difference, []).append(name)
         for change in self.access:
             difference = Difference("access", change.text)
-            members_by_difference.setdefault(difference, []).append(change.host)
+            names = [change.host] if change.host else self.config.names
+            members_by_difference.setdefault(difference, []).extend(names)
         return {
             "adopted": not (dry_run and self.written),
             "config": str(self.config.path),
@@ -323,7 +324,8 @@ def _find_members(run: Run) -> list[RunningMember]:
             run, [_unvalidated_member(address, address) for address in missing]
         )
         running.sort(key=lambda member: member.name)
-    refuse(split_cluster.refusals([*running, *_other_side(run, running)]))
+    both_sides = [*running, *_other_side(run, running)]
+    refuse(split_cluster.refusals(both_sides, run.config.auth.user))
     if suspicion := split_cluster.suspicion(running):
         run.ui.warn(suspicion.text)
     reasons = [
@@ -593,6 +595,7 @@ def _write_record(host: Host, content: bytes) -> None:
 
 
 def _find_access_changes(run: Run, plan: Adoption) -> list[AccessChange]:
+    """Return the changes of access that are known without a plan for the deploy."""
     transitions = {
         member.name: differences.transition(member, plan.config.member(member.name))
         for member in plan.members
@@ -601,18 +604,21 @@ def _find_access_changes(run: Run, plan: Adoption) -> list[AccessChange]:
     return access_changes.find(run.with_members(plan.config.members), transitions)
 
 
-def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]], str]:
-    """Return the changes deploy would make, by host, and its error if it refuses."""
+def _preview_deploy(
+    run: Run, plan: Adoption
+) -> tuple[dict[str, Sequence[str]], list[AccessChange], str]:
+    """Return deploy's changes by host, its changes of access, and any refusal."""
     if run.dry_run or plan.manager:
-        return {}, ""
+        return {}, _find_access_changes(run, plan), ""
     run = run.with_config(plan.config)
     try:
         deploy_plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
     except OpsError as error:
-        return {}, "; ".join(output.error_lines(error))
+        return {}, _find_access_changes(run, plan), "; ".join(output.error_lines(error))
     run.announce_stop(deploy_plan.restart)
     here = {"here": deploy_plan.certificates} if deploy_plan.certificates else {}
-    return {**here, **deploy_plan.host_lines()}, ""
+    access = client_access.find_lockouts(run, deploy_plan.configured)
+    return {**here, **deploy_plan.host_lines()}, access, ""
 
 
 def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> None:

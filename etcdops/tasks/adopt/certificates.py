@@ -202,7 +202,8 @@ def lifetime_settings(
 ) -> dict[str, str]:
     """Return the settings with which new certificates last as long as the members'.
 
-    A setting is omitted if its default is long enough, or if config.yaml has it.
+    A setting is omitted if its default is long enough, or if config.yaml has a value
+    other than the ten years that ``init`` writes.
     """
     days = 0
     for member in members:
@@ -215,7 +216,8 @@ def lifetime_settings(
     return {
         f"pki.{key}": f"{days * 24}h"
         for key in ("leaf_lifetime", "ca_lifetime")
-        if key not in pki.model_fields_set and days > getattr(pki, key).days
+        if days > (current := getattr(pki, key).days)
+        and (key not in pki.model_fields_set or current == 3650)
     }
 
 

@@ -29,7 +29,9 @@ def hosts_to_inspect(members: Sequence[RunningMember]) -> list[str]:
     return sorted(addresses - {member.address for member in members})
 
 
-def refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
+def refusals(
+    members: Sequence[RunningMember], user: str | None = None
+) -> Iterator[Refused]:
     """Yield a refusal if one cluster expects a peer that belongs to another."""
     by_cluster = defaultdict(list)
     for member in sorted(members, key=lambda member: member.name):
@@ -40,7 +42,7 @@ def refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
         return
     largest, *others = sides
     snapshots = "; ".join(
-        f"to save its writes, on {member.name}: `{_snapshot_command(member)}`"
+        f"to save its writes, on {member.name}: `{_snapshot_command(member, user)}`"
         for member, *_ in others
     )
     yield Refused(
@@ -98,8 +100,10 @@ def _unlisted_peers(members: Sequence[RunningMember]) -> set[str]:
     return addresses - _listed_peers(members)
 
 
-def _snapshot_command(member: RunningMember) -> str:
+def _snapshot_command(member: RunningMember, user: str | None) -> str:
     flags = member.tls_flags.replace("=/", f"={member.root}/").split()
+    if user:
+        flags.append(f"--user={user}")
     client = [member.etcdctl, f"--endpoints={member.client_url}", *flags]
     return shlex.join([*client, "snapshot", "save", "/root/etcd-split.db"])
 

@@ -128,6 +128,7 @@ def compare(transition: Transition, report: Report) -> Iterator[AccessChange]:
     if transition.old_user:
         yield from _other_listeners(transition)
         yield from _lost_files(transition, report)
+        yield from _replaced_files(transition, report)
 
 
 def _listen_urls(settings: EffectiveSettings, flag: str) -> list[str]:
@@ -185,7 +186,7 @@ def _stranded_clients(
 def _other_listeners(transition: Transition) -> Iterator[AccessChange]:
     name = transition.member.name
     opened = transition.opened(CLIENT_URLS) + transition.opened(PEER_URLS)
-    exposed = [url for url in opened if _exposes_data(url, transition.old)]
+    exposed = [url for url in opened if _exposes_data(url, transition)]
     if exposed:
         yield AccessChange(
             f"starts listening on {' and '.join(exposed)} without TLS, which exposes"
@@ -204,19 +205,21 @@ def _other_listeners(transition: Transition) -> Iterator[AccessChange]:
         yield AccessChange(message, host=name, harm=Harm.UNLIKELY)
 
 
-def _exposes_data(url: str, old: EffectiveSettings) -> bool:
+def _exposes_data(url: str, transition: Transition) -> bool:
     """Return whether ``url`` serves plain HTTP on a network that had no access."""
-    address = HostPort.of(url).host
-    if not url.startswith("http:") or address in {LOOPBACK, LOOPBACK6}:
+    old_urls = _listen_urls(transition.old, CLIENT_URLS)
+    served = {HostPort.of(old).host for old in old_urls if old.startswith("http:")}
+    if not url.startswith("http:") or ANY_ADDRESS in served:
         return False
-    return not any(
-        known.startswith("http:") and HostPort.of(known).host in {address, ANY_ADDRESS}
-        for known in _listen_urls(old, CLIENT_URLS)
-    )
+    addresses = {HostPort.of(url).host}
+    if ANY_ADDRESS in addresses and transition.addresses:
+        # A link-local address is on the same network as the interface's other ones.
+        addresses = {ip for ip in transition.addresses if not ip.startswith("fe80:")}
+    return not addresses <= {LOOPBACK, LOOPBACK6, *served}
 
 
 def _lost_files(transition: Transition, report: Report) -> Iterator[AccessChange]:
-    """Yield the certificates and keys that are replaced or become unreadable.
+    """Yield the certificates and keys that become unreadable.
 
     Anyone may read a certificate, but an account that can also read a private key was
     probably given access on purpose.
@@ -238,20 +241,24 @@ def _lost_files(transition: Transition, report: Report) -> Iterator[AccessChange
             )
     if "unchecked" in report:
         yield AccessChange("could not check who reads its keys", OWN_FILES_HINT, name)
-    if replaced := ", ".join(_replaced_files(transition, report)):
-        yield AccessChange(f"replaces or moves {replaced}", OWN_FILES_HINT, name)
 
 
-def _replaced_files(transition: Transition, report: Report) -> Iterator[str]:
-    """Yield the files that even root loses, because no equivalent takes their place."""
+def _replaced_files(transition: Transition, report: Report) -> Iterator[AccessChange]:
+    """Yield the certificates and keys that change even for root."""
+    name = transition.member.name
+    files = {path for (path,) in report.of_kind("pem")}
+    written = {*PRIVATE_FILES, paths.CLIENT_CA, paths.PEER_CA}
+    replaced = files & written if transition.uses_tls else set()
     # Only the names are compared, because etcd may reach the files through symlinks.
     used = {*map(basename, transition.old.values.values())}
-    written = {*PRIVATE_FILES, paths.CLIENT_CA, paths.PEER_CA}
-    for (path,) in report.of_kind("pem"):
-        is_unrelated = path in written and basename(path) not in used
-        is_moved = path.startswith(f"{paths.CURRENT}/")
-        if is_moved or (is_unrelated and transition.uses_tls):
-            yield path
+    lost = {path for path in replaced if basename(path) not in used}
+    lost |= {path for path in files if path.startswith(f"{paths.CURRENT}/")}
+    if lost:
+        message = f"replaces or moves {', '.join(sorted(lost))}"
+        yield AccessChange(message, OWN_FILES_HINT, name)
+    if reused := ", ".join(sorted((replaced - lost) & PRIVATE_FILES)):
+        message = f"replaces {reused} with files that last only as long as this member"
+        yield AccessChange(message, OWN_FILES_HINT, name, Harm.UNLIKELY)
 
 
 def _lost_by(

@@ -94,6 +94,7 @@ def test_takeover_keeps_or_announces_every_access(project, bare, name):
         wildcard = f"0.0.0.0:{listener.rpartition(':')[2]}"
         assert listener in announced or wildcard in announced
     assert ours.inv("deploy", "--json").ok().json()["changes"] == []
+    ours.inv("verify", "--", "-k", "test_file or folder or release or nobody").ok()
 
     if old_files:
         ours.inv("destroy", "--delete-data", "--yes").ok()

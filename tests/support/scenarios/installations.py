@@ -24,6 +24,7 @@ systemctl disable --now etcd3 2>/dev/null
 rm -rf /etc/etcd.env /etc/etcd.yaml /etc/default/etcd /etc/ssl/etcd /etc/kubernetes \
     /opt/kube /var/log/etcd.log /etc/systemd/system/etcd[23].service /etcd01.etcd
 systemctl stop 'test-*'
+sed -i /etcd.test/d /etc/hosts
 rm -f /etc/systemd/system/test-* /etc/systemd/system/*.wants/test-*
 [ "$(stat -c %a:%u /opt/etcd)" = 755:0 ] && ! ls /opt/etcd/*/before-etcdops || rm -rf /opt/etcd*
 """

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
+from tests.support.scenarios import guide
 from tests.support.scenarios.installations import (
     AS_ETCD,
     CLUSTER,
@@ -111,6 +112,17 @@ LAYOUTS = {
             command="etcd",
             tls=files_in("/etc/etcd/pki", OWN_NAMES),
             prepare="rm /etc/etcd/pki/ca-key.pem",
+        )
+    ),
+    "dots in the name": Layout(
+        shape(
+            {"name": "a.example", "initial-cluster": "a.example=http://{address}:2380"}
+        )
+    ),
+    "client uses a DNS name": Layout(
+        shape(
+            {"advertise-client-urls": "http://etcd.test:2379"},
+            prepare=f"echo {guide.ALL[0]} etcd.test >>/etc/hosts",
         )
     ),
     "all addresses": Layout(shape(EVERYWHERE, service=AS_ETCD), HTTP_LOOPBACK),

@@ -37,7 +37,10 @@ HINTS_BY_ERROR = {
         " ca.pem, or extend pki.names with the name that it connects to, then"
         " `inv deploy`"
     ),
-    "does not look like a TLS handshake": "use https:// in that client's endpoints",
+    "does not look like a TLS handshake": (
+        "that client needs https:// in its endpoints, and a certificate:"
+        " `inv client.add NAME`"
+    ),
     "didn't provide a certificate": (
         f"it has no certificate, or one from a different CA: {NEW_FILES_HINT}"
     ),

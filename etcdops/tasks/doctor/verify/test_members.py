@@ -8,12 +8,14 @@ import re
 import pytest
 from testinfra.host import Host
 
+from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.formats.etcd.releases import binary_names
 from etcdops.remote import ssh
 from etcdops.remote.hosts.facts import differing_keys
 from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.remote.hosts.shared_dirs import SHARED_DIRS
 from etcdops.tasks.doctor.inspection import http_get
 
 # The expected mode and owner of each path, as `stat` prints them.
@@ -41,19 +43,23 @@ def mode_and_owner(host: Host, path: str) -> str:
 
 @pytest.mark.parametrize("path", FILES)
 def test_file(host: Host, path: str) -> None:
-    assert mode_and_owner(host, path) == FILES[path]
+    # An adopted cluster keeps the readers of its directories.
+    if path in SHARED_DIRS and host.file(paths.GUARD).exists:
+        assert host.check_output("find %s/ -maxdepth 0 -perm /022", path) == ""
+    else:
+        assert mode_and_owner(host, path) == FILES[path]
 
 
 def test_release(host: Host, config: Config) -> None:
     version = config.cluster.version
-    assert host.file("/opt/etcd/current").linked_to == f"/opt/etcd/{version}"
+    release = f"{host.file('/opt/etcd').linked_to}/{version}"
+    assert host.file("/opt/etcd/current").linked_to == release
     for program in binary_names(version):
-        unpacked = f"/opt/etcd/{version}/{program}"
+        unpacked = f"{release}/{program}"
         assert host.file(f"/usr/local/bin/{program}").linked_to == unpacked
         assert mode_and_owner(host, unpacked) == "-rwxr-xr-x root:root"
     assert (
-        host.check_output("readlink /proc/%s/exe", main_pid(host))
-        == f"/opt/etcd/{version}/etcd"
+        host.check_output("readlink /proc/%s/exe", main_pid(host)) == f"{release}/etcd"
     )
     assert f"etcd Version: {version}" in host.check_output(
         # On aarch64, etcd 3.4 does not print its version without this variable.
@@ -65,9 +71,12 @@ def test_release(host: Host, config: Config) -> None:
 
 
 def test_nobody_but_root_can_change_what_runs(host: Host) -> None:
-    managed = "/opt/etcd /etc/etcd /usr/local/bin /etc/systemd/system/etcd.service"
+    binaries, settings = paths.RELEASES, paths.CONF_DIR
+    if host.file(paths.GUARD).exists:  # the old installation's files are not ours
+        binaries, settings = f"{paths.CURRENT}/etcd*", paths.CONF
+    managed = f"{binaries} {settings} /usr/local/bin {paths.UNIT}"
     assert host.check_output(f"find {managed} -perm /022 ! -type l") == ""
-    assert host.check_output("find /opt/etcd /usr/local/bin ! -user root") == ""
+    assert host.check_output(f"find {binaries} /usr/local/bin ! -user root") == ""
 
 
 def test_nothing_half_written(host: Host) -> None:

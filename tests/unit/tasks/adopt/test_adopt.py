@@ -1156,7 +1156,11 @@ def adopt_with(
     monkeypatch.setattr(
         adopt,
         "_preview_deploy",
-        lambda run, plan: ({"etcd01": ["systemctl restart etcd"]}, ""),
+        lambda run, plan: (
+            {"etcd01": ["systemctl restart etcd"]},
+            adopt._find_access_changes(run, plan),
+            "",
+        ),
     )
     monkeypatch.setattr(
         Run,

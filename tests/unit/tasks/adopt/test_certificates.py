@@ -57,6 +57,13 @@ def test_lifetime_is_shortened_only_by_the_operator(
     assert config_yaml.describe(ExistingConfig(FILE, text), *cluster)[0] == text
 
 
+def test_lifetime_from_init_does_not_shorten_longer_certificates() -> None:
+    old = ExistingConfig(FILE, "pki: {leaf_lifetime: 87600h}\n")
+    running = three(files=files_lasting(100 * YEAR))
+    _, new = config_yaml.describe(old, running, config().members)
+    assert new.pki.leaf_lifetime == 100 * YEAR
+
+
 @pytest.mark.parametrize(("lifetime", "left"), [(10 * YEAR, YEAR), (DAY, DAY)])
 def test_kept_certificate_expires_no_later_than_its_ca(
     lifetime: timedelta, left: timedelta

@@ -42,7 +42,8 @@ def test_unstarted_member_that_runs_alone_is_a_split() -> None:
 
 
 def test_every_side_but_one_is_saved_before_it_joins() -> None:
-    (refusal,) = refusals([*map(alone, NAMES)])
+    (refusal,) = refusals([*map(alone, NAMES)], user="admin")
+    assert "--user=admin snapshot save" in refusal.hint
     assert refusal.hint.count("snapshot save") == 2
     assert "join etcd02, etcd03 to etcd01" in refusal.hint
 

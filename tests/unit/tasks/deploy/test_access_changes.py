@@ -22,13 +22,14 @@ ON_LOOPBACK = "client 0100007F:094B 0100007F"
 ON_SECOND_ADDRESS = "client 0000000000000000FFFF0000630200C0:094B 640200C0"
 
 
-def harms(old, new, *rows, peers=""):
+def harms(old, new, *rows, peers="", addresses=()):
     """Return the harm of each finding, given the client URLs and the host's report."""
     transition = Transition(
         config().member("etcd01"),
         EffectiveSettings({CLIENT_URLS: old, "cert-file": paths.SERVER}),
         EffectiveSettings({CLIENT_URLS: new, PEER_URLS: peers}),
         old_user="root",
+        addresses=addresses,
     )
     report = Report("\n".join(rows).replace(" ", "\t"))
     return [change.harm for change in compare(transition, report)]
@@ -61,6 +62,14 @@ def test_peer_port_exposes_data_only_on_a_new_network():
     assert Harm.OBSERVED in harms(HTTP, HTTP, peers="http://192.0.2.99:2380")
 
 
+def test_wildcard_exposes_data_only_if_the_host_has_another_network():
+    addresses = ["127.0.0.1", "::1", "fe80::1", "192.0.2.11"]
+    wildcard = "http://0.0.0.0:2379"
+    assert harms(HTTP, wildcard, addresses=addresses) == [Harm.UNLIKELY]
+    addresses.append("2001:db8::1")
+    assert harms(HTTP, wildcard, addresses=addresses) == [Harm.OBSERVED]
+
+
 def readable_key(path):
     return [f"key {path}", f"reader postgres {path}"]
 
@@ -81,7 +90,7 @@ OLD_KEY = readable_key("/etc/etcd/ssl/node.key")
         ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps apps"], []),
         (["unchecked 1"], [Harm.POSSIBLE]),
         (["pem /opt/etcd/current/ssl/a.pem"], [Harm.POSSIBLE]),
-        ([f"pem {paths.SERVER}"], []),
+        ([f"pem {paths.SERVER}"], [Harm.UNLIKELY]),
         ([f"pem {paths.CLIENT}"], [Harm.POSSIBLE]),
     ],
 )
