@@ -33,6 +33,7 @@ from etcdops.remote.cluster.rolling_restart import (
 )
 from etcdops.remote.firewall import closed_ports, ports
 from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.apply import control_etcd
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -184,6 +185,10 @@ class RebootPlan:
         _reboot_host(run, name, pending_settings.find(run.config, fact).names)
         with settings_rollback.starting(run, facts, [name]):
             _wait_until_serving(run, name)
+        if fact.previous_settings:  # a later failure must not bring these back
+            run.fleet.on(
+                name, lambda host: control_etcd(host, "start", seconds=run.timeout)
+            )
         self.rebooted.append(name)
 
 

@@ -58,6 +58,7 @@ from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
 from etcdops.remote.ssh import Host
+from etcdops.tasks.deploy.settings_rollback import starting
 from etcdops.tasks.restore import (
     host_steps,
     old_cluster,
@@ -430,22 +431,30 @@ def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) ->
 
 def restart_survivors(reachable_run: Run, hosts: OldCluster) -> list[OpsError]:
     """Start etcd where it was running before the recovery, and return any errors."""
+    names = [
+        name
+        for name, fact in hosts.facts.items()
+        if fact.is_running
+        or fact.unit.active == "activating"
+        or name in hosts.stopped_by_recover
+    ]
 
     def restart(host: Host) -> bool:
         # The rollback failed on this host, which has already been reported.
         if query_member(host, queries="").restore.swapped:
             return False
-        fact = hosts.facts[host.name]
-        has_run = (
-            fact.is_running
-            or fact.unit.active == "activating"
-            or host.name in hosts.stopped_by_recover
+        host_steps.step(
+            host, "resume" if host.name in names else "undo", paths.RECOVERY
         )
-        host_steps.step(host, "resume" if has_run else "undo", paths.RECOVERY)
         return True
 
     reachable_run.reconnect()  # Ctrl-C has closed every connection
-    results = reachable_run.fleet.try_all(restart)
+    try:
+        with starting(reachable_run, hosts.facts, names, has_quorum=False):
+            results = reachable_run.fleet.try_all(restart)
+    except HostError as rollback:
+        reachable_run.ui.warn(str(rollback))
+        return [rollback]
     failed = [*results.errors.values()]
     for error in failed:
         reachable_run.ui.warn(
@@ -591,7 +600,7 @@ def save_stopped(
     raise_local_error(wals.errors.values())
     wals.raise_errors()
     snapshots: dict[str, Snapshot] = {}  # ordered by WAL position, newest first
-    with_truncated_wal = set()
+    contenders = set()
 
     def save_host(host: Host) -> tuple[Manifest, bool]:
         path = work / f"{host.name}.db"
@@ -628,7 +637,7 @@ def save_stopped(
             continue
         manifest, is_wal_truncated = saved[name]
         if is_wal_truncated:
-            with_truncated_wal.add(name)
+            contenders.add(name)
             run.ui.line(
                 f"{name}: the last entries are missing from its WAL, but its database"
                 " has them"
@@ -638,6 +647,8 @@ def save_stopped(
             manifest = backups.repository.add_rescue(path, manifest)
         snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
         position = wals[name][0].position
+        if position == wals[next(iter(snapshots))][0].position:
+            contenders.add(name)
         run.ui.line(
             f"{name}: its WAL ends at term {position.term}, index {position.index}"
             f" (known to be committed up to index {position.committed}); revision"
@@ -645,7 +656,7 @@ def save_stopped(
         )
     furthest = newest_survivor(
         {name: snapshot.info.revision for name, snapshot in snapshots.items()},
-        with_truncated_wal,
+        contenders,
     )
     return furthest, snapshots[furthest], wals[furthest][0].position
 
@@ -658,21 +669,19 @@ def _skip_survivor(run: Run, name: str, error: DiskFull, work: Path) -> None:
     run.warn_and_continue(warning, unsaved_data_reason(name))
 
 
-def newest_survivor(
-    revisions: Mapping[str, int], with_truncated_wal: Collection[str]
-) -> str:
+def newest_survivor(revisions: Mapping[str, int], contenders: Collection[str]) -> str:
     """Return the survivor with the newest data.
 
     This is normally the one with the newest WAL. But everything in a database is
-    committed, so a member with a truncated WAL wins if its revision is higher.
+    committed, so a member with a truncated WAL wins if its revision is higher. So does
+    one with the same WAL, because the other has then skipped writes.
 
     Args:
         revisions: The revision of each survivor, newest WAL first.
-        with_truncated_wal: The survivors whose database has entries that are missing
-            from their WAL.
+        contenders: The survivors whose WAL is truncated, or as new as the first.
     """
     by_wal = next(iter(revisions))
-    return max([by_wal, *with_truncated_wal], key=revisions.__getitem__)
+    return max([by_wal, *contenders], key=revisions.__getitem__)
 
 
 def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]:

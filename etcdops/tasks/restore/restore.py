@@ -64,6 +64,7 @@ from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
+from etcdops.tasks.deploy import settings_rollback
 from etcdops.tasks.restore import (
     old_cluster,
     post_restore,
@@ -525,7 +526,8 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
         try:
             facts = run.fleet.all(read_facts, list(undone))
             names = [name for name, fact in facts.items() if fact.has_data]
-            swap_data.start(run, names, OldCluster(facts).database_size)
+            with settings_rollback.starting(run, facts, names):
+                swap_data.start(run, names, OldCluster(facts).database_size)
         except OpsError as error:
             start_error = error
     if undone.errors and start_error:

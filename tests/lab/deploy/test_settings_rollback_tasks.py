@@ -86,6 +86,35 @@ def test_failed_restore_rolls_back_pending_settings(single: Project) -> None:
 
 
 @pytest.mark.slow
+def test_restore_undo_rolls_back_pending_settings(
+    single: Project, hosts: Hosts
+) -> None:
+    single.inv("backup").ok()
+    with single.changed("cluster", **BAD_UNIT):
+        single.inv("configure").ok()
+        held = hosts.hold("etcd01", "systemctl", '[ "$1" = stop ]')
+        process = single.start("restore", "latest", "--yes")
+        held.reached()
+        process.signal(signal.SIGKILL)
+        held.release()
+        process.end()
+        assert ROLLED_BACK in single.inv("restore-undo", "--yes").stderr
+    single.inv("health").ok()
+
+
+@pytest.mark.slow
+def test_settings_that_survived_a_reboot_are_kept(
+    single: Project, hosts: Hosts
+) -> None:
+    with single.changed("cluster", settings={"max-txn-ops": 256}):
+        for task in ("configure", "reboot", "stop --yes"):
+            single.inv(*task.split()).ok()
+        hosts.sh("etcd01", f"echo damaged >{paths.DATA_DIR}/member/snap/db")
+        assert single.inv("start").code != 0
+    assert "MAX_TXN_OPS" in hosts.sh("etcd01", FILES)
+
+
+@pytest.mark.slow
 def test_manual_edit_and_move_are_rolled_back(single: Project, hosts: Hosts) -> None:
     edit = f"sed -i '/^ExecStart=/i ExecStartPre=/bin/false' {paths.UNIT}"
     hosts.sh("etcd01", f"{edit}; systemctl daemon-reload")

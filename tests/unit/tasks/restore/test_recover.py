@@ -238,7 +238,7 @@ ID = "20261128T160450Z-0badcafe"
 STOPPED = RestoreState(blocked_by="recover")
 
 
-@pytest.mark.parametrize("make", [cut_short, serving])
+@pytest.mark.parametrize("make", [cut_short, lambda name: serving(name, running={})])
 def test_interrupted_recovery_is_canceled_if_a_quorum_is_back(
     run: Run,
     output: list[str],
@@ -443,6 +443,25 @@ def test_only_the_newest_survivor_needs_local_disk_space(
     snapshot, _ = recover.save_survivors(run, NAMES[:2], backups)
     assert [*tmp_path.glob("*.db")] == [snapshot.path]
     assert "old data of etcd02" in run.left_to_do[0].message
+
+
+def test_survivor_that_skipped_writes_loses_a_tie(monkeypatch, tmp_path) -> None:
+    revisions = {"etcd01": 7, "etcd02": 9}
+    run = Run(tmp_path / "config.yaml")
+    run.config = config()
+    run._fleet = FakeFleet()
+    log = Wal(Position(), 0, 0, 0, 0, 0, 0)
+    monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
+    monkeypatch.setattr(recover, "_read_wal", lambda *_: (log, 0))
+    monkeypatch.setattr(recover, "save_stopped_member", lambda *_: (manifest(), False))
+    monkeypatch.setattr(
+        recover,
+        "verify_snapshot",
+        lambda path: SimpleNamespace(revision=revisions[path.stem]),
+    )
+    backups = SimpleNamespace(work=tmp_path)
+    name, *_ = recover.save_stopped(run, NAMES[:2], backups, stores_rescues=False)
+    assert name == "etcd02"
 
 
 def no_leader(name: str, **known: Any) -> HostFacts:

@@ -307,7 +307,7 @@ def undo(
         monkeypatch.setattr(
             restore,
             "read_facts",
-            lambda host: serving(host.name, database_size=8 << 30),
+            lambda host: serving(host.name, database_size=8 << 30, running={}),
         )
         monkeypatch.setattr(swap_data, "start_members", start_members)
         monkeypatch.setattr(
