@@ -61,7 +61,7 @@ def doctor(run: Run, all_: bool = False) -> None:
     doctor(run, show_all=all_)
 
 
-@task(words=True, on_other_cluster="warn")
+@task(words=True)
 def ssh(run: Run) -> None:
     """Log in to a member's host: inv ssh etcd02.
 

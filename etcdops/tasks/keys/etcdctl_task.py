@@ -45,7 +45,8 @@ PASSWORD_FLAGS = {
 DATA_COMMANDS = {"put", "elect", "lock", "--"}
 # The commands that change nothing, after any flags such as --name=value or -w json.
 READ_ONLY_COMMAND = re.compile(
-    r"(-\S+=\S* |-w \w+ )*(get|watch|version|help|endpoint|snapshot (save|status)"
+    r"(-\S+=\S* |(-w|--write-out) \w+ |--debug )*"
+    r"(get|watch|version|help|endpoint|snapshot (save|status)"
     r"|(alarm|auth|lease|member|role|user) (get|list|status|timetolive))( |$)"
 )
 

@@ -37,7 +37,6 @@ CONTINUES = {
         " snapshot.list status watch who"
     ),
     "a backup must always be possible": "backup",
-    "the operator needs it to investigate and repair a host": "ssh",
 }
 NOT_RUN = {
     "it uses only files on the control machine or in the store": (
@@ -122,7 +121,10 @@ def test_task_is_refused(inv: Inv, fake_hosts: FakeHosts, task: str) -> None:
         assert not fake_hosts[name].path("/run/etcdops").exists()  # the lock
 
 
-@pytest.mark.parametrize("task", [*WARNED, "etcdctl -w json member list"])
+@pytest.mark.parametrize(
+    "task",
+    [*WARNED, "etcdctl -w json member list", "etcdctl --debug --write-out json get a"],
+)
 def test_task_continues_with_one_warning(inv: Inv, task: str) -> None:
     _, messages = inv(f"{task} {ARGUMENTS.get(task, '')}")
     assert messages.count("is a member of cluster prod, not staging") == 1, messages
