@@ -177,7 +177,8 @@ def _select(run: Run, tier: str, part: str, rotation: int) -> list[str]:
         return [f"--rotation={rotation}", *_prepare_sample(run, rotation)]
     if tier:
         return _prepare(run, Selection.of_tier(tier))
-    if run.words:  # -k must also find the exhaustive tests
+    # A test that is asked for by name may be an exhaustive one.
+    if _selects_tests(run.words) or any(word[:2] in ("-k", "-m") for word in run.words):
         return _prepare(run, Selection(QUICK))
     run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two cores")
     return ["--quick", *_prepare(run, DEFAULT)]
