@@ -360,7 +360,9 @@ def _describe_error(item: Any) -> str:
 
 
 def _suggest(key: object, known: Iterable[str], fallback: str) -> str:
-    close = difflib.get_close_matches(str(key), known, 1)
+    # Only typos: 'port' resembles 'peer_port', but may mean something else.
+    candidates = [name for name in known if abs(len(name) - len(str(key))) <= 2]
+    close = difflib.get_close_matches(str(key), candidates, 1)
     return f"did you mean '{close[0]}'?" if close else fallback
 
 

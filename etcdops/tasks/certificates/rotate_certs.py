@@ -53,10 +53,11 @@ def rotate_certs(run: Run) -> None:
         f"done in {seconds:.1f} s: replaced the members' certificates and yours, and"
         f" both ports of {count(len(facts), 'member')} serve the new ones"
     )
+    run.ui.line("the old keys stay valid; if one has leaked: `inv rotate-ca`")
     if any((keystore.directory / CLIENTS).glob("*")):
         run.ui.line(
-            "application certificates are unchanged; renew them with:"
-            " `inv client.renew`"
+            "application certificates are unchanged; to renew one:"
+            " `inv client.renew NAME`"
         )
 
 

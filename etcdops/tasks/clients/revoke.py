@@ -81,9 +81,7 @@ def revoke(run: Run, name: str) -> None:
             lambda: _finish(run, name),
         ),
     ]
-    question = (
-        f"{name} will permanently lose access to cluster {run.config.cluster.name}"
-    )
+    question = f"{name} will lose access to cluster {run.config.cluster.name}"
     if restarts:
         question += f"; this restarts {', '.join(restarts)}, one at a time"
     ask = partial(run.confirm, question)

@@ -39,6 +39,8 @@ def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str
         f"  tls: {format_yaml(not is_plain)}",
         "members:",
         *(f"  - {json.dumps(member)}" for member in _members(members)),
+        "pki:",
+        "  leaf_lifetime: 87600h  # ten years, as for a new cluster",
         "backup:",
         "  dir: backups",
         *(

@@ -90,9 +90,11 @@ def expiring(certificates: Sequence[Certificate], now: datetime) -> list[Certifi
     if not cas:
         return due
     end = min(ca.info.not_after for ca in cas)
-    if end <= now:
-        return cas
-    return cas + [item for item in due if item.info.not_after < end]
+    return cas + [
+        item
+        for item in due
+        if item.kind == "extra ca" or (now < end and item.info.not_after < end)
+    ]
 
 
 def in_use(run: Run, views: Views) -> list[Certificate]:
