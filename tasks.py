@@ -1,4 +1,4 @@
-"""The etcd cluster guide as Invoke tasks. Run `inv --list` to see all of them.
+"""The manual setup of an etcd cluster as Invoke tasks. `inv --list` shows them all.
 
 Each task below replaces the manual step in its comment. The README maps these steps to
 their templates, scripts and checks, and docs/invoke.md shows how to add your own task.
