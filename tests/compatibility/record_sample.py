@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -32,9 +33,10 @@ from tests.support.clients.application import FILES
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import address
-from tests.support.hosts import Project
+from tests.support.hosts import VERSION, Project
 from tests.support.launcher import CLOCK
 from tests.support.process import Launcher
+from tests.support.scenarios.layouts import PLAIN
 from tests.support.services import podman
 
 HOST = "etcd01"
@@ -168,6 +170,37 @@ def received(project: Project, sample: Path) -> None:
     stop_and_keep(project, sample)
 
 
+def pending(project: Project, sample: Path) -> None:
+    """Record a stopped member with a bad unit, and a service that stopped with it."""
+    settings = FOLDER / "config.yaml"
+    encrypt_backups()
+    append(settings, "  include_folder: true")
+    project.inv("config", "backup.keep.monthly", "12").ok()
+    project.inv("deploy").ok()
+    project.inv("backup").ok()
+    unit = "/etc/systemd/system/test-shop.service"
+    text = "[Unit]\nRequires=etcd.service\n[Service]\nExecStart=/bin/sleep 900"
+    project.hosts.put(HOST, unit, text, 0o644)
+    project.hosts.sh(HOST, "systemctl start test-shop")
+    draft = settings.read_text().replace("131072", "131072, ExecStartPre: /bin/false")
+    settings.write_text(draft)
+    project.inv("configure").ok()
+    project.inv("stop", "--yes").ok()
+    stop_and_keep(project, sample, f"{unit} /var/lib/etcdops-dependents")
+
+
+def adopted(project: Project, sample: Path) -> None:
+    """Record a hand-built cluster that was taken over, and then restored."""
+    remove_members()
+    replace(PLAIN, version=VERSION).build(project.hosts, [HOST])
+    project.inv("adopt", address(HOST)).ok()
+    for task in ("deploy", "put /shop/name helios", "backup", "restore latest --yes"):
+        project.inv(*task.split()).ok()
+    project.inv("backup").ok()
+    project.hosts.sh(HOST, "rm -r /etc/etcd/adopted/usr")  # the old binaries are large
+    stop_and_keep(project, sample)
+
+
 def kept_log(project: Project, sample: Path) -> None:
     """Record a value that exists only in a kept WAL file that etcd has deleted."""
     for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
@@ -208,8 +241,7 @@ def missing_writes(project: Project, sample: Path) -> None:
 def container(project: Project, sample: Path) -> None:
     """Record an adopted etcd that runs in Podman, with scheduled backups."""
     hosts = project.hosts
-    settings = FOLDER / "config.yaml"
-    settings.write_text(re.sub(r"(?s)\A.*?\n(?=ssh:)", "", settings.read_text()))
+    remove_members()
     adopt = ("adopt", address(podman.HOST))
     with (
         tempfile.TemporaryDirectory() as work,
@@ -223,6 +255,12 @@ def container(project: Project, sample: Path) -> None:
         hosts.sh(podman.HOST, "kill $(pidof etcd)")
         hosts.eventually(lambda: not hosts.sh(podman.HOST, "pidof etcd", check=False))
         keep_host(hosts, podman.HOST, sample, f"{ON_HOSTS} /opt/data")
+
+
+def remove_members() -> None:
+    """Remove the sections of config.yaml that adopt writes."""
+    settings = FOLDER / "config.yaml"
+    settings.write_text(re.sub(r"(?s)\A.*?\n(?=ssh:)", "", settings.read_text()))
 
 
 def encrypt_backups() -> None:
@@ -276,6 +314,8 @@ KINDS = {
         store,
         folder,
         received,
+        pending,
+        adopted,
         applications,
         records,
         kept_log,

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdops import paths
 from tests.compatibility.stored import (
     each_sample,
     furnish,
@@ -89,6 +90,30 @@ def test_host_accepts_the_current_directory_and_refuses_an_older_one(
     for name in ("pki", "config.yaml"):
         (old.directory / "old" / name).rename(old.directory / name)
     old.refuses(3, task=["deploy", "--yes"], kind="stale-directory")
+
+
+@each_sample("pending")
+def test_start_rolls_back_the_unit_and_starts_the_dependent(
+    desk: Project, sample: Path, hosts: Hosts
+) -> None:
+    put_hosts(sample, desk)
+    hosts.sh(HOST, "systemctl daemon-reload")
+    desk.inv("start").failed(4, "ExecStartPre")
+    desk.inv("health").ok()
+    hosts.sh(
+        HOST, "systemctl is-active test-shop && rm /etc/systemd/system/test-shop.*"
+    )
+
+
+@each_sample("adopted")
+def test_adopted_cluster_keeps_its_guard_on_new_hosts(
+    old: Project, hosts: Hosts
+) -> None:
+    assert old.inv("deploy", "--json").ok().json()["restarted"] == []
+    hosts.bare()
+    old.inv("restore", "latest", "--yes").ok()
+    assert old.inv("get", "/shop/name").ok().lines == ["helios"]
+    hosts.sh(HOST, f"test -e {paths.GUARD}")
 
 
 @each_sample("applications")
