@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pyrage
 import pytest
 
 from etcdops import paths
+from etcdops.paths import ROOT
 from tests.lab.conftest import NewProject
 from tests.support.cluster.directories import (
     HOST,
@@ -26,10 +29,12 @@ from tests.support.cluster.directories import (
 from tests.support.cluster.releases import archives
 from tests.support.hosts import PATCH, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.process import Launcher, Process
 from tests.unit.machines import commit
 
 pytestmark = pytest.mark.slow
 
+EARLIER_RELEASES = ("ca46d852", "fdc01fbf")  # 0.3.0 and 0.4.0
 MISSING_KEYS = "jwt,pub-key=/etc/etcd/a.pub,priv-key=/etc/etcd/a.key,sign-method=RS256"
 
 
@@ -105,7 +110,7 @@ def remove_a_colleague(ours: Project, theirs: Project) -> None:
     both = [*age["recipients"], str(pyrage.x25519.Identity.generate().to_public())]
     with ours.changed("backup", age={**age, "recipients": both}):
         run_all(ours, "backup")
-        assert theirs.inv("backup", "--json").ok().json()["recipients"] == both
+        assert theirs.inv("backup", "--json").ok().json()["recipients"] == sorted(both)
     run_all(ours, "upkeep")
     assert theirs.inv("backup", "--json").ok().json()["recipients"] == age["recipients"]
 
@@ -176,6 +181,62 @@ def move_the_store(ours: Project, theirs: Project) -> None:
     theirs.inv(*way_back(ours)).ok()
 
 
+def repeat_the_setup(ours: Project, theirs: Project) -> None:
+    setup = "config backup.keep.last 7", "client.add shop /shop/", "auth-enable --yes"
+    run_all(ours, *setup, *setup, "status", "members")
+
+
+def destroy_and_restore(ours: Project, theirs: Project) -> None:
+    run_all(ours, "put /a 1", "backup", "destroy --yes", "restore latest --yes")
+    assert theirs.inv("get", "/a").ok().lines == ["1"]
+
+
+def deploy_with_pki_from_a_secret(ours: Project, theirs: Project) -> None:
+    run_all(ours, "client.add shop /shop/")
+    job = elsewhere(ours, theirs.directory.with_name("job"))
+    shutil.copy(ours.directory / "config.yaml", job.directory)
+    commit(job.directory)
+    shutil.copytree(theirs.directory / "pki", job.directory / "pki")
+    assert has_nothing_to_deploy(job)
+
+
+def edit_a_copy_into_staging(ours: Project, theirs: Project) -> None:
+    staging = elsewhere(ours, theirs.directory.with_name("staging"), copied=True)
+    shutil.rmtree(staging.directory / "pki")
+    cluster = {**ours.config["cluster"], "name": "staging"}
+    staging.config = {**ours.config, "cluster": cluster, "members": members("etcd02")}
+    staging.write()
+    run_all(staging, "deploy", "backup")
+
+
+def roll_back_the_machine(ours: Project, theirs: Project) -> None:
+    while_stopped = "systemctl stop etcd && {} && systemctl start etcd".format
+    directories = f"{paths.CONF_DIR} {paths.DATA_DIR}"
+    ours.hosts.sh(HOST, while_stopped(f"tar -cSPf /tmp/vm.tar {directories}"))
+    run_all(ours, "config cluster.settings.log-level warn", "deploy")
+    rollback = f"rm -r {directories} && tar -xPf /tmp/vm.tar && rm /tmp/vm.tar"
+    ours.hosts.sh(HOST, while_stopped(rollback))
+
+
+def work_with_earlier_releases(ours: Project, theirs: Project) -> None:
+    for keep, release in enumerate(EARLIER_RELEASES, start=5):
+        code = subprocess.run(
+            ["git", "archive", release], cwd=ROOT, capture_output=True
+        )
+        if code.returncode:
+            pytest.skip("needs the Git history")
+        checkout = theirs.directory.with_name(release)
+        checkout.mkdir()
+        subprocess.run(["tar", "-xC", checkout], input=code.stdout, check=True)
+        colleague = elsewhere(ours, checkout.with_suffix(".project"))
+        with closing(Launcher(checkout / "tests")) as old:
+            setting = ["config", "backup.keep.last", str(keep)]
+            for words in (way_back(ours), setting, ["backup"]):
+                Process(words, colleague.environment, b"", old).end().ok()
+        run_all(ours, "backup")
+        assert ours.inv("config", "backup.keep.last").ok().lines == [str(keep)]
+
+
 WORKFLOWS = (
     undo_edits,
     correct_mistakes,
@@ -191,6 +252,12 @@ WORKFLOWS = (
     reuse_a_host_with_a_copy,
     add_a_host_with_a_copy,
     move_the_store,
+    repeat_the_setup,
+    destroy_and_restore,
+    deploy_with_pki_from_a_secret,
+    edit_a_copy_into_staging,
+    roll_back_the_machine,
+    work_with_earlier_releases,
 )
 
 
