@@ -147,7 +147,8 @@ class Bench:
 
     def _payload(self, host_files: bytes) -> bytes:
         """Return a tar archive of the release and the files for a first start."""
-        archive = Path(self.config.release.archive)
+        version = self.config.cluster.version
+        archive = Path(self.config.release.archive.replace("{version}", version))
         digest = subprocess.run(
             ["sha256sum", archive], stdout=subprocess.PIPE, text=True, check=True
         ).stdout.split()[0]
