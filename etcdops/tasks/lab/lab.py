@@ -42,6 +42,7 @@ release:
   archive: "{archive}"
 pki:
   dir: pki
+  leaf_lifetime: 87600h       # ten years
 backup:
   dir: backups
 """
