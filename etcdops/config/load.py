@@ -360,8 +360,8 @@ def _describe_error(item: Any) -> str:
 
 
 def _suggest(key: object, known: Iterable[str], fallback: str) -> str:
-    # Only typos: 'port' resembles 'peer_port', but may mean something else.
-    candidates = [name for name in known if abs(len(name) - len(str(key))) <= 2]
+    # A much longer name is no correction: 'port' need not mean 'peer_port'.
+    candidates = [name for name in known if len(name) <= 2 * len(str(key))]
     close = difflib.get_close_matches(str(key), candidates, 1)
     return f"did you mean '{close[0]}'?" if close else fallback
 

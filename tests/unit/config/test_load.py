@@ -1336,3 +1336,8 @@ def test_at_most_twenty_errors_are_printed() -> None:
     said = mistakes(GOOD + "".join(f"x{number}: 1\n" for number in range(50)))
     assert len(said) == 20
     assert said[-1].endswith("(and 30 more, starting at line 23)")
+
+
+def test_ambiguous_key_gets_the_list_instead_of_a_guess() -> None:
+    with pytest.raises(ConfigError, match=r"cluster\.port: unknown key; known: "):
+        parse_config("cluster: {port: 2479}", Path("config.yaml"))

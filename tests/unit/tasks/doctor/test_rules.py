@@ -1159,8 +1159,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(*on_all(rejecting(PLAIN_HTTP))),
         [
             "warning -: rejected 3 connections from 10.0.0.7, the last 5 s ago: tls:"
-            " first record does not look like a TLS handshake; use https:// in that"
-            " client's endpoints"
+            " first record does not look like a TLS handshake; that client needs"
+            " https:// in its endpoints, and a certificate: `inv client.add NAME`"
         ],
     ),
     "a client that was fixed": (
