@@ -35,7 +35,7 @@ WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux", "arm64")
 # In the order in which they start. Tiers with hosts spend much of their time waiting,
 # and the others use the idle CPU time. The audit depends on a live service.
 TIERS = (*WITH_HOSTS, *WITHOUT_HOSTS, "audit")
-QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # the default tiers
+QUICK = (*WITHOUT_HOSTS, "guide")  # the default tiers
 QUICK_MINUTES = 5
 # These marks are described in pyproject.toml.
 SLOW_MARKS = ("slow", "fault", "third_party")

@@ -38,7 +38,8 @@ def set_up(inv, project):
         assert steps[name].stderr.endswith(f"next: inv {following}\n")
     assert "in /etc/etcd/ssl: ca.pem, " in steps["distribute"].stderr
     assert re.search(r"in /etc/etcd: .*etcd\.conf", steps["configure"].stderr)
-    project.healthy()
+    checks = inv("verify").ok().stdout  # the testinfra checks
+    assert " passed" in checks and "skipped" not in checks
     assert project.inv("deploy", "--dry-run", "--json").ok().json()["plan"] == []
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,6 +37,20 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if config.option.quick and collection_path in LISTED_PATHS:
         return True
     return None  # False would override --ignore
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
+    """Have each worker import the files in a different order.
+
+    In a fresh clone, they would otherwise all compile the same file at once, instead of
+    reusing each other's bytecode. conftest.py sorts the tests afterward.
+    """
+    report = yield
+    if collector.config.option.quick and isinstance(collector, pytest.Directory):
+        seed = f"{os.environ.get('PYTEST_XDIST_WORKER')} {collector.nodeid}"
+        random.Random(seed).shuffle(report.result)
+    return report
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

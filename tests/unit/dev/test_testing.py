@@ -81,7 +81,7 @@ def test_default_run_reports_its_duration_and_the_other_tiers(
     run: Run, fake: Pytest, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert testing.test(run, "", "") == 0
-    tiers = ("lint", "unit", "ssh", "stores", "cli", "guide", "infra")
+    tiers = ("lint", "unit", "ssh", "stores", "cli", "guide")
     directories = [f"tests/{tier}" for tier in tiers]
     marks = f"not exhaustive and {NOT_SLOW}"
     assert fake.calls == [["--quick", *directories, "-m", marks, *PARALLEL_OPTIONS]]
