@@ -71,9 +71,11 @@ def test_release(host: Host, config: Config) -> None:
 
 
 def test_nobody_but_root_can_change_what_runs(host: Host) -> None:
-    binaries, settings = paths.RELEASES, paths.CONF_DIR
+    binaries = paths.RELEASES
+    settings = paths.CONF_DIR
     if host.file(paths.GUARD).exists:  # the old installation's files are not ours
-        binaries, settings = f"{paths.CURRENT}/etcd*", paths.CONF
+        binaries = f"{paths.CURRENT}/etcd*"
+        settings = paths.CONF
     managed = f"{binaries} {settings} /usr/local/bin {paths.UNIT}"
     assert host.check_output(f"find {managed} -perm /022 ! -type l") == ""
     assert host.check_output(f"find {binaries} /usr/local/bin ! -user root") == ""
