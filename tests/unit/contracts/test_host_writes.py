@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import re
 import shutil
+import tarfile
 from itertools import pairwise, takewhile
 from pathlib import PurePath
 
@@ -158,6 +160,21 @@ def test_copies_are_synced_before_their_source_is_deleted(
         after for before, after in pairwise(programs) if before in ("cp", "tar")
     ]
     assert after_copies[-1] == "sync"
+
+
+def test_apply_syncs_the_directory_of_each_renamed_path(fake_hosts: FakeHosts) -> None:
+    host = Member(fake_hosts, "", traced="mv sync").host
+    host.put("/run/limit", "0\n")
+    link = host.path("/etc/etcd/link")
+    manifest = f"link\tetcd.conf\t{link}\n".encode()
+    entry = tarfile.TarInfo("manifest")
+    entry.size = len(manifest)
+    stream = io.BytesIO()
+    with tarfile.open(fileobj=stream, mode="w") as tar:
+        tar.addfile(entry, io.BytesIO(manifest))
+    fake_hosts.run().fleet["etcd01"].run(host_scripts.APPLY, stdin=stream.getvalue())
+    _, rename, later = host.path("/run/calls").read_text().rpartition(" mv ")
+    assert rename and str(link.parent) in later.split()
 
 
 SYNC = re.compile(r"\b(to_disk|sync -f) ")
