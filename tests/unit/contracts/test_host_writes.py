@@ -162,6 +162,14 @@ def test_copies_are_synced_before_their_source_is_deleted(
     assert after_copies[-1] == "sync"
 
 
+def test_swap_syncs_the_old_configuration_before_its_marker(
+    fake_hosts: FakeHosts,
+) -> None:
+    syncs = Member(fake_hosts, "halt", traced="sync").run("swap")
+    earlier = takewhile(lambda call: "swapping" not in call, syncs)
+    assert any({"old/host.tar", "old"} <= set(call.split()) for call in earlier)
+
+
 def test_apply_syncs_the_directory_of_each_renamed_path(fake_hosts: FakeHosts) -> None:
     host = Member(fake_hosts, "", traced="mv sync").host
     host.put("/run/limit", "0\n")

@@ -160,6 +160,24 @@ def test_stopped_member_is_not_rolled_back_without_the_lock() -> None:
         raise LockLost("another run has taken the lock")
 
 
+def test_ctrl_c_during_a_failing_start_does_not_cancel_the_rollback(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    undo = Mock()
+    monkeypatch.setattr(settings_rollback, "_restart_with_previous_files", undo)
+    monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
+    run = Run(Path("config.yaml"), _fleet=Answering({"etcd01": View()}))
+    run.config = config()
+    with (
+        pytest.raises(BaseException, match=r"etcd did not start.*rolled back"),
+        settings_rollback.applying(run, [find(config(), MEMBER, CHANGES)]),
+    ):
+        run.interrupts._stop_requested = True
+        run.interrupts.stop_if_interrupted()  # as before each round of commands
+        raise HostError("etcd did not start")
+    undo.assert_called_once()
+
+
 def test_unreachable_host_does_not_cancel_the_other_rollbacks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
