@@ -21,6 +21,8 @@ SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # With this many parts, each takes less than ``MAX_PART_SECONDS``.
 PARTS = 32
 MAX_PART_SECONDS = 8 * 60
+# --part=commit uses smaller parts, because CI has to run the other tiers too.
+COMMIT_PARTS = 96
 # Each worker has its own hosts, and a test on real hosts spends half its time waiting.
 # Four workers would overload two cores, causing etcd election timeouts.
 WORKERS = 3

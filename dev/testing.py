@@ -24,7 +24,7 @@ from . import needs
 from .journal import current_commit, read_results
 from .needs import Machine, SkippedTests
 from .packages import install
-from .parts import MAX_PART_SECONDS, PARTS, WORKERS, Part
+from .parts import COMMIT_PARTS, MAX_PART_SECONDS, PARTS, WORKERS, Part
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.run import Run
@@ -167,8 +167,8 @@ def _select(run: Run, tier: str, part: str, rotation: int) -> list[str]:
     ``rotation`` is derived from a commit ID, and determines the sample of slow tests.
     """
     if part:
-        is_derived = part == "commit"
-        chosen = Part(rotation % PARTS + 1, PARTS) if is_derived else Part.parse(part)
+        derived = Part(rotation % COMMIT_PARTS + 1, COMMIT_PARTS)
+        chosen = derived if part == "commit" else Part.parse(part)
         minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / chosen.of)
         run.ui.step(f"Test part {chosen}: about {minutes} minutes on two cores")
         return [f"--part={chosen}", *_prepare_sample(run, rotation)]

@@ -12,7 +12,7 @@ import pytest
 
 from dev import needs, testing
 from dev.needs import Machine
-from dev.parts import PARTS
+from dev.parts import COMMIT_PARTS, PARTS
 from dev.testing import IS_SLOW, PARALLEL_OPTIONS
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
@@ -201,11 +201,11 @@ def test_a_run_of_only_real_hosts_is_refused_without_root(
 def test_commit_selects_the_part_and_the_crash_seed(
     run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(testing, "current_commit", lambda: f"{5 * PARTS + 2:x}")
+    monkeypatch.setattr(testing, "current_commit", lambda: f"{5 * COMMIT_PARTS + 2:x}")
     assert testing.test(run, "", "commit") == 0
     (arguments,) = fake.calls
-    assert f"--part=3/{PARTS}" in arguments
-    assert os.environ["ETCDOPS_CRASH_SEED"] == str(5 * PARTS + 3)
+    assert f"--part=3/{COMMIT_PARTS}" in arguments
+    assert os.environ["ETCDOPS_CRASH_SEED"] == str(5 * COMMIT_PARTS + 3)
 
 
 def test_slow_tier_rotates_cases_and_seeds_by_commit(
