@@ -108,11 +108,13 @@ class Postgres:
         # dpkg takes minutes, so the second host and later runs reuse its files.
         install = partial(self._install_on_primary, names.split())
         cache.create_once(installed, 900, "the files of PostgreSQL", install)
+        # Without -P, tar creates symlinks last, and fails if overlayfs has given their
+        # directory a new inode number by then.
         for name in self.names:
             with installed.open("rb") as file:
                 self._root(
                     name,
-                    "tar -xf - -C / && install -d -o postgres /run/postgresql",
+                    "tar -xPf - -C / && install -d -o postgres /run/postgresql",
                     stdin=file,
                 )
 
