@@ -383,7 +383,7 @@ class Rotation:
             host_changes.push(run, {name: changes[name] for name in together})
             run.ui.step(f"Start {', '.join(together)}")
             # With expired CAs, no member serves yet, whatever its settings.
-            with starting(run, facts, () if self.expired else together):
+            with starting(run, facts, together, has_quorum=not self.expired):
                 start_members(run, together, together)
         running = [name for name in missing if name not in together]
         restart_all(run, facts, dict.fromkeys(running, what), changes)

@@ -2,7 +2,8 @@
 
 Settings are *pending* from when they are written until the member starts with them. If
 a run leaves them pending, as ``configure`` does, it saves the previous files in
-``paths.PREVIOUS_SETTINGS``. service.sh deletes that file after the next start.
+``paths.PREVIOUS_SETTINGS``. service.sh deletes that file after the next start, and
+host-facts.sh ignores it after a manual one.
 """
 
 from __future__ import annotations

@@ -182,7 +182,12 @@ def _restart_with_previous_files(
         start_members(run, dict.fromkeys(names, "restart"), names)
         _wait_until_serving(run, facts)
     else:
+        # Otherwise, systemd delays the start until its own next attempt.
+        stop = partial(apply.control_etcd, action="stop", seconds=run.timeout)
+        run.fleet.all(stop, names)
         begin_members(run, names)
+        if _failed(run, names):
+            raise HostError("its unit has failed")
     if facts.errors:
         raise HostError(f"only {', '.join(facts)} could be rolled back")
 

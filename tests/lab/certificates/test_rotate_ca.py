@@ -14,7 +14,7 @@ from etcdops.pki.ca import CA
 from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
 from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
-from tests.support.cluster.certificates import SSL, expire, issued, shown
+from tests.support.cluster.certificates import SSL, expire, expire_cas, issued, shown
 from tests.support.cluster.findings import findings
 from tests.support.cluster.members import killed_at
 from tests.support.cluster.restarts import THIEF, leader
@@ -302,16 +302,7 @@ def test_expired_cas_are_replaced_on_all_members_at_once(
     cluster: Project, hosts: Hosts
 ) -> None:
     """The cluster is down, so no stage could be verified on its own."""
-    pki, then = cluster.directory / "pki", datetime.now(UTC) - timedelta(days=2)
-    for stem in ("ca", "peer-ca"):
-        ca = CA.create(f"etcd {stem}", "ecdsa-p256", timedelta(days=1), then)
-        (pki / f"{stem}.pem").write_bytes(ca.certificate_pem)
-        (pki / f"{stem}-key.pem").write_bytes(ca.key_pem or b"")
-        for name in NAMES:
-            hosts.sh(
-                name, f"cat >{SSL}/{stem}.pem <<'END'\n{ca.certificate_pem.decode()}END"
-            )
-    expire(cluster, then)
+    expire(cluster, expire_cas(cluster))
     hosts.eventually(lambda: cluster.inv("health").code == 5)
     cluster.inv("distribute").failed(2, phrase("expired on"), "inv rotate-ca")
     assert "etcd01  " in cluster.inv("rotate-ca", "--dry-run").ok().stdout

@@ -8,8 +8,9 @@ import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
+from tests.support.cluster.certificates import expire_cas
 from tests.support.cluster.restarts import PROCESS
-from tests.support.hosts import Hosts, Project, members
+from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
 
 # Both pass etcd's validation.
@@ -112,6 +113,53 @@ def test_settings_that_survived_a_reboot_are_kept(
         hosts.sh("etcd01", f"echo damaged >{paths.DATA_DIR}/member/snap/db")
         assert single.inv("start").code != 0
     assert "MAX_TXN_OPS" in hosts.sh("etcd01", FILES)
+
+
+@pytest.mark.slow
+def test_settings_that_survived_a_manual_restart_are_kept(
+    single: Project, hosts: Hosts
+) -> None:
+    with single.changed("cluster", settings={"max-txn-ops": 256}):
+        single.inv("configure").ok()
+        # systemctl shows the start time in whole seconds.
+        hosts.sh("etcd01", "sleep 1; systemctl restart etcd && systemctl stop etcd")
+        hosts.sh("etcd01", f"echo damaged >{paths.DATA_DIR}/member/snap/db")
+        assert single.inv("start").code != 0
+    assert "MAX_TXN_OPS" in hosts.sh("etcd01", FILES)
+
+
+@pytest.mark.slow
+def test_replacing_expired_cas_rolls_back_pending_settings(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project().deployed()
+    files = hosts.each(FILES)
+    with ours.changed("cluster", **BAD_UNIT):
+        ours.inv("configure").ok()
+        expire_cas(ours)
+        ours.inv("rotate-ca", "--yes").failed(4, "ExecStartPre", ROLLED_BACK)
+    assert hosts.each(FILES) == files
+    ours.inv("rotate-ca", "--yes", "--no-canary").ok()
+    ours.healthy()
+
+
+@pytest.mark.slow
+def test_interrupted_recovery_rolls_back_pending_settings(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project().deployed()
+    files = hosts.sh("etcd01", FILES)
+    with ours.changed("cluster", **BAD_UNIT):
+        ours.inv("configure").ok()
+        hosts.each(f"systemctl stop etcd; rm -r {paths.DATA_DIR}", NAMES[1:])
+        held = hosts.hold("etcd01", "systemctl", '[ "$1" = stop ]')
+        process = ours.start("recover", "--yes")
+        held.reached()
+        process.signal(signal.SIGINT)
+        held.release()
+        assert ROLLED_BACK in process.end().stderr
+    assert hosts.sh("etcd01", FILES) == files
+    hosts.sh("etcd01", "pidof etcd")
 
 
 @pytest.mark.slow

@@ -60,6 +60,19 @@ def serial(path: Path) -> int:
     return inspect(path.read_bytes()).serial
 
 
+def expire_cas(project: Project) -> datetime:
+    """Put expired CAs in pki.dir and on the hosts, and return their issue time."""
+    pki = project.directory / "pki"
+    then = datetime.now(UTC) - timedelta(days=2)
+    for stem in ("ca", "peer-ca"):
+        ca = CA.create(f"etcd {stem}", "ecdsa-p256", timedelta(days=1), then)
+        (pki / f"{stem}.pem").write_bytes(ca.certificate_pem)
+        (pki / f"{stem}-key.pem").write_bytes(ca.key_pem or b"")
+        pem = ca.certificate_pem.decode()
+        project.hosts.each(f"cat >{SSL}/{stem}.pem <<'END'\n{pem}END")
+    return then
+
+
 def expire(project: Project, then: datetime | None = None) -> None:
     """Replace all member certificates with expired ones, and restart etcd.
 
