@@ -290,17 +290,14 @@ def read_all(keystore: Keystore) -> list[Application]:
     return [application for name in names if (application := read(keystore, name))]
 
 
-def find(keystore: Keystore, name: str) -> Application:
+def find(keystore: Keystore, name: str, *hints: str) -> Application:
     """Return the named application, or raise ``UsageError`` listing the known ones."""
     if application := read(keystore, name):
         return application
     known = ", ".join(application.name for application in read_all(keystore))
     raise UsageError(
         f"there is no application named '{name}'",
-        hint=(
-            f"applications: {known or 'none'}; to lock out a person who had a copy of"
-            " pki/, after which every client needs new files: `inv rotate-ca`"
-        ),
+        hint="; ".join([f"applications: {known or 'none'}", *hints]),
     )
 
 

@@ -132,7 +132,11 @@ def _serials(keystore: Keystore, name: str) -> frozenset[int]:
     directory = application.client_dir(keystore, name)
     # Prometheus has a certificate but no application record.
     if name != PROMETHEUS or not revocation.serials_in(directory):
-        application.find(keystore, name)
+        hint = (
+            "to lock out a person who had a copy of pki/, after which every client"
+            " needs new files: `inv rotate-ca`"
+        )
+        application.find(keystore, name, hint)
     return revocation.serials_in(directory)
 
 

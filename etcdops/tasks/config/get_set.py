@@ -291,6 +291,11 @@ def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
             " directory instead: `inv config --unset"
             f" backup.{'s3' if backup.s3 else 'sftp'}`"
         )
+    if backup.keep.deletes_backups and not old.backup.keep.deletes_backups:
+        yield (
+            "backups that no rule in backup.keep selects will now be deleted; to list"
+            " them: `inv snapshot.prune --dry-run`"
+        )
     if old.backup.age and not backup.age:
         yield "new backups are not encrypted, and no task can read the encrypted ones"
     if backup.age and EXAMPLE_RECIPIENT in backup.age.recipients:

@@ -216,6 +216,7 @@ def test_dry_run_reports_the_same_and_changes_nothing(user: User, typed: str) ->
         ("", "cluster.client_port 12379", "inv config cluster.client_port 2379"),
         ("", "backup.schedule.dir /backup", "in /var/backups/etcd stay on the hosts"),
         (S3, "backup.dir /mnt", "directory instead: inv config --unset backup.s3"),
+        ("", "backup.keep.monthly 12", "will now be deleted"),
         (AGE, "--unset backup", "new backups are not encrypted"),
         ("", f"backup.age.recipients [{EXAMPLE_RECIPIENT}]", "is only an example"),
     ],
