@@ -146,3 +146,12 @@ def test_the_backup_with_the_missing_writes_is_kept(desk: Desk) -> None:
         in done.stdout
     )
     assert older.exists()
+
+
+@each_sample("disputed")
+def test_disputed_backup_does_not_displace_a_good_one(desk: Desk) -> None:
+    good, _ = sorted(desk.directory.glob("backups/*.db"))
+    desk.inv("config", "backup.keep", "{last: 1}")
+    done = desk.run("snapshot.prune", config=desk.directory / "config.yaml")
+    assert "no majority of members agreed" in done.stdout + done.stderr
+    assert good.exists()

@@ -31,6 +31,7 @@ from tests.compatibility.stored import (
 )
 from tests.support.clients.application import FILES
 from tests.support.cluster import kept
+from tests.support.cluster.alarms import FLIP, UNLIKE
 from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import address
 from tests.support.hosts import VERSION, Project
@@ -201,6 +202,17 @@ def adopted(project: Project, sample: Path) -> None:
     stop_and_keep(project, sample)
 
 
+def disputed(project: Project, sample: Path) -> None:
+    """Record a good backup, followed by one of two members with different data."""
+    (FOLDER / "config.yaml").write_text(config(HOST, "etcd02"))
+    for name, value in UNLIKE.items():
+        project.inv("config", f"cluster.settings.{name}", value).ok()
+    for task in ("deploy", "put /shop/name the-truth-and", "backup"):
+        project.inv(*task.split()).ok()
+    project.hosts.sh("etcd02", FLIP)
+    project.inv("backup").ok()
+
+
 def kept_log(project: Project, sample: Path) -> None:
     """Record a value that exists only in a kept WAL file that etcd has deleted."""
     for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
@@ -316,6 +328,7 @@ KINDS = {
         received,
         pending,
         adopted,
+        disputed,
         applications,
         records,
         kept_log,
