@@ -21,6 +21,7 @@ from tests.support.services.notifications import Listener
 NewProject = Callable[..., Project]
 LongLived = Callable[..., LongLivedCluster]
 
+SFTP_FOLDER = "/var/tmp/store"
 # A host is a container, so its loop device nodes must be created by hand.
 MOUNT = r"""
 [ -e /dev/loop-control ] || mknod /dev/loop-control c 10 237
@@ -70,6 +71,17 @@ def long_lived(
 def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a directory for the store and the key, outside the project."""
     return tmp_path_factory.mktemp("safe")
+
+
+@pytest.fixture
+def sftp_folder(hosts: Hosts) -> Iterator[Path]:
+    """Serve SFTP on etcd03, and yield the local path of the store's directory."""
+    config = "/etc/ssh/sshd_config"
+    internal = "-e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp'"
+    hosts.sh("etcd03", f"sed -i.old {internal} {config}; systemctl restart ssh")
+    yield Path(f"/proc/{hosts.pid('etcd03')}/root{SFTP_FOLDER}")
+    hosts.sh("etcd03", f"rm -rf {SFTP_FOLDER}; mv {config}.old {config}")
+    hosts.sh("etcd03", "systemctl restart ssh")
 
 
 @pytest.fixture(scope="module")

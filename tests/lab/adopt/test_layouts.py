@@ -121,3 +121,20 @@ def test_access_through_an_acl_outlasts_the_member(project, bare):
     bare.sh(FIRST, "systemctl stop etcd; rm -r /var/lib/etcd/default.etcd")
     run(f"replace-member {FIRST} --yes")
     run(f"remove-member {FIRST} --yes")
+
+
+def test_ca_with_serial_number_zero_causes_no_warning(project, bare):
+    kind = LAYOUTS["one pair in etc"].installation
+    ours = built(project, bare, kind, [FIRST])
+    ca, key = (guide.root(bare, FIRST) / path.lstrip("/") for path in kind.tls[:2])
+    sign = ["openssl", "x509", "-in", ca, "-key", key, "-set_serial", "0"]
+    ca.write_bytes(subprocess.check_output([*sign, "-preserve_dates"], timeout=60))
+    bare.sh(FIRST, "systemctl restart etcd")
+    read = f"{kind.etcdctl(FIRST)} get /before --print-value-only"
+    bare.eventually(lambda: bare.sh(FIRST, read, check=False))
+    ours.own_python = True  # with the default warning filters
+    for task in (f"adopt {guide.ALL[0]}", "backup", "deploy", "certs", "rotate-certs"):
+        assert "Warning" not in ours.inv(*task.split()).ok().stderr
+    serial = ["openssl", "x509", "-noout", "-serial", "-in", "pki/ca.pem"]
+    assert subprocess.check_output(serial, cwd=ours.directory) == b"serial=00\n"
+    assert bare.sh(FIRST, read) == "1"

@@ -7,12 +7,11 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import LongLived, NewProject
+from tests.lab.conftest import SFTP_FOLDER, LongLived, NewProject
 from tests.stores.conftest import (  # noqa: F401
     BUCKET,
     KEY,
@@ -39,7 +38,6 @@ from tests.support.hosts import NAMES, OLD, PATCH, Hosts, Project, members
 from tests.support.phrases import phrase
 
 DATA = "/var/lib/etcd/default.etcd"
-SFTP_FOLDER = "/var/tmp/store"
 COPY = "/var/tmp/copy"
 LOGIN = {
     "AWS_ACCESS_KEY_ID": KEY,
@@ -377,17 +375,6 @@ def test_archiver_survives_an_upgrade_and_exits_when_disabled(
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
     assert everything(cluster) == last
-
-
-@pytest.fixture
-def sftp_folder(hosts: Hosts) -> Iterator[Path]:
-    """Serve SFTP on etcd03, and yield the local path of the store's directory."""
-    config = "/etc/ssh/sshd_config"
-    internal = "-e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp'"
-    hosts.sh("etcd03", f"sed -i.old {internal} {config}; systemctl restart ssh")
-    yield Path(f"/proc/{hosts.pid('etcd03')}/root{SFTP_FOLDER}")
-    hosts.sh("etcd03", f"rm -rf {SFTP_FOLDER}; mv {config}.old {config}")
-    hosts.sh("etcd03", "systemctl restart ssh")
 
 
 @pytest.mark.slow

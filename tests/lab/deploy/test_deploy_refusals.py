@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import re
+import ssl
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from http.client import HTTPSConnection
 from typing import Any
 
 import pytest
+import yaml
 
 from etcdops.errors import Refused
 from etcdops.pki.ca import CA
@@ -153,6 +157,44 @@ def test_address_missing_from_the_host_is_refused(project: NewProject) -> None:
         members=[one, {**two, "address": "198.18.40.250", "ssh": two["address"]}, three]
     )
     refused(new, {"not-own-address": ["etcd02"]})
+
+
+@pytest.fixture
+def public_address(hosts: Hosts) -> Iterator[str]:
+    """An address that the tests' network translates to that of etcd01."""
+    public = "198.18.40.250"
+    rules = (
+        "table ip test_nat { chain output { type nat hook output priority -100;"
+        f" ip daddr {public} dnat to {members()[0]['address']}; }}; }}"
+    )
+    subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True, timeout=60)
+    yield public
+    subprocess.run(["nft", "delete table ip test_nat"], check=True, timeout=60)
+
+
+@pytest.mark.slow
+def test_hint_for_a_host_behind_nat_works(
+    project: NewProject, public_address: str
+) -> None:
+    (member,) = members("etcd01")
+    new = project(
+        members=[{**member, "address": public_address}],
+        ssh={"host_keys": "accept-new", "known_hosts": "known_hosts"},
+    )
+    (entry,) = re.findall(r"\{name: .*\}", new.inv("deploy").failed(3).stderr)
+    entry = entry.replace("PRIVATE_ADDRESS", member["address"])
+    new.config["members"] = [yaml.safe_load(entry)]
+    new.write()
+    new.inv("deploy").ok()
+    new.inv("client.add", "shop", "/shop/").ok()
+
+    files = new.directory / "pki/clients/shop"
+    context = ssl.create_default_context(cafile=files / "ca.pem")
+    context.load_cert_chain(files / "client.pem", files / "client-key.pem")
+    client = HTTPSConnection(public_address, 2379, timeout=10, context=context)
+    with closing(client):
+        client.request("GET", "/health")
+        assert client.getresponse().status == 200
 
 
 def test_release_that_loses_data_is_refused(project: NewProject) -> None:

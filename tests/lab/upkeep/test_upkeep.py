@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,14 +15,15 @@ from etcdops.pki.layout import MEMBERS
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application
 from tests.chaos import leftovers
-from tests.lab.conftest import NewProject
+from tests.lab.conftest import SFTP_FOLDER, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.alarms import fill
 from tests.support.cluster.certificates import old_authorities
+from tests.support.cluster.members import address
 from tests.support.cluster.restarts import PROCESS
 from tests.support.cluster.scheduled_backups import DIR, START
-from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.unit.keystore import make_leaves
 
@@ -73,6 +75,28 @@ def test_upkeep_collects_a_members_backup_into_the_store(
     finally:
         cluster.inv("snapshot.unschedule").ok()
         hosts.each(f"rm -rf {DIR}")
+
+
+@pytest.mark.slow
+def test_second_upkeep_waits_while_the_first_collects(
+    project: NewProject, hosts: Hosts, sftp_folder: Path
+) -> None:
+    sftp = {"host": address("etcd03"), "path": SFTP_FOLDER}
+    cluster = project(members=members("etcd01"), backup={"sftp": sftp})
+    cluster.inv("deploy").ok()
+    cluster.inv("snapshot.schedule").ok()
+    held = hosts.hold("etcd01", "dd")
+    first = cluster.start("upkeep", "--json")
+    held.reached()
+    second = cluster.start("upkeep", "--json")
+    hosts.eventually(lambda: phrase("another upkeep is running") in second.complaints)
+    cluster.inv("compact", "--keep=0").ok()  # neither run holds the cluster lock
+    held.release()
+
+    assert "collect" in [row["job"] for row in first.end().ok().json()["jobs"]]
+    assert second.end().ok().json()["jobs"] == []
+    (stored,) = sftp_folder.glob("*.db*")
+    cluster.inv("snapshot.verify", stored.stem).ok()
 
 
 def backdate_certificates(project: Project, age: timedelta) -> None:
