@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -30,6 +31,9 @@ SET_UP = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "st
 def new(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
     """Yield a project for three new hosts on which only SSH is open."""
     hosts.bare()
+    # An earlier test may have given one of the MOVED addresses to a different host.
+    flush = ["ip", "neighbor", "flush", "dev", network.BRIDGE]
+    subprocess.run(flush, check=True, timeout=60)
     with hosts.more(6, kinds=[ENTERPRISE]):
         hosts.each(START_FIREWALLD, ALL)
         ssh = {"user": "ops", "command_timeout": 120, "connect_timeout": 10}
