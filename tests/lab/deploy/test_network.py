@@ -122,6 +122,5 @@ def test_cluster_works_with_dns_names_and_custom_ports(
     ours.inv("replace-member", "etcd02", "--yes").ok()
     # A member with a DNS name listens on every address, but this one no longer will.
     move = ("move-member", "etcd01", "--address=198.18.40.101")
-    ours.inv(*move).failed(3, "0.0.0.0")
-    ours.inv(*move, "--yes").ok()
+    assert "0.0.0.0" in ours.inv(*move).ok().stderr  # no client uses the others
     assert ours.inv("deploy", "--json").ok().json()["changes"] == []
