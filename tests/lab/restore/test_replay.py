@@ -91,7 +91,8 @@ def test_replay_spans_crashes_and_membership_changes(
         address = new.config["members"][2]["address"]
         new.inv("add-member", NAMES[2], f"--address={address}", "--yes").ok()
         moment = record(hosts)
-        hosts.eventually(lambda: len(api.moments) >= 3 * MANY)
+        recorded = len(api.moments)
+        hosts.eventually(lambda: len(api.moments) >= max(3 * MANY, recorded + 2))
     plan = new.inv("restore", f"--at={moment}", "--dry-run").ok().stderr
     assert back_to(plan) < max(api.moments)
     check_all(new, api)
