@@ -394,7 +394,8 @@ class Hosts:
         self.loaded = dict(self.files)
         run._fleet = FakeFleet()
         run._fleet.all = lambda work: {read_facts: self.facts}[work]()
-        run._fleet.try_all = lambda work: HostResults({})
+        run._fleet.try_all = lambda work, names=(): HostResults({})
+        monkeypatch.setattr(health_gate, "SETTLE", 0)
         run.confirm = lambda what, **options: self.log.append("confirm")
         run.announce = lambda *effects: self.log.extend(effects)
         for module, name, fake in (
