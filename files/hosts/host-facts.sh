@@ -67,15 +67,10 @@ fi
 # Configuration files, and the kernel's lists of local addresses: a host may have no `ip`.
 set --
 for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record" \
-    /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-etcdops.conf /etc/etcd/written.sha256; do
+    /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-etcdops.conf /etc/etcd/written.sha256 \
+    /etc/etcd/previous-settings.json; do
     [ ! -f "$path" ] || set -- "$@" "key=text$tab$path" "$path"
 done
-path=/etc/etcd/previous-settings.json
-if [ -f "$path" ]; then # obsolete if etcd has started since, for example manually
-    started=$(TZ=UTC systemctl show etcd --value --property=ActiveEnterTimestamp 2>/dev/null)
-    case $started in *UTC) ;; *) started=@0 ;; esac
-    [ -z "$(find "$path" -newermt "$started")" ] || set -- "$@" "key=text$tab$path" "$path"
-fi
 [ ! -f "$ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/ca.pem" "$ca"
 [ ! -f "$peer_ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/peer-ca.pem" "$peer_ca"
 # Files of CAs that were replaced while this etcd ran: it still trusts them. systemd makes that link at each start.

@@ -2,8 +2,7 @@
 
 Settings are *pending* from when they are written until the member starts with them. If
 a run leaves them pending, as ``configure`` does, it saves the previous files in
-``paths.PREVIOUS_SETTINGS``. service.sh deletes that file after the next start, and
-host-facts.sh ignores it after a manual one.
+``paths.PREVIOUS_SETTINGS``. service.sh deletes that file after the next start.
 """
 
 from __future__ import annotations

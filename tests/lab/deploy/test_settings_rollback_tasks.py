@@ -116,19 +116,6 @@ def test_settings_that_survived_a_reboot_are_kept(
 
 
 @pytest.mark.slow
-def test_settings_that_survived_a_manual_restart_are_kept(
-    single: Project, hosts: Hosts
-) -> None:
-    with single.changed("cluster", settings={"max-txn-ops": 256}):
-        single.inv("configure").ok()
-        # systemctl shows the start time in whole seconds.
-        hosts.sh("etcd01", "sleep 1; systemctl restart etcd && systemctl stop etcd")
-        hosts.sh("etcd01", f"echo damaged >{paths.DATA_DIR}/member/snap/db")
-        assert single.inv("start").code != 0
-    assert "MAX_TXN_OPS" in hosts.sh("etcd01", FILES)
-
-
-@pytest.mark.slow
 def test_replacing_expired_cas_rolls_back_pending_settings(
     project: NewProject, hosts: Hosts
 ) -> None:
