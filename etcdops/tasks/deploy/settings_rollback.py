@@ -185,7 +185,8 @@ def _restart_with_previous_files(
         # Otherwise, systemd delays the start until its own next attempt.
         stop = partial(apply.control_etcd, action="stop", seconds=run.timeout)
         run.fleet.all(stop, names)
-        begin_members(run, names)
+        for name in names:  # members that start together delay each other
+            begin_members(run, [name])
         if _failed(run, names):
             raise HostError("its unit has failed")
     if facts.errors:

@@ -195,6 +195,19 @@ def test_start_without_a_quorum_is_rolled_back(
 
 
 @pytest.mark.slow
+def test_failed_rollback_without_a_quorum_is_reported(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project().deployed()
+    ours.inv("stop", "--yes").ok()
+    drop_in = f"{paths.UNIT}.d/mine.conf"
+    hosts.put("etcd01", drop_in, "[Service]\nExecStartPre=/bin/false\n", 0o644)
+    with ours.changed("cluster", **BAD_UNIT):
+        ours.inv("configure").ok()
+        ours.inv("start", "etcd01").failed(4, phrase(" also failed:"))
+
+
+@pytest.mark.slow
 def test_failed_start_names_a_drop_in(single: Project, hosts: Hosts) -> None:
     drop_in = f"{paths.UNIT}.d/mine.conf"
     hosts.sh("etcd01", f"mkdir -p {paths.UNIT}.d")

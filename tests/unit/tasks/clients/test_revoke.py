@@ -128,8 +128,9 @@ def test_prometheus_can_be_revoked_like_an_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This requires that `inv monitoring` has recorded its certificate."""
-    with pytest.raises(UsageError, match="no application named 'prometheus'"):
+    with pytest.raises(UsageError, match="no application named 'prometheus'") as error:
         planned(tmp_path, monkeypatch, {}, name="prometheus")
+    assert "`inv rotate-ca`" in error.value.hint
     revocation.record_serials(tmp_path / "clients/prometheus", [5])
     assert planned(tmp_path, monkeypatch, {}, name="prometheus") == [*NAMES]
 
