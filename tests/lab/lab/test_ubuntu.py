@@ -9,19 +9,25 @@ from pathlib import Path
 
 import pytest
 
+from dev import needs
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import debian
 from tests.support.hosts import PLACE, VERSION, Hosts
 
 UBUNTU = ("unshare", "--mount", ROOT / "tests/support/machines/ubuntu.sh")
 
+DPKG_ENTRY = """\
+Package: {}
+Status: install ok installed
+Version: 1
+Architecture: all
+"""
+
 DEPLOY = """
 from pathlib import Path
 from etcdops.tasks.lab import apt
 from tests.support.hosts import Project, real
 
-from dev import needs
-needs.HOST_PACKAGES = []  # installed, but missing from the simulated dpkg database
 with real(Path.cwd()) as hosts:
     Project(hosts, Path.cwd()).deployed().healthy()
     assert hosts.sh("etcd01", "cat /etc/debian_version").startswith("12.")
@@ -36,6 +42,8 @@ def test_lab_image_builds_and_runs_a_cluster_on_ubuntu(
 ) -> None:
     hosts.archive(VERSION)
     (tmp_path / "apt.conf").write_text(debian.acquire_settings())
+    installed = set(needs.HOST_PACKAGES) - {"debian-archive-keyring"}
+    (tmp_path / "status").write_text("\n".join(map(DPKG_ENTRY.format, installed)))
     environment = {
         **os.environ,
         "PYTHONPATH": str(ROOT),

@@ -5,7 +5,8 @@
 #
 #     unshare --mount ubuntu.sh FOLDER COMMAND...
 #
-# FOLDER has apt.conf, with the settings that apt needs to reach a mirror.
+# FOLDER has apt.conf, with the settings that apt needs to reach a mirror, and status,
+# the dpkg database.
 set -eu
 cd "$1"
 shift
@@ -50,6 +51,6 @@ done
 mkdir /etc/apt/apt.conf.d /etc/apt/preferences.d /etc/apt/trusted.gpg.d /var/log/apt
 cp apt.conf /etc/apt/apt.conf
 echo "deb [trusted=yes] file:$PWD/archive ./" >/etc/apt/sources.list
-: >/var/lib/dpkg/status
+cp status /var/lib/dpkg/status
 
 exec "$@"
