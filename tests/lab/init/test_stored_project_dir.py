@@ -243,8 +243,8 @@ def test_dry_run_in_a_clone_shows_every_change_to_a_host(
         ("cluster.name", "other", "cluster.name"),
         ("cluster.tls", "false", "inv disable-tls"),
         ("cluster.peer_port", "12380", "inv move-member"),
-        ("cluster.data_dir", "/srv/etcd", "inv replace-member"),
-        ("cluster.wal_dir", "/srv/wal", "inv replace-member"),
+        ("cluster.data_dir", "/srv/etcd", "config.md#move-the-data"),
+        ("cluster.wal_dir", "/srv/wal", "config.md#move-the-data"),
         ("members", json.dumps(members(HOST, "etcd02")), "inv add-member"),
     ]:
         (clone.directory / "config.yaml").write_text(original)
