@@ -24,10 +24,12 @@ from etcdops.remote.ssh import Host, timeout_for_size
 
 DIFFERS_HINT = "do not change anything yet; see docs/runbook.md#check-data-consistency"
 SCRIPT = r"""
+[ "$pid" != 0 ] || exit 0 # etcdctl would keep waiting for a stopped member
 seconds=60
 ask() { client --command-timeout=${seconds}s "$@" 2>/dev/null; }
 revision=$(ask endpoint status --write-out=json | number revision)
-[ -z "$revision" ] || seconds=$((seconds + $2)) # it answers, and now reads all its data
+[ -n "$revision" ] || exit 0
+seconds=$((seconds + $2)) # the other queries read all of the data
 report revision "$revision"
 report keys "$(ask get '' --prefix --count-only --consistency=s --rev="$1" \
     --write-out=fields | sed -n 's/^"Count" : //p')"

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import base64
 import json
+import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from etcdops import host_scripts
 from etcdops.errors import OpsError
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
@@ -141,3 +144,22 @@ def test_result_says_whether_the_hash_could_be_compared(
     restored: MemberData, of: Manifest, comparable: bool
 ) -> None:
     assert check_restored_data(HostResults({"a": restored}), of, 36) is comparable
+
+
+@pytest.mark.parametrize(
+    ("pid", "status", "queries"),
+    [
+        pytest.param(0, "", 0, id="stopped"),
+        pytest.param(7, "", 1, id="frozen"),
+        pytest.param(7, '{"revision":40}', 3, id="running"),
+    ],
+)
+def test_unresponsive_member_costs_at_most_one_timeout(
+    tmp_path: Path, pid: int, status: str, queries: int
+) -> None:
+    calls = tmp_path / "calls"
+    calls.touch()
+    fake = f"pid={pid}; client() {{ echo \"$*\" >>calls; echo '{status}'; }}"
+    script = host_scripts.COMMON.then(fake).then(compare_data.SCRIPT).text
+    subprocess.run(["sh", "-c", script, "sh", "36", "0"], cwd=tmp_path, check=True)
+    assert len(calls.read_text().splitlines()) == queries
