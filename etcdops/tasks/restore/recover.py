@@ -385,7 +385,8 @@ def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None
     """Complete the last step of an interrupted data swap."""
     id_ = hosts.unfinished_swap
     if hosts.with_quorum:
-        views = swap_data.wait_for_quorum(reachable_run, reachable_run.names)
+        swap_data.wait_for_quorum(reachable_run, reachable_run.names)
+        views = swap_data.wait_for_ids(reachable_run)
         token = next(iter(hosts.facts.values())).token
         swap_data.record_joined(reachable_run, hosts.facts, views, token)
     swap_data.set_old_data_aside(reachable_run, id_, reachable_run.names)

@@ -261,7 +261,8 @@ class DataSwap:
             host_changes.push(run, late)
             run.fleet.all(lambda host: host_steps.step(host, "release"))
             restored = run.without_password()
-            views = start(restored, run.names, self.snapshot.info.size)
+            start(restored, run.names, self.snapshot.info.size)
+            views = wait_for_ids(restored)
             self._check(restored, views)
             if self.old.is_kubeadm:
                 self._record_pods(views)
@@ -445,16 +446,16 @@ def set_old_data_aside(
     run.fleet.all(lambda host: host_steps.step(host, "commit", id_), names)
 
 
-def start(run: Run, names: Sequence[str], size: int) -> Views:
+def start(run: Run, names: Sequence[str], size: int) -> None:
     """Start these members from their existing data and wait for each to have a quorum.
 
     ``size`` is the size of their database in bytes.
     """
     start_members(run, dict.fromkeys(names, "start"), names, size)
-    return wait_for_quorum(run, names)
+    wait_for_quorum(run, names)
 
 
-def wait_for_quorum(run: Run, names: Sequence[str]) -> Views:
+def wait_for_quorum(run: Run, names: Sequence[str]) -> None:
     """Wait until each of these members has a quorum, regardless of alarms.
 
     Raise ``Unhealthy`` on timeout.
@@ -466,4 +467,22 @@ def wait_for_quorum(run: Run, names: Sequence[str]) -> Views:
             for name in members_without_quorum(views)
         ]
 
-    return health_gate.wait_until(run, lambda: query_members(run, names), blockers)
+    health_gate.wait_until(run, lambda: query_members(run, names), blockers)
+
+
+def wait_for_ids(run: Run) -> Views:
+    """Wait until every member reports its IDs and a leader, so they can be recorded.
+
+    A successful health check does not imply this: the status is a separate query, which
+    may have timed out or returned before the election ended.
+    """
+
+    def blockers(views: Views) -> Sequence[Reason]:
+        joined = [name for name, status in statuses_of(views).items() if status.leader]
+        return [
+            why_unhealthy(name, views) or Reason("has no leader", host=name)
+            for name in views.names
+            if name not in joined
+        ]
+
+    return health_gate.wait_until(run, lambda: query_members(run, run.names), blockers)

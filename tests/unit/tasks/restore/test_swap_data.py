@@ -69,7 +69,8 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     monkeypatch.setattr(
         swap_data.settings_rollback, "starting", lambda *_: nullcontext()
     )
-    monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: new)
+    monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: None)
+    monkeypatch.setattr(swap_data, "wait_for_ids", lambda run: new)
     monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, poll: new)
     monkeypatch.setattr(
         swap_data.compare_data, "query_member_data", lambda *_: SimpleNamespace(hash=1)
@@ -263,7 +264,7 @@ def done(swap: DataSwap, monkeypatch: pytest.MonkeyPatch) -> Mock:
     monkeypatch.setattr(swap_data.desired, "wal_path", lambda *args: args)
     monkeypatch.setattr(DataSwap, "_check", done.check)
     monkeypatch.setattr(DataSwap, "_record_pods", done.record_pods)
-    for name in ("start", "record_joined", "start_timeline"):
+    for name in ("start", "wait_for_ids", "record_joined", "start_timeline"):
         monkeypatch.setattr(swap_data, name, getattr(done, name))
     return done
 
@@ -335,13 +336,14 @@ def test_new_cluster_is_recorded_only_after_it_is_verified(
     monkeypatch.setattr(OldCluster, "is_kubeadm", is_kubeadm)
     monkeypatch.setattr(Run, "without_password", lambda run: "by certificate")
     replace(swap, changes={"etcd02": [EARLY, LATE]}).start_new_cluster()
-    views = done.start.return_value
+    views = done.wait_for_ids.return_value
     assert done.mock_calls == [
         *steps("halt", ID, names=["etcd02", "etcd03", "etcd01"]),
         *steps("swap", ID),
         call.push(swap.run, {"etcd02": [LATE]}),
         *steps("release"),
         call.start("by certificate", [*NAMES], swap.snapshot.info.size),
+        call.wait_for_ids("by certificate"),
         call.check("by certificate", views),
         call.record_pods(views)
         if is_kubeadm
