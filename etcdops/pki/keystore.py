@@ -249,7 +249,7 @@ class Keystore(PkiDir):
         # Include the serials of all members, since one member's directory may have been
         # deleted.
         replaced = revocation.in_use(self.directory).union(on_hosts)
-        reissued_dirs = set()
+        new_serials: dict[Path, list[int]] = {}
         for leaf in leaves:
             directory = self.certificate(leaf.stem).parent
             if leaf.items[0].action == "renew" and directory != self.directory:
@@ -264,20 +264,19 @@ class Keystore(PkiDir):
                     now,
                     replaced,
                 )
-                if leaf.stem.startswith(f"{CLIENTS}/"):
-                    # Record the serial before writing the certificate, so that it can
-                    # be revoked even if the run is killed.
+                is_application = leaf.stem.startswith(f"{CLIENTS}/")
+                if is_application or (replaced and directory != self.directory):
                     serials = revocation.serials_of(pair.certificate_pem)
-                    revocation.record_serials(directory, serials)
-                elif replaced and directory != self.directory:
-                    reissued_dirs.add(directory)
+                    new_serials.setdefault(directory, []).extend(serials)
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
-        actions = self._write(files, _actions(leaves))
-        # Record the new serials too. If the files were later replaced by hand, these
-        # certificates would otherwise appear to come from a different copy of pki.dir.
-        for directory in reissued_dirs:
-            revocation.record_serials(directory)
-        return actions
+        # With their serials recorded, these certificates can be recognized as ours and
+        # revoked even after their files are replaced. The records come first, because
+        # a repeated run keeps the certificates that exist and records nothing.
+        records = [
+            revocation.serials_file(directory, serials)
+            for directory, serials in new_serials.items()
+        ]
+        return self._write([*records, *files], _actions(leaves))
 
     def _write(
         self, files: Sequence[NewFile], items: list[FileAction]

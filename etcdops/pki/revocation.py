@@ -206,13 +206,20 @@ def in_use(pki: Path, without: str = "") -> frozenset[int]:
     )
 
 
+def serials_file(directory: Path, extra: Collection[int]) -> NewFile:
+    """Return a ``serials`` file with the numbers in ``directory``, plus ``extra``."""
+    serials = issued_in(directory).union(extra)
+    return NewFile(directory / SERIALS, serials_text(serials), 0o644)
+
+
 def record_serials(directory: Path, extra: Collection[int] = ()) -> None:
     """Record the serial numbers in ``directory``, plus ``extra``.
 
     Call this before replacing a certificate. The caller must hold the lock on pki.dir.
     """
-    if serials := issued_in(directory).union(extra):
-        atomic_file.write([NewFile(directory / SERIALS, serials_text(serials), 0o644)])
+    file = serials_file(directory, extra)
+    if file.data:
+        atomic_file.write([file])
 
 
 def record_other_serials(directory: Path, extra: Collection[int]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+import shutil
 import ssl
 import subprocess
 from collections.abc import Callable, Iterator
@@ -1016,6 +1017,19 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
     assert 30 < at < 149  # every kill point was exercised
 
 
+def test_killed_run_still_records_the_serials_of_a_new_member(full: Keystore) -> None:
+    directory = full.directory / "members/etcd01"
+    for at in range(1, 100):
+        shutil.rmtree(directory)
+        if not killed(at, lambda: make_leaves(full, ONE, NOW)):
+            break
+        make_leaves(full, ONE, NOW)
+        issued = revocation.serials_text(revocation.issued_in(directory))
+        assert (directory / "serials").read_bytes() == issued
+        assert not list(directory.glob(".*"))
+    assert 10 < at < 99  # every kill point was exercised
+
+
 def test_ca_whose_write_was_interrupted_is_completed(store: Keystore) -> None:
     make_ca(store, NOW)
     before = files(store)
@@ -1032,7 +1046,8 @@ def test_full_disk_changes_nothing(
     make_leaves(full, THREE[:2], NOW)
     before = files(full)
     new = {f"members/etcd03/{role}{key}.pem" for role in ROLES for key in ("", "-key")}
-    for good in range(8):
+    new.add("members/etcd03/serials")
+    for good in range(9):
         left = good
 
         def failing(handle: int) -> None:
@@ -1049,10 +1064,10 @@ def test_full_disk_changes_nothing(
             ) as caught:
                 make_leaves(full, THREE, NOW)
         assert caught.value.exit_code == 1 and caught.value.hint
-        # Six files and their directory are synced first; by the next sync, all files
+        # Seven files and their directory are synced first; by the next sync, all files
         # are in place.
         assert files(full).items() >= before.items()
-        assert files(full).keys() - before.keys() == (new if good == 7 else set())
+        assert files(full).keys() - before.keys() == (new if good == 8 else set())
     assert {item.action for item in make_leaves(full, THREE, NOW)} == {"keep"}
 
 
