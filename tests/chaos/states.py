@@ -187,6 +187,10 @@ class Portrait:
             # A repeated replace-member also revokes what the interrupted run issued.
             if re.fullmatch(r"pki/revoked/etcd\d+-[^/]+/serials", name):
                 continue
+            # Only the first certificates need no record. Those that a repeated first
+            # deploy adds are no longer the first.
+            if not before.pki and re.fullmatch(r"pki/members/etcd\d+/serials", name):
+                continue
             lines[TIME.sub("TIME", name)] = (
                 f"{mode}"
                 f" {'as before' if before.pki.get(name, ('', ''))[1] == content else 'new'}"
