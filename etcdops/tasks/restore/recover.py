@@ -386,7 +386,7 @@ def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None
     id_ = hosts.unfinished_swap
     if hosts.with_quorum:
         swap_data.wait_for_quorum(reachable_run, reachable_run.names)
-        views = swap_data.wait_for_ids(reachable_run)
+        views = swap_data.wait_for_ids(reachable_run.without_password())
         token = next(iter(hosts.facts.values())).token
         swap_data.record_joined(reachable_run, hosts.facts, views, token)
     swap_data.set_old_data_aside(reachable_run, id_, reachable_run.names)
