@@ -220,6 +220,9 @@ def _of_others(pki: Path, name: str) -> frozenset[int]:
 def set_aside(pki: Path, directory: Path, now: datetime) -> None:
     """Move a directory of revoked certificates to pki.dir/revoked."""
     with atomic_file.locked(pki):
+        # No later write would replace the temporary files that a killed run left here.
+        for path in directory.glob(atomic_file.temporary_path(Path("*")).name):
+            atomic_file.remove(path)
         moved = pki / "revoked" / f"{directory.name}-{now:%Y%m%dT%H%M%SZ}"
         atomic_file.create_private_dir(moved.parent)
         atomic_file.move(directory, moved)

@@ -401,3 +401,13 @@ def test_warning_names_a_custom_crl(run: Any, setting: str) -> None:
     revoke_member.warn_of_old_members(run, "etcd03", {"etcd01": fresh()})
     (warning,) = run.said
     assert setting in warning
+
+
+def test_temporary_files_of_a_killed_run_are_not_set_aside(tmp_path: Path) -> None:
+    directory = tmp_path / "members/etcd01"
+    directory.mkdir(parents=True)
+    for name in ("serials", "notes.new", ".server-key.pem.new"):
+        (directory / name).touch()
+    revoke_member.set_aside(tmp_path, directory, NOW)
+    kept = {path.name for path in tmp_path.glob("revoked/*/*")}
+    assert kept == {"serials", "notes.new"}
