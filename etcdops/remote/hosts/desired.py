@@ -168,7 +168,7 @@ def revocation_list(target: DesiredHost) -> bytes | None:
     if (
         target.pki.revoked
         or has_custom_crl
-        or not (_is_new(target.facts) or CLIENT_CRL_VARIABLE in target.facts.conf)
+        or not _crl_needs_no_restart(target.facts, CLIENT_CRL_VARIABLE)
     ):
         return target.pki.revoked
     return revocation.empty()
@@ -181,9 +181,16 @@ def _peer_port_has_crl(target: DesiredHost) -> bool:
     the port would accept is revoked.
     """
     crl = revocation_list(target)
-    if crl is None or _is_new(target.facts) or PEER_CRL_VARIABLE in target.facts.conf:
+    if crl is None or _crl_needs_no_restart(target.facts, PEER_CRL_VARIABLE):
         return crl is not None
     return revocation.is_for_members(crl)
+
+
+def _crl_needs_no_restart(facts: HostFacts, variable: str) -> bool:
+    """Return whether the member is new or already has the CRL setting ``variable``."""
+    # After an interrupted disable-tls, only the running process has it.
+    is_in_use = facts.running.get(variable) == paths.REVOKED
+    return _is_new(facts) or variable in facts.conf or is_in_use
 
 
 def _is_new(facts: HostFacts) -> bool:

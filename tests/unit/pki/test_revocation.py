@@ -100,6 +100,19 @@ def test_new_member_starts_with_an_empty_crl(store: Keystore) -> None:
     assert wanted(store, fresh(), settings={"client-crl-file": "/my.crl"}) is None
 
 
+@pytest.mark.parametrize("crl", [paths.REVOKED, "/my.crl"])
+def test_our_crl_stays_if_only_the_running_process_has_it(
+    store: Keystore, crl: str
+) -> None:
+    """disable-tls can be interrupted between writing etcd.conf and the restart."""
+    facts = serving(conf={}, running=dict.fromkeys(desired.REVOCATION_SETTINGS, crl))
+    want = desired.DesiredHost(
+        config(), MEMBER, facts, TOKEN, store.member_files(MEMBER, NOW)
+    )
+    expected = 2 if crl == paths.REVOKED else 0
+    assert desired.etcd_conf(want).count(b"_CRL_FILE=") == expected
+
+
 def test_existing_members_get_a_crl_at_the_first_revocation(
     store: Keystore,
 ) -> None:
