@@ -199,6 +199,7 @@ def test_interrupted_recovery_is_completed_despite_an_alarm(
     facts = three(lambda name: serving(name, view=answer(name)))
     done: list[str] = []
     part: Any = run_of({name: answer(name) for name in NAMES})
+    part.without_password = lambda: part
     run: Any = SimpleNamespace(
         dry_run=False,
         record_plan=lambda lines, document: None,
