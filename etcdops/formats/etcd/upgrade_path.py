@@ -62,6 +62,11 @@ class VersionStep:
         )
 
     @property
+    def needs_restore(self) -> bool:
+        """Whether only restoring an earlier backup can lead to the older release."""
+        return self.changes_minor and minor(self.end) == UNSUPPORTED_DOWNGRADE_TARGET
+
+    @property
     def raises_minor(self) -> bool:
         return self.changes_minor and not self.is_downgrade
 
@@ -82,7 +87,7 @@ class VersionStep:
             return "none that is safe"
         if self.is_downgrade:
             return f"inv upgrade --to={self.start}"
-        if self.changes_minor and minor(self.start) == UNSUPPORTED_DOWNGRADE_TARGET:
+        if VersionStep(self.end, self.start).needs_restore:
             return "only the backup from before: inv restore"
         return f"inv downgrade --to={self.start}"
 
@@ -123,7 +128,7 @@ def downgrade_path(start: str, to: str) -> list[VersionStep]:
             f"{to} is newer than {start}, the running version",
             hint=f"`inv upgrade --to={to}`",
         )
-    if minor(to) == UNSUPPORTED_DOWNGRADE_TARGET != minor(start):
+    if VersionStep(start, to).needs_restore:
         raise Refused(
             f"etcdops cannot downgrade from 3.5 to {UNSUPPORTED_DOWNGRADE_TARGET}",
             hint=(

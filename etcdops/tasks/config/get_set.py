@@ -12,7 +12,9 @@ from etcdops.config.edit_config import Draft
 from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
 from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
-from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd.known_bugs import data_loss_bug
+from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
+from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output.markup import quoted
 from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.age_keys import key_mismatch
@@ -237,6 +239,11 @@ def _next_step(changed: list[str], old: Config | None, new: Config | None) -> st
     """
     if old and new and old.cluster.name != new.cluster.name:
         return ""
+    if new and "cluster.version" in changed:
+        version = new.cluster.version
+        if bug := data_loss_bug(version):
+            fixed = LATEST_PATCHES[minor(version)]
+            return f"{bug}; next: `inv config cluster.version {fixed}`"
     if old and new and (steps := list(_steps_instead_of_deploy(old, new))):
         return (
             f"next, if the cluster is running: {'; and '.join(steps)};"
@@ -255,9 +262,14 @@ def _steps_instead_of_deploy(old: Config, new: Config) -> Iterator[str]:
     """Yield a step for each change that deploy may refuse on a running cluster."""
     before = old.cluster
     after = new.cluster
-    if before.version != after.version:
-        is_newer = parse_version(after.version) > parse_version(before.version)
-        yield f"`inv {'upgrade' if is_newer else 'downgrade'} {after.version}`"
+    change = VersionStep(before.version, after.version)
+    if change.needs_restore:
+        yield (
+            f"restore a backup from etcd {minor(change.end)}, which loses all later"
+            " writes: `inv restore BACKUP`"
+        )
+    elif change.start != change.end:
+        yield f"`inv {'downgrade' if change.is_downgrade else 'upgrade'} {change.end}`"
     if before.tls != after.tls:
         yield "`inv enable-tls`" if after.tls else "`inv disable-tls`"
     if before.peer_port != after.peer_port:

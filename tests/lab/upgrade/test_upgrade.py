@@ -302,6 +302,23 @@ def test_authentication_blocks_the_upgrade_from_3_4(
 
 
 @pytest.mark.slow
+def test_advice_for_returning_to_3_4_works(project: NewProject, hosts: Hosts) -> None:
+    new = project(version="3.4.23", release=archives(hosts, "3.4.23", OLD))
+    new.inv("deploy").ok()
+    new.inv("put", "/a", "before").ok()
+    new.inv("upgrade", OLD, "--no-canary").ok()
+    (backup,) = (new.directory / "backups").glob("*.db")
+    new.inv("put", "/a", "after").ok()
+    new.inv("downgrade", "3.4.23").failed(3, "cluster.version")
+    advice = new.inv("config", "cluster.version", "3.4.23").ok().stdout
+    assert "inv restore BACKUP" in advice
+    new.inv("restore", backup.name, "--yes").ok()
+    assert on(hosts) == {"3.4.23"}
+    assert new.inv("get", "/a").ok().lines == ["before"]
+    new.healthy()
+
+
+@pytest.mark.slow
 def test_members_recorded_as_removed_block_the_upgrade_to_3_6(
     project: NewProject, hosts: Hosts
 ) -> None:

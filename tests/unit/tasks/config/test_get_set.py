@@ -19,6 +19,8 @@ from etcdops.config import keys
 from etcdops.config.load import load_config
 from etcdops.config.settings import EXAMPLE_RECIPIENT
 from etcdops.config.values import as_text
+from etcdops.formats.etcd.known_bugs import LOSES_DATA
+from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.remote.runs.run import Run
 from tests.unit.machines import terminal
 
@@ -488,6 +490,7 @@ def test_value_is_suggested_only_for_a_setting_of_that_name(
     [
         ("cluster.version 3.7.4", "inv upgrade 3.7.4"),
         ("cluster.version 3.5.30", "inv downgrade 3.5.30"),
+        ("cluster.version 3.4.23", "loses all later writes: inv restore BACKUP"),
         ("cluster.tls false", "inv disable-tls"),
         ("cluster.peer_port 2480", "inv move-member a"),
         ("cluster.data_dir /mnt/etcd", "config.md#move-the-data"),
@@ -499,6 +502,18 @@ def test_next_step_for_a_change_that_deploy_refuses(
 ) -> None:
     said = user.types(*typed.split())
     assert said.out.endswith(f"{step}; for a new cluster: inv deploy\n")
+
+
+def test_next_step_for_an_older_patch_of_3_4_is_a_downgrade(user: User) -> None:
+    user.types("cluster.version", "3.4.30")
+    assert "inv downgrade 3.4.23;" in user.types("cluster.version", "3.4.23").out
+
+
+def test_next_step_replaces_a_release_that_loses_data(user: User) -> None:
+    said = user.types("cluster.version", "3.5.2")
+    assert LOSES_DATA in said.out
+    command = said.out.partition("next: inv config ")[2].split()
+    assert f"inv upgrade {LATEST_PATCHES['3.5']};" in user.types(*command).out
 
 
 @pytest.mark.parametrize(
