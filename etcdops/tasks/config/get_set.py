@@ -264,9 +264,11 @@ def _steps_instead_of_deploy(old: Config, new: Config) -> Iterator[str]:
     after = new.cluster
     change = VersionStep(before.version, after.version)
     if change.needs_restore:
+        # The user may only be undoing an edit that never reached the hosts.
         yield (
-            f"restore a backup from etcd {minor(change.end)}, which loses all later"
-            " writes: `inv restore BACKUP`"
+            f"`inv deploy` if it still runs etcd {minor(change.end)}; otherwise restore"
+            " a backup from before the upgrade, which loses all later writes:"
+            " `inv restore BACKUP`"
         )
     elif change.start != change.end:
         yield f"`inv {'downgrade' if change.is_downgrade else 'upgrade'} {change.end}`"

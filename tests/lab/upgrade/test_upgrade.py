@@ -305,6 +305,11 @@ def test_authentication_blocks_the_upgrade_from_3_4(
 def test_advice_for_returning_to_3_4_works(project: NewProject, hosts: Hosts) -> None:
     new = project(version="3.4.23", release=archives(hosts, "3.4.23", OLD))
     new.inv("deploy").ok()
+    new.inv("config", "cluster.version", OLD).ok()
+    advice = new.inv("config", "cluster.version", "3.4.23").ok().stdout
+    assert "inv deploy if it still runs etcd 3.4" in advice
+    assert new.inv("deploy", "--json").ok().json()["changes"] == []
+
     new.inv("put", "/a", "before").ok()
     new.inv("upgrade", OLD, "--no-canary").ok()
     (backup,) = (new.directory / "backups").glob("*.db")

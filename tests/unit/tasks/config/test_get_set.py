@@ -510,7 +510,7 @@ def test_next_step_for_an_older_patch_of_3_4_is_a_downgrade(user: User) -> None:
 
 
 def test_next_step_replaces_a_release_that_loses_data(user: User) -> None:
-    said = user.types("cluster.version", "3.5.2")
+    said = user.types("cluster.version", "3.5.2", into=BASE.replace("3.6.14", "3.4.30"))
     assert LOSES_DATA in said.out
     command = said.out.partition("next: inv config ")[2].split()
     assert f"inv upgrade {LATEST_PATCHES['3.5']};" in user.types(*command).out
