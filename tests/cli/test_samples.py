@@ -18,6 +18,8 @@ from typing import Any
 
 import pytest
 
+from etcdops.recovery.project_dir.directory import Origin
+from etcdops.recovery.project_dir.git import FileHistory
 from tests.compatibility.stored import each_sample, moments_of, put_project
 
 Inv = Callable[..., subprocess.CompletedProcess[str]]
@@ -146,6 +148,15 @@ def test_the_backup_with_the_missing_writes_is_kept(desk: Desk) -> None:
         in done.stdout
     )
     assert older.exists()
+
+
+@each_sample("chosen")
+def test_resolved_conflict_and_git_position_are_read(desk: Desk) -> None:
+    origin = Origin.read(desk.directory / "pki")
+    (entry,) = origin.chosen
+    assert entry.endswith("cluster.settings.max-request-bytes")
+    assert origin.git_position
+    assert origin.git_position == FileHistory(desk.directory / "config.yaml").position
 
 
 @each_sample("disputed")

@@ -37,8 +37,10 @@ from tests.support.cluster.members import address
 from tests.support.hosts import VERSION, Project
 from tests.support.launcher import CLOCK
 from tests.support.process import Launcher
-from tests.support.scenarios.layouts import PLAIN
+from tests.support.scenarios.installations import files_in
+from tests.support.scenarios.layouts import OWN_NAMES, PLAIN
 from tests.support.services import podman
+from tests.unit.machines import git
 
 HOST = "etcd01"
 DATA = "/var/lib/etcd/default.etcd"
@@ -202,6 +204,44 @@ def adopted(project: Project, sample: Path) -> None:
     stop_and_keep(project, sample)
 
 
+def inherited(project: Project, sample: Path) -> None:
+    """Record a takeover whose old CA and binaries are where etcdops puts its own."""
+    remove_members()
+    release = f"/opt/etcd/{VERSION}"
+    tls = files_in("/etc/etcd/ssl", OWN_NAMES)
+    project.hosts.sh(HOST, "rm -rf /opt/etcd")
+    installation = replace(PLAIN, version=VERSION, programs=release, tls=tls)
+    installation.build(project.hosts, [HOST])
+    project.inv("adopt", address(HOST)).ok()
+    project.inv("deploy", "--yes").ok()
+    old_binaries = f"{release}/before-etcdops"
+    large = f"find {old_binaries} /etc/etcd/adopted -type f -size +1M"
+    project.hosts.sh(HOST, f"{large} -exec truncate --size=0 {{}} +")
+    stop_and_keep(project, sample, old_binaries)
+
+
+def chosen(project: Project, sample: Path) -> None:
+    """Record a draft that has won a conflict, in a config.yaml that Git tracks."""
+    settings = FOLDER / "config.yaml"
+    encrypt_backups()
+    append(settings, "  include_folder: true")
+    project.inv("deploy").ok()
+    project.inv("backup").ok()
+    text = settings.read_text()
+    shutil.copytree(FOLDER / "pki", FOLDER / "old")
+    project.inv("config", "cluster.settings.max-request-bytes", "3000000").ok()
+    project.inv("deploy", "--yes").ok()
+
+    # Continue as a colleague who has missed that change.
+    shutil.rmtree(FOLDER / "pki")
+    (FOLDER / "old").rename(FOLDER / "pki")
+    settings.write_text(text.replace("2097152", "4000000"))
+    for command in ("init --template=", "add config.yaml", "commit --message=Draft"):
+        git(FOLDER, *command.split())
+    flags = f"--from={FOLDER}/backups", f"--identity={FOLDER}/age.txt"
+    project.inv("init", *flags, "--keep=mine").ok()
+
+
 def disputed(project: Project, sample: Path) -> None:
     """Record a good backup, followed by one of two members with different data."""
     (FOLDER / "config.yaml").write_text(config(HOST, "etcd02"))
@@ -328,6 +368,8 @@ KINDS = {
         received,
         pending,
         adopted,
+        inherited,
+        chosen,
         disputed,
         applications,
         records,

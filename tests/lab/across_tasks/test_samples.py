@@ -116,6 +116,20 @@ def test_adopted_cluster_keeps_its_guard_on_new_hosts(
     hosts.sh(HOST, f"test -e {paths.GUARD}")
 
 
+@each_sample("inherited")
+def test_destroy_keeps_the_files_of_the_old_installation(
+    desk: Project, sample: Path, hosts: Hosts
+) -> None:
+    put_hosts(sample, desk)
+    try:
+        hosts.sh(HOST, "systemctl daemon-reload")
+        desk.inv("destroy", "--delete-data", "--yes").ok()
+        hosts.sh(HOST, f"test ! -e {paths.CONF}")
+        hosts.sh(HOST, "ls /etc/etcd/ssl/ca.pem /opt/etcd/*/before-etcdops/etcd")
+    finally:
+        hosts.sh(HOST, "rm -rf /opt/etcd")  # a reset keeps the releases
+
+
 @each_sample("applications")
 def test_applications_keep_their_access(old: Project, hosts: Hosts) -> None:
     process = hosts.sh(HOST, "pidof etcd")
