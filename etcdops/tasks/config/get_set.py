@@ -266,9 +266,9 @@ def _steps_instead_of_deploy(old: Config, new: Config) -> Iterator[str]:
     if change.needs_restore:
         # The user may only be undoing an edit that never reached the hosts.
         yield (
-            f"`inv deploy` if it still runs etcd {minor(change.end)}; otherwise restore"
-            " a backup from before the upgrade, which loses all later writes:"
-            " `inv restore BACKUP`"
+            f"on etcd {minor(change.end)}: `inv deploy`; on a later release, undo this"
+            " change, or restore a backup from before the upgrade, which loses all"
+            " later writes: `inv restore BACKUP`"
         )
     elif change.start != change.end:
         yield f"`inv {'downgrade' if change.is_downgrade else 'upgrade'} {change.end}`"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 import urllib.request
@@ -307,7 +308,7 @@ def test_advice_for_returning_to_3_4_works(project: NewProject, hosts: Hosts) ->
     new.inv("deploy").ok()
     new.inv("config", "cluster.version", OLD).ok()
     advice = new.inv("config", "cluster.version", "3.4.23").ok().stdout
-    assert "inv deploy if it still runs etcd 3.4" in advice
+    assert re.search(r"3\.4: \S*inv deploy;", advice)
     assert new.inv("deploy", "--json").ok().json()["changes"] == []
 
     new.inv("put", "/a", "before").ok()
