@@ -182,6 +182,7 @@ class Syncer:
         self._version: Version = {}
         self.drafts: Values = {}  # as they were when the task started
         self.accepted: set[str] = set()  # the drafts that the task has applied
+        self._confirmed: set[str] = set()  # settings that may overwrite the hosts'
         self.is_changing_hosts = False
         self._supersedes_store = False
         self.has_compared = False
@@ -386,6 +387,8 @@ class Syncer:
                 self._set_stale(stale)
                 return
             version = versions.including(version, unseen, unseen)
+            # Not files, because a lost key must not become a deliberate deletion.
+            self._confirmed = {name for name in unseen if not is_file(name)}
         if version == self._version or run.sync.stale:
             return
         self._version = version
@@ -511,7 +514,7 @@ class Syncer:
             accepted.discard(versions.MEMBERS)  # only the hosts can confirm a new list
         # The task has not used what someone saved while it was running.
         accepted |= self.accepted - changed
-        made |= comparison.decisions.made
+        made |= comparison.decisions.made | (self._confirmed - changed)
         decisions = Decisions(made | accepted, ours, accepted=accepted)
         return replace(comparison, decisions=decisions)
 

@@ -22,10 +22,12 @@ from etcdops.config.settings import PkiSection
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.recovery.project_dir.policy import Sync
+from tests.lab.adopt.conftest import bare  # noqa: F401
 from tests.lab.conftest import NewProject
 from tests.stores.conftest import BUCKET, KEY, SECRET, S3Server, credentials, faulty, s3  # noqa: F401
 from tests.stores.faulty_s3 import FaultyS3, Glacier
 from tests.support.cluster import kept
+from tests.support.cluster.adoption import reread
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess, hinted
 from tests.support.cluster.directories import (
     HOST,
@@ -40,6 +42,7 @@ from tests.support.cluster.members import address
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, Project, members
 from tests.support.machines.operators_host import OPERATOR, install_program, send
 from tests.support.phrases import phrase
+from tests.support.scenarios.installations import KUBESPRAY, built
 from tests.support.services.notifications import Listener
 from tests.unit import keystore
 from tests.unit.machines import commit, git
@@ -620,3 +623,32 @@ def test_team_with_a_server_survives_a_total_loss(
     assert admitted(carol, "shop", "gone") == {"shop"}
     assert quota(carol) == settings != ""
     assert carol.inv("config", "backup.keep.last").ok().lines == ["5"]
+
+
+@pytest.mark.parametrize("kind", ["deployed", "adopted"])
+def test_commit_overwrites_the_change_of_a_lost_directory(
+    project: NewProject,
+    bare: Hosts,  # noqa: F811
+    safe: Path,
+    kind: str,
+) -> None:
+    if kind == "adopted":
+        ours = built(project, bare, KUBESPRAY, [HOST])
+        run_all(ours, f"adopt {address(HOST)}")
+    else:
+        ours = project(members=members(HOST))
+    reread(ours)["backup"] = stored_in(safe)
+    ours.write()
+    level = "cluster.settings.log-level"
+    run_all(ours, "deploy", "backup", f"config {level} warn")
+    lost = elsewhere(ours, safe / "lost", copied=True)
+    with store_away(safe):
+        run_all(lost, f"config {level} error", "deploy")
+    reread(ours)["cluster"]["settings"]["log-level"] = "debug"
+    ours.write()
+    commit(ours.directory)
+
+    ours.refuses(3, phrase("has not seen"), kind="stale-directory")
+    ours.terminal("deploy", answers={phrase("Overwrite them?"): "mine"}).ok()
+    assert "debug" in bare.sh(HOST, f"grep LOG_LEVEL {paths.CONF}")
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []

@@ -9,7 +9,7 @@ from etcdops.recovery.project_dir import applied
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import decrypt
 from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
-from tests.unit.machines import Machines, commit, git
+from tests.unit.machines import Machines, commit, git, terminal
 
 LEVEL = "cluster.settings.log-level"
 
@@ -115,4 +115,47 @@ def test_pipeline_shares_its_commit_only_by_deploying_it(machines: Machines) -> 
     machines.fetch("pipeline", keep="mine")
     assert shared_level(machines) == "warn"
     machines.deploy("pipeline")
+    assert shared_level(machines) == "debug"
+
+
+def deploy_unstored(machines: Machines, *levels: str) -> None:
+    """Have ``second`` deploy these values while the store is down."""
+    machines.sync("second")
+    with machines.store_down():
+        for level in levels:
+            machines.set("second", LEVEL, level)
+            machines.deploy("second")
+
+
+def test_committed_draft_can_overwrite_a_lost_directorys_change(machines) -> None:
+    deploy_unstored(machines, "error")
+    commit(machines.root / "first")
+    with terminal("mine", "stop"):
+        machines.deploy("first")
+    assert b"debug" in machines.hosts.files["config.yaml"]
+    assert shared_level(machines) == "debug"
+
+
+def test_committed_draft_does_not_repeat_a_change_that_was_undone(machines) -> None:
+    deploy_unstored(machines, "debug", "warn")
+    commit(machines.root / "first")
+    with pytest.raises(Refused, match=LEVEL):
+        machines.deploy("first")
+
+
+def test_answer_in_an_aborted_run_does_not_cover_later_changes(machines) -> None:
+    deploy_unstored(machines, "error")
+    commit(machines.root / "first")
+    task = machines.task("first", Sync.DEPLOYS)
+    with terminal("mine"), pytest.raises(OpsError, match="declined"), task as run:
+        machines.hosts.lock(run)
+        raise OpsError("declined")
+    deploy_unstored(machines, "debug", "warn")
+    with pytest.raises(Refused, match=LEVEL):
+        machines.deploy("first")
+
+
+def test_draft_survives_another_change_that_was_undone(machines: Machines) -> None:
+    deploy_unstored(machines, "error", "warn")
+    machines.deploy("first")
     assert shared_level(machines) == "debug"
