@@ -140,7 +140,10 @@ def test(
         # A resumed run keeps its cases and seeds, even after further commits.
         if results := read_results(path):
             commit = results[0].commit
-    arguments = _select(run, tier, part, rotation=int(commit, 16))
+    rotation = int(commit, 16)
+    for name in SEEDS:  # so that CI and a local run of one commit test the same cases
+        os.environ.setdefault(name, str(rotation % 10**6 + 1))
+    arguments = _select(run, tier, part, rotation)
     start = _pytest_with_retry if retry else _pytest
     code = start(run, [*options, *arguments])
     if not (tier or part or run.words):
@@ -171,10 +174,10 @@ def _select(run: Run, tier: str, part: str, rotation: int) -> list[str]:
         chosen = derived if part == "commit" else Part.parse(part)
         minutes = math.ceil(MAX_PART_SECONDS / 60 * PARTS / chosen.of)
         run.ui.step(f"Test part {chosen}: about {minutes} minutes on two cores")
-        return [f"--part={chosen}", *_prepare_sample(run, rotation)]
+        return [f"--part={chosen}", *_prepare_sample(run)]
     if tier == "slow":
         run.ui.step("Test every slow scenario: under three hours on two cores")
-        return [f"--rotation={rotation}", *_prepare_sample(run, rotation)]
+        return [f"--rotation={rotation}", *_prepare_sample(run)]
     if tier:
         return _prepare(run, Selection.of_tier(tier))
     # A test that is asked for by name may be an exhaustive one.
@@ -195,10 +198,8 @@ def _list_other_tiers(run: Run) -> None:
     run.ui.line("an emulated arm64 member: inv test --tier=arm64")
 
 
-def _prepare_sample(run: Run, rotation: int) -> list[str]:
-    """Prepare the slow tests, with seeds that make a second run reproduce the first."""
-    seeds = dict.fromkeys(SEEDS, str(rotation % 10**6 + 1))
-    for name, value in (SAMPLES | seeds).items():
+def _prepare_sample(run: Run) -> list[str]:
+    for name, value in SAMPLES.items():
         os.environ.setdefault(name, value)
     return _prepare(run, SLOW)
 

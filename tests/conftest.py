@@ -136,7 +136,7 @@ def loopback_only(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def seed() -> int:
-    """A random seed, printed as the setting that reproduces the test."""
+    """The seed for random choices, printed as the setting that reproduces the test."""
     chosen = int(os.environ.get("ETCDOPS_SEED") or random.randrange(10**6))
     print(f"ETCDOPS_SEED={chosen}")
     return chosen

@@ -4,8 +4,8 @@ It starts from a new cluster, or from a hand-built one whose application shares 
 members' certificate. moves.py lists the moves. They do not include a full quota (see
 tests/lab/space/test_space.py), and authentication is enabled only at the end.
 
-ETCDOPS_WALK_SECONDS sets the duration. Each run takes a different walk; set
-ETCDOPS_WALK_SEED to the printed seed to repeat one.
+ETCDOPS_WALK_SECONDS sets the duration. ETCDOPS_WALK_SEED selects the walk; set it to
+the printed seed to repeat one.
 """
 
 from __future__ import annotations

@@ -219,6 +219,14 @@ def test_slow_tier_rotates_cases_and_seeds_by_commit(
     assert os.environ["ETCDOPS_SEED"] == "42"
 
 
+@pytest.mark.parametrize("tier", ["", "exhaustive", "lab"])
+def test_seeds_come_from_the_commit_unless_they_are_set(run, fake, monkeypatch, tier):
+    monkeypatch.setattr(testing, "current_commit", lambda: f"{41:x}")
+    os.environ["ETCDOPS_WALK_SEED"] = "7"
+    testing.test(run, tier, "")
+    assert (os.environ["ETCDOPS_SEED"], os.environ["ETCDOPS_WALK_SEED"]) == ("42", "7")
+
+
 @pytest.mark.parametrize(
     ("fails", "code", "again"),
     [
