@@ -3,6 +3,7 @@
 The invariants do not depend on versions. The model notes when someone deliberately
 chose each value, and watches the hosts and every directory that a task changes. None of
 them may return to an earlier value, unless that value was chosen again in the meantime.
+An edit counts as a current choice until its directory has synced it.
 
 Conversely, a single operator without Git meets a conflict only when access returns.
 """
@@ -15,7 +16,7 @@ import random
 import shutil
 import subprocess
 import threading
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from itertools import count
@@ -28,7 +29,7 @@ from etcdops.errors import OpsError, Refused
 from etcdops.recovery.project_dir import settings, sync, versions
 from etcdops.recovery.project_dir.directory import ProjectDir
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import CONFIG, Files
+from etcdops.recovery.project_dir.records import CONFIG, Files, digests
 from etcdops.recovery.project_dir.update import RECIPIENTS
 from etcdops.recovery.store.local import LocalStore
 from tests.unit.machines import Machines, git, terminal
@@ -62,7 +63,10 @@ class Model:
 
     Attributes:
         chosen_at: When each (entry, value) was last chosen on purpose.
-        replaces: The values that each (entry, value) has replaced, even indirectly.
+        replaces: The values that each (entry, value) has replaced, even indirectly,
+            and when it last did so.
+        unsynced: Each chosen (directory, entry, value) that has yet to be synced.
+        unsynced_until: When each (entry, value) was last among them.
         history: The values that each observed place has had, and when they were chosen.
     """
 
@@ -72,7 +76,9 @@ class Model:
         self.random = random.Random(seed)
         self.clock = count(1)
         self.chosen_at = defaultdict(int)
-        self.replaces = defaultdict(set)
+        self.replaces = defaultdict(Counter)
+        self.unsynced = set()
+        self.unsynced_until = defaultdict(int)
         self.history = defaultdict(list)
         self.log: list[str] = []
         self.store_state = "up"
@@ -95,9 +101,23 @@ class Model:
 
     # The invariants
 
-    def choose(self, entry: str, value: int | None, instead_of: int | None) -> None:
-        self.chosen_at[entry, value] = next(self.clock)
-        self.replaces[entry, value] |= {instead_of, *self.replaces[entry, instead_of]}
+    def choose(
+        self, name: str, entry: str, value: int | None, instead_of: int | None
+    ) -> None:
+        self.unsynced.add((name, entry, value))
+        self.chosen_at[entry, value] = now = next(self.clock)
+        self.replaces[entry, value][instead_of] = now
+        # A setting may be unset just because this directory has missed every change.
+        if instead_of is not None or entry == CA:
+            self.replaces[entry, value] |= self.replaces[entry, instead_of]
+
+    def renew_unsynced_choices(self) -> None:
+        for name, entry, value in {*self.unsynced}:
+            is_intact = self.contents(name)[entry] == value
+            if is_intact and not self.is_last_synced(name, entry, value):
+                self.unsynced_until[entry, value] = max(self.chosen_at.values()) + 1
+            else:
+                self.unsynced.remove((name, entry, value))
 
     def observe(self, place: str, contents: Contents) -> None:
         for entry, value in contents.items():
@@ -106,15 +126,21 @@ class Model:
                 continue
             if history:
                 current, since = history[-1]
-                earlier = {old for old, _ in history} | self.replaces[entry, current]
-                assert value not in earlier or self.chosen_at[entry, value] > since, (
+                if value not in dict(history):  # it may have been replaced elsewhere
+                    since = min(since, self.replaces[entry, current].get(value, -1))
+                times = self.chosen_at[entry, value], self.unsynced_until[entry, value]
+                assert max(times) > since, (
                     f"{place}: {entry} went back from {current} to {value}"
                 )
             history.append((value, self.chosen_at[entry, value]))
 
     @contextmanager
-    def task(self, name: str) -> Iterator[None]:
-        """Run the block in the store's current state; a refusal is always allowed."""
+    def task(self, name: str) -> Iterator[Contents]:
+        """Run the block in the store's current state; a refusal is always allowed.
+
+        Yield the directory's contents, against which the task's changes are measured.
+        """
+        self.renew_unsynced_choices()
         answered = threading.Event()
         before = self.contents(name)
         with ExitStack() as stack:
@@ -128,10 +154,11 @@ class Model:
                 )
                 stack.enter_context(hang)
             try:
-                yield
+                yield before
             except Refused as refusal:
                 assert refusal.kind in ("stale-directory", "older-pki")
                 self.log.append(f"  refused: {refusal}")
+        self.renew_unsynced_choices()
         after = self.contents(name)
         self.log.append(f"  {before} -> {after}")
         self.observe(name, {k: v for k, v in after.items() if v != before[k]})
@@ -139,7 +166,7 @@ class Model:
     # Edits by hand
 
     def write(self, name: str, entry: str, value: int | None) -> None:
-        self.choose(entry, value, self.contents(name)[entry])
+        self.choose(name, entry, value, self.contents(name)[entry])
         edit(self.machines, name, entry, value)
 
     def edit(self, name: str) -> None:
@@ -172,14 +199,17 @@ class Model:
         after = self.contents(name)
         for entry in SETTINGS:
             if after[entry] != before[entry]:
-                self.choose(entry, after[entry], before[entry])
+                self.choose(name, entry, after[entry], before[entry])
 
     def restore_directory(self, name: str) -> None:
+        """Restore a backup of a directory. Its unsynced settings count as new edits."""
         shutil.rmtree(self.root / name / "pki")
         old = self.random.choice(self.saved[name])
         shutil.copytree(old, self.root / name, dirs_exist_ok=True)
-        for entry in ENTRIES:
+        for entry, value in self.contents(name).items():
             self.history[name, entry].clear()
+            if entry in SETTINGS:
+                self.unsynced.add((name, entry, value))
 
     # Git
 
@@ -198,7 +228,7 @@ class Model:
         self.git(name, "reset", "-q", "--hard", commit)
         for entry, value in self.contents(name).items():
             if value != before[entry] and head.read_text() == position:
-                self.choose(entry, value, before[entry])
+                self.choose(name, entry, value, before[entry])
 
     def pull(self, name: str) -> None:
         self.git(name, "fetch", "-q")
@@ -241,16 +271,25 @@ class Model:
         value = self.random.choice([*earlier, next(self.clock)])
         policy = Sync.LOCAL | Sync.NEVER_BLOCKED
         run = self.machines.run(name)
-        with self.task(name), sync.syncing(run, policy, setting=entry):
-            if self.is_last_synced(name, entry, value):  # this decides nothing new
-                self.machines.set(name, entry, value)
-            else:
+        is_contested = self.is_store_up and self.conflicts_with_colleague(name, entry)
+        with self.task(name) as before, sync.syncing(run, policy, setting=entry):
+            if is_contested or not self.is_last_synced(name, entry, value):
                 self.write(name, entry, value)
+            else:  # at most, this withdraws a local edit
+                before[entry] = value
+                self.machines.set(name, entry, value)
+
+    def conflicts_with_colleague(self, name: str, entry: str) -> bool:
+        update = self.machines.stored(name).update
+        unseen = versions.unseen(update.base, update.theirs)
+        return entry in update.merge.conflicts and entry in unseen
 
     def is_last_synced(self, name: str, entry: str, value: int | None) -> bool:
         version = ProjectDir(self.machines.run(name).config).origin.version
-        contents = {(CONFIG, *entry.split(".")): str(value)} if value else {}
-        digest = versions.values_of(contents).get(entry, versions.ABSENT)
+        contents = {(CONFIG, *entry.split(".")): str(value)}
+        if entry == CA:
+            contents = {(*CA.split("/"),): digests({CA: str(value).encode()})[CA]}
+        digest = versions.values_of(contents)[entry] if value else versions.ABSENT
         return digest == versions.latest(versions.changes_of(version, entry))
 
     def deploy_while_colleague_works(self, name: str) -> None:
@@ -263,7 +302,7 @@ class Model:
         self.observe("hosts", contents_of(self.machines.hosts.files))
 
     def resolve(self, name: str, keep: str = "") -> None:
-        if self.store_state != "up":
+        if not self.is_store_up:
             return
         conflicts = self.machines.stored(name).conflicts
         before = self.contents(name)
@@ -272,9 +311,13 @@ class Model:
                 name, keep=keep or self.random.choice(["mine", "theirs"])
             )
             for entry in conflicts:
-                self.choose(entry, self.contents(name)[entry], before[entry])
+                self.choose(name, entry, self.contents(name)[entry], before[entry])
 
     # The store
+
+    @property
+    def is_store_up(self) -> bool:
+        return self.store_state == "up"
 
     def change_store_state(self, name: str) -> None:
         self.store_state = self.random.choice(["up", "up", "up", "down", "slow"])
