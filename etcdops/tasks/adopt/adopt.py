@@ -21,8 +21,10 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import OpsError, Refused, UsageError, reason_lines
 from etcdops.formats.etcd.credentials import Denied
+from etcdops.formats.etcd.releases import parse_version
 from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
+from etcdops.remote.cluster.health_gate import ALARM_HINTS
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import QUERIES, RESPONSE_TIMEOUT
 from etcdops.remote.hosts.preflight import refuse
@@ -78,6 +80,8 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         _recreate_deployed_config(run, old, running, ssh_user)
         return
     plan = _plan_adoption(config, old, running, name, ssh_user, run.now())
+    for kind, hint in plan.alarm_hints.items():
+        run.ui.warn(f"alarm {kind} blocks writes; after the adoption, {hint}")
     if plan.written and not run.dry_run:
         run.record_plan(plan.lines())
         _write_adoption(run, old, plan)
@@ -122,6 +126,12 @@ class Adoption:
     def manager(self) -> str:
         """The tool that keeps running the containers, or '' if deploy takes over."""
         return self.members[0].manager
+
+    @property
+    def alarm_hints(self) -> dict[str, str]:
+        """The remedy for each kind of alarm that is raised."""
+        raised = {kind for member in self.members for kind in member.view.alarm_kinds}
+        return {kind: hint for kind, hint in ALARM_HINTS.items() if kind in raised}
 
     @property
     def written(self) -> list[tuple[str, str]]:
@@ -461,7 +471,9 @@ def _plan_adoption(
     old_settings = config.cluster.settings
     # If a deploy was interrupted, config.yaml and pki.dir have already been written.
     is_deployed = any(member.is_ours for member in running)
-    if not is_deployed:
+    if is_deployed:
+        refuse(preflight.downgrade_refusals(running, config.cluster.version))
+    else:
         text, config = config_yaml.describe(old, running, members, name, ssh_user)
     pki = _read_pki(config)
     collected = DiscoveredCertificates()
@@ -649,11 +661,13 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         outcome = "adopted" if plan.written else "nothing to do: already adopted"
         cluster = plan.config.cluster
         size = output.count(len(plan.members), "member")
-        version = plan.members[0].version
+        versions = {member.version for member in plan.members}
+        version = " and ".join(sorted(versions, key=parse_version))
         newer = f", with etcd {cluster.version}" if cluster.version != version else ""
         next_step = (
             f"{plan.manager} continues to run it"
             if plan.manager
             else f"to take it over{newer}: `inv deploy`"
         )
-        run.ui.result(f"{outcome}: {cluster.name}, {size}, etcd {version}; {next_step}")
+        steps = "; ".join([*plan.alarm_hints.values(), next_step])
+        run.ui.result(f"{outcome}: {cluster.name}, {size}, etcd {version}; {steps}")

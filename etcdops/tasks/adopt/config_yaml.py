@@ -28,7 +28,7 @@ from etcdops.tasks.adopt.imported_settings import (
     common_settings,
     translate_for_release,
 )
-from etcdops.tasks.adopt.running_etcd import RunningMember
+from etcdops.tasks.adopt.running_etcd import RunningMember, newest_version
 
 HEADER = (
     "# Written by `inv adopt` from the cluster that runs on these hosts. Every key:"
@@ -109,7 +109,7 @@ def describe(
         common[key] = max(values, key=values.count)
     before = old.parse()
     cluster = before.cluster
-    version = running[0].version
+    version = newest_version(running)
     if not old.has("cluster"):
         cluster = cluster.model_copy(update={"name": name or running[0].cluster_token})
     # The operator may have chosen a newer patch release for the first deploy.

@@ -36,6 +36,7 @@ from etcdops.tasks.adopt.imported_settings import (
 from etcdops.tasks.adopt.running_etcd import (
     DEFAULT_TOKEN,
     RunningMember,
+    newest_version,
 )
 from etcdops.tasks.deploy.access_changes import CLIENT_URLS, PEER_URLS, Transition
 
@@ -105,7 +106,7 @@ def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterato
     """Yield deploy's defaults that neither the members nor config.yaml set."""
     given = {name for member in members for name in member.settings.values}
     given.update(config.cluster.settings)
-    defaults = default_settings(members[0].version)
+    defaults = default_settings(newest_version(members))
     added = [f"{name} {value}" for name, value in defaults.items() if name not in given]
     if added:
         yield ", ".join(added), "set by deploy; for other values use cluster.settings"

@@ -16,6 +16,7 @@ from etcdops.tasks.adopt.running_etcd import (
     RunningMember,
     host_of,
     is_routable_address,
+    newest_version,
 )
 
 # Unit settings that can be copied to the etcdops unit unchanged.
@@ -50,7 +51,7 @@ def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
         for name in names
         if not MANAGED_SETTINGS.fullmatch(name)
         and (value := most_common_value(members, name))
-        and not drop_reason(name, value, members[0].version)
+        and not drop_reason(name, value, newest_version(members))
         and not (
             members[0].is_ours and inferred_config.is_default(members[0], name, value)
         )

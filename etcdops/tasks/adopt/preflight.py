@@ -19,7 +19,7 @@ from etcdops.formats.etcd.cluster_health import (
     member_list_differences,
 )
 from etcdops.formats.etcd.quorum_and_leader import member_list
-from etcdops.formats.etcd.releases import SUPPORTED_MINORS, minor
+from etcdops.formats.etcd.releases import SUPPORTED_MINORS, minor, parse_version
 from etcdops.formats.etcd.runtime import MANUAL_REJOIN
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import PemError
@@ -29,6 +29,7 @@ from etcdops.tasks.adopt.running_etcd import (
     EtcdHost,
     RunningMember,
     is_routable_address,
+    newest_version,
 )
 
 SAFE_IN_SHELL = re.compile(r"[A-Za-z0-9/._@:+,=\[\]-]*")
@@ -174,7 +175,12 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
 
 def _check_member(member: RunningMember) -> Iterator[Refused]:
     view = member.view
-    if not view.healthy or view.status is None or member.listed is None:
+    # The space task repairs a full database, but only after the adoption.
+    if (
+        not view.without_nospace().healthy
+        or view.status is None
+        or member.listed is None
+    ):
         why = view.error or "it does not report its status and members"
         yield Refused(
             f"is not healthy: {why}",
@@ -414,6 +420,25 @@ def _check_drop_ins(member: RunningMember) -> Iterator[Refused]:
             )
 
 
+def downgrade_refusals(
+    members: Sequence[RunningMember], version: str
+) -> Iterator[Refused]:
+    """Refuse members that a takeover with etcd ``version`` would downgrade."""
+    for member in members:
+        is_newer = parse_version(member.version) > parse_version(version)
+        if is_newer and not member.is_ours:
+            yield Refused(
+                f"runs etcd {member.version}, and deploy would downgrade it to"
+                f" {version}",
+                host=member.name,
+                hint=(
+                    f"set cluster.version to {newest_version(members)}; then run adopt"
+                    " again"
+                ),
+                kind="mixed-releases",
+            )
+
+
 def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
     """Yield refusals unless the members form one complete, uniformly set up cluster."""
     views = {member.name: member.view for member in members}
@@ -460,10 +485,10 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
                 kind="host-not-checked",
             )
     versions = {member.name: member.version for member in members if member.version}
-    if len(set(versions.values())) > 1:
+    if len({minor(version) for version in versions.values()}) > 1:
         shown = ", ".join(f"{name}: {version}" for name, version in versions.items())
         yield Refused(
-            f"the members run different releases ({shown})",
+            f"the members run different minor releases ({shown})",
             hint="finish the upgrade first",
             kind="mixed-releases",
         )

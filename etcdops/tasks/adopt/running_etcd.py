@@ -23,6 +23,7 @@ from etcdops.config.types import (
     HostPort,
 )
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View, parse_view
+from etcdops.formats.etcd.releases import parse_version
 from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.remote.hosts import effective_settings
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
@@ -322,6 +323,10 @@ def host_of(url: str) -> str:
         return urlsplit(url).hostname or ""
     except ValueError:
         return ""
+
+
+def newest_version(members: Sequence[RunningMember]) -> str:
+    return max((member.version for member in members), key=parse_version)
 
 
 def parse_host(address: str, text: str) -> EtcdHost:

@@ -435,15 +435,15 @@ CLUSTERS: dict[str, tuple[list[RunningMember], list[str]]] = {
         three(running("etcd01", view=listed(name="x"))),
         ["the members disagree about the member list"],
     ),
-    "two releases": (
+    "two minor releases": (
         three(
             running(
-                "etcd03", view=view("etcd03", status=status("etcd03", version="3.5.29"))
+                "etcd03", view=view("etcd03", status=status("etcd03", version="3.6.16"))
             )
         ),
         [
-            "the members run different releases (etcd01: 3.5.30, etcd02: 3.5.30,"
-            " etcd03: 3.5.29)"
+            "the members run different minor releases (etcd01: 3.5.30, etcd02: 3.5.30,"
+            " etcd03: 3.6.16)"
         ],
     ),
     "two CAs": (
