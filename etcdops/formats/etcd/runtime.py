@@ -14,6 +14,7 @@ from dataclasses import dataclass, fields
 from etcdops import paths
 
 MANUAL_REJOIN = "docs/adopt.md#rejoin-a-member-manually"
+REPAIR_BEFORE_ADOPTING = "docs/adopt.md#repair-a-cluster-before-adopting-it"
 
 
 @dataclass(frozen=True)

@@ -22,6 +22,7 @@ from etcdops.config.types import HostPort
 from etcdops.errors import OpsError, Refused, UsageError, reason_lines
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
 from etcdops.remote.cluster.health_gate import ALARM_HINTS
@@ -367,8 +368,8 @@ def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
         if isinstance(reason, Refused)
     )
     responses.raise_errors(
-        "adopt needs all members; first remove any member that is permanently lost:"
-        " `etcdctl member remove ID`"
+        "adopt needs all members; if a host is permanently lost, rejoin its member"
+        f" manually on a new host, or remove it: see {REPAIR_BEFORE_ADOPTING}"
     )
     return list(responses.values())
 

@@ -20,7 +20,7 @@ from etcdops.formats.etcd.cluster_health import (
 )
 from etcdops.formats.etcd.quorum_and_leader import member_list
 from etcdops.formats.etcd.releases import SUPPORTED_MINORS, minor, parse_version
-from etcdops.formats.etcd.runtime import MANUAL_REJOIN
+from etcdops.formats.etcd.runtime import MANUAL_REJOIN, REPAIR_BEFORE_ADOPTING
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import PemError
 from etcdops.tasks.adopt.running_etcd import (
@@ -86,7 +86,10 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
     if not host.processes:
         yield Refused(
             "etcd is not running on this host",
-            hint="adopt needs a running cluster: start it, or correct --hosts",
+            hint=(
+                "adopt needs a running cluster: start it, or correct --hosts; if it"
+                f" does not start, see {REPAIR_BEFORE_ADOPTING}"
+            ),
             kind="no-etcd-runs",
         )
         return
@@ -184,7 +187,7 @@ def _check_member(member: RunningMember) -> Iterator[Refused]:
         why = view.error or "it does not report its status and members"
         yield Refused(
             f"is not healthy: {why}",
-            hint="adopt needs a healthy cluster: repair it first",
+            hint=f"adopt needs a healthy cluster: see {REPAIR_BEFORE_ADOPTING}",
             kind="unhealthy",
         )
         return
@@ -456,6 +459,10 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
             kind="member-lists-differ",
         )
     running_ids = {member.listed.id for member in members if member.listed}
+    # These hosts were checked, and are refused as unhealthy.
+    unresponsive = {
+        member.settings.get("name") for member in members if not member.listed
+    }
     for listed in member_list(views):
         if not listed.started:
             yield Refused(
@@ -474,7 +481,7 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
                 hint=f"etcdctl member promote {listed.id:x}, or remove it",
                 kind="learner",
             )
-        elif listed.id not in running_ids:
+        elif listed.id not in running_ids and listed.name not in unresponsive:
             yield Refused(
                 "is a member, but its host was not checked",
                 host=listed.name,
