@@ -26,12 +26,19 @@ unit_files() {
 }
 
 # Reads the paths of one etcd's settings. Reports the `member` directories that they
-# name, and the listen URLs of each of those and of the unit $1.
+# name, and the listen URLs of each of those and of the unit $1. Also reports the
+# certificates in the CA files for clients; in YAML, the peers' file matches too.
 report_settings() {
     text=$(while read -r file; do grep -Iv '^ *#' "$file"; done)
     urls=$(printf '%s\n' "$text" |
         grep -oiE "listen.(client|peer).urls[=: \"']+[^[:space:]]+" | tr '\n' ' ')
     report "other_urls$tab$urls" "$1"
+    printf '%s\n' "$text" | grep -oiE "(peer.)?trusted.ca.file[=: \"']+/[^ \"';,}]+" |
+        grep -iv '^peer' | while read -r setting; do
+        path=/${setting#*/}
+        pem=$(sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$path" | base64 -w0)
+        report "other_ca$tab$path" "$pem"
+    done
     # A path may end at a space or contain one, so try both. The default is NAME.etcd.
     for end in ' ' ''; do
         printf '%s\n' "$text" |

@@ -186,6 +186,8 @@ class HostFacts:
     # The listen flags of each of those, and the data that belongs to none of them.
     other_urls: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     stray_data: tuple[str, ...] = field(default=(), kw_only=True)
+    # The CAs that those installations trust, as PEM content by path.
+    other_cas: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     # The state of each unit that systemd stops with etcd; see runs/dependents.py.
     dependents: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
@@ -575,6 +577,7 @@ def parse(
         other_data=other_etcd.used_directories(report, is_stray=False),
         stray_data=other_etcd.used_directories(report, is_stray=True),
         other_urls=other_etcd.listen_urls(report),
+        other_cas=other_etcd.trusted_cas(report),
         other_units=tuple(unit for (unit,) in report.of_kind("other_unit")),
         dependents=dict(report.of_kind("dependent")),
         package_manager=report.get("package_manager", ""),

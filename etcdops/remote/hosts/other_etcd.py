@@ -35,6 +35,14 @@ def listen_urls(report: Report) -> dict[str, str]:
     return flags
 
 
+def trusted_cas(report: Report) -> dict[str, str]:
+    """Return the certificates in each trusted-ca-file, or '' if it is unreadable."""
+    return {
+        "\t".join(path): base64.b64decode(pem).decode(errors="replace")
+        for *path, pem in report.of_kind("other_ca")
+    }
+
+
 def ports_in(flags: str) -> set[int]:
     """Return the ports in a value of ``listen_urls``, or else etcd's defaults."""
     ports: set[int] = set()

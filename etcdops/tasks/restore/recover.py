@@ -68,6 +68,7 @@ from etcdops.tasks.restore import (
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
+from etcdops.tasks.restore.other_installation import REBUILD_HINT, unread_data
 from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
     running_members_not_in_config,
@@ -188,14 +189,10 @@ class Recovery:
         """
         snapshot = recover_from_wal.recover_without_survivor(self.backups)
         if not snapshot:
-            raise Refused(
+            raise _no_data_refusal(
+                self.hosts,
                 "no reachable host has usable data or a WAL that continues from a"
                 " backup",
-                hint=(
-                    "to restore from the store, without any later writes:"
-                    " `inv restore latest`"
-                ),
-                kind="no-data",
             )
         preflight.refuse(exceeds_quota(self.run.config, snapshot.info.size))
         self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
@@ -539,15 +536,11 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
 def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
     """Yield a refusal if no host has data, or if the data is from several clusters."""
     tokens = {name: hosts.facts[name].token for name in hosts.survivors}
-    if not tokens and not hosts.damaged:
-        yield Refused(
-            "no reachable host has data",
-            hint=(
-                "to restore from the store, without any later writes:"
-                " `inv restore latest`"
-            ),
-            kind="no-data",
-        )
+    # The damage that a host reports may be in another installation's directory.
+    has_own_data = any(fact.data for fact in hosts.facts.values())
+    is_elsewhere = not has_own_data and any(unread_data(hosts.facts))
+    if is_elsewhere or not (tokens or hosts.damaged):
+        yield _no_data_refusal(hosts, "no reachable host has data")
     elif len(set(tokens.values())) > 1:
         shown = ", ".join(
             f"{name}: {token or 'none'}" for name, token in tokens.items()
@@ -562,6 +555,23 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
             ),
             kind="mixed-tokens",
         )
+
+
+def _no_data_refusal(hosts: OldCluster, message: str) -> Refused:
+    """Return a refusal with ``message``, unless another installation has left data."""
+    hint = "to restore from the store, without any later writes: `inv restore latest`"
+    places = [
+        f"{name}:{path}"
+        for name, fact in hosts.facts.items()
+        for path in (*fact.other_data, *fact.stray_data)
+    ]
+    if places:
+        message = (
+            "recover cannot read the data of an etcd that etcdops did not set up"
+            f" ({', '.join(places)})"
+        )
+        hint = f"{REBUILD_HINT}; or, {hint}"
+    return Refused(message, hint=hint, kind="no-data")
 
 
 def save_survivors(

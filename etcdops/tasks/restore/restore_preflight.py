@@ -8,7 +8,7 @@ from contextlib import suppress
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
-from etcdops.errors import Refused
+from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.releases import parse_version, unsupported_release_reason
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.pki.layout import MEMBERS
@@ -24,6 +24,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 from etcdops.tasks.deploy import client_access
 from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.other_installation import replacement_warnings, unread_data
 
 
 def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
@@ -128,10 +129,15 @@ def incompatible_snapshot(
 
 
 def warn_of_new_settings(run: Run, old: OldCluster) -> None:
-    """Warn about what the new cluster's settings overwrite, and whom they lock out."""
+    """Warn about what the new cluster replaces or omits, and whom it locks out."""
     host_changes.warn_of_drift(run, old.facts)
-    lockouts = client_access.find_lockouts(run, _reconfigured(run, old))
-    client_access.warn_of_lockouts(run, lockouts)
+    wanted = _reconfigured(run, old)
+    reasons: list[Reason] = []
+    for want in wanted.values():
+        reasons += replacement_warnings(want.member, want.facts, want.pki)
+    reasons += unread_data(old.facts)
+    reasons += client_access.find_lockouts(run, wanted)
+    client_access.warn_of_lockouts(run, reasons)
     run.announce_stop(old.facts)
 
 

@@ -8,10 +8,12 @@ clients.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from etcdops import paths
 from etcdops.errors import Refused
+from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.pki.ca_rollover import cas_created_after
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts.facts import HostFacts, fingerprints
@@ -62,6 +64,15 @@ def _trust(facts: HostFacts, pki: MemberPki) -> Iterator[_Trust]:
             )
 
 
+def keep_ca_hint(source: str, stem: str) -> str:
+    """Return a hint for reusing the CA of an etcd that etcdops did not set up."""
+    return (
+        f"to keep the old CA, first copy {source} and its key into pki.dir as"
+        f" {stem}.pem and {stem}-key.pem; for details, or if the key is lost, see"
+        f" {REPAIR_BEFORE_ADOPTING}"
+    )
+
+
 def pki_mismatch(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     """Refuse if pki.dir belongs to a different cluster or is a stale copy."""
     yield from (
@@ -84,7 +95,9 @@ def pki_of_other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             trust.on_host | trust.loaded
         ) and not _is_down_with_stale_cas(facts, pki):
             hint = "; ".join(filter(None, [NEWEST_PKI_HINT, start_over_hint(facts)]))
-            if _has_only_stale_cas(trust, pki):
+            if facts.other_data or facts.other_units:
+                hint = keep_ca_hint(trust.path, PurePosixPath(trust.path).stem)
+            elif _has_only_stale_cas(trust, pki):
                 hint = ROTATION_UNDONE_HINT
             elif (
                 trust.path == paths.PEER_CA
