@@ -5,7 +5,7 @@ The user sees these without a traceback. Any other exception is a bug in etcdops
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 
@@ -17,6 +17,11 @@ class OpsError(Exception):
         hint: What to do next.
         host: The name of the member where the error occurred, or ''.
         reasons: The errors that this one summarizes, such as one per host.
+        details: The findings behind this error, which are printed one per line.
+            ``message`` ends with them, for callers that quote it.
+        headline: The message without the ``details``. It may be empty if there is no
+            hint.
+        procedures: Numbered steps to print after the error, by heading.
     """
 
     exit_code = 1
@@ -24,14 +29,18 @@ class OpsError(Exception):
 
     def __init__(
         self,
-        message: str,
+        message: str = "",
         *,
         hint: str = "",
         host: str = "",
         reasons: Sequence[OpsError] = (),
+        details: Iterable[Reason] = (),
     ) -> None:
         super().__init__(message)
-        self.message = message
+        self.headline = message
+        self.details = tuple(details)
+        self.message = ": ".join(filter(None, [message, join_reasons(self.details)]))
+        self.procedures: Mapping[str, Sequence[str]] = {}
         self.hint = hint
         self.host = host
         self.reasons = tuple(reasons)
@@ -74,10 +83,9 @@ def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
     """Return the lines to print for ``reasons``, with each message and hint once.
 
     A message is prefixed with the hosts that share it. Messages that share a hint are
-    joined into one line, which ends with that hint: "etcd01, etcd02: etcd is not
-    running; etcd03: etcd has crashed; `inv start`".
+    listed together, and the hint follows the last of them.
     """
-    # A message without a hint gets a line of its own.
+    # Messages without a hint keep their order.
     groups: dict[tuple[str, str], dict[str, list[str]]] = {}
     for reason in reasons:
         key = reason.hint, "" if reason.hint else reason.message
@@ -87,11 +95,11 @@ def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
     for (hint, _), hosts in groups.items():
         # After another message, one without a host would seem to be about that host.
         ordered = sorted(hosts.items(), key=lambda item: any(item[1]))
-        messages = [
+        *others, last = [
             str(Reason(message, host=", ".join(filter(None, names))))
             for message, names in ordered
         ]
-        lines.append(Reason("; ".join(messages), hint).text)
+        lines += [*others, Reason(last, hint).text]
     return lines
 
 
@@ -136,8 +144,11 @@ class Refused(OpsError):
         hint: str = "",
         host: str = "",
         reasons: Sequence[OpsError] = (),
+        details: Iterable[Reason] = (),
     ) -> None:
-        super().__init__(message, hint=hint, host=host, reasons=reasons)
+        super().__init__(
+            message, hint=hint, host=host, reasons=reasons, details=details
+        )
         self.kind = kind
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from itertools import groupby, pairwise
+from itertools import groupby
 
 from etcdops.output import markup
 from etcdops.output.terminal import Style, TerminalInfo, width_of
@@ -24,8 +24,6 @@ AMOUNT = r"\d (?:[KMGT]iB|B|ms|s|min|h|d|%)(?!\w)"
 LARGE_COUNT = (
     r"(?<![\w,./-])(?<!revision )(?P<number>\d{4,}) (?=keys|writes|deleted|missing)"
 )
-# The start of a clause about particular hosts, as in "etcd01, etcd02: it is stopped".
-HOSTS = r"[\w.-]+(, [\w.-]+)*: "
 
 
 def lay_out(
@@ -49,6 +47,19 @@ def lay_out(
     return lines or [first.rstrip()]
 
 
+def lay_out_step(number: int, text: str, terminal: TerminalInfo) -> list[str]:
+    """Lay out an item of a numbered list, on a single line if it fits."""
+    first = f"  {number}. "
+    clause, *others = markup.clauses(text)
+    line = first + markup.for_display(text)
+    if not terminal.width:
+        return [line]
+    if others or (clause.text and width_of(line) > terminal.width):
+        return lay_out(text, terminal, first, len(first))
+    command = clause.command and _command_line(clause.command, terminal, 0)
+    return [first + markup.for_display(clause.text) + command]
+
+
 def unwrapped(text: str) -> str:
     """Format a message for a terminal, on a single line."""
     return "".join(_unbreakable_words(text))
@@ -61,23 +72,11 @@ def _blocks(text: str) -> Iterator[tuple[str, str]]:
     """
     for has_command, run in groupby(markup.clauses(text), lambda c: bool(c.command)):
         if not has_command:
-            yield from ((paragraph, "") for paragraph in _paragraphs(run))
+            yield markup.SEPARATOR.join(clause.text for clause in run), ""
             continue
         for number, clause in enumerate(run):
             label = clause.text.rstrip(",: ") or ("" if number else DEFAULT_LABEL)
             yield label and f"{label}:", clause.command
-
-
-def _paragraphs(prose: Iterable[markup.Clause]) -> Iterator[str]:
-    """Join consecutive prose clauses, unless they list several hosts' problems.
-
-    A hint after such a list gets its own line too, because it applies to all of them.
-    """
-    texts = [clause.text for clause in prose]
-    starts = [index for index, text in enumerate(texts) if re.match(HOSTS, text)]
-    breaks = [*starts[1:], starts[-1] + 1] if len(starts) > 1 else []
-    for start, end in pairwise([0, *breaks, len(texts)]):
-        yield markup.SEPARATOR.join(texts[start:end])
 
 
 def _command_line(command: str, terminal: TerminalInfo, indent: int) -> str:

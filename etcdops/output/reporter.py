@@ -101,9 +101,15 @@ class Reporter:
         self._print_message(f"warning: {text}")
 
     def error(self, error: OpsError) -> None:
-        """Print an error as one line per failure, each with its hint."""
+        """Print an error as one line per failure, and then its procedures."""
         for line in error_lines(error):
             self._print_message(remove_circular_hints(line, FALLBACK_HINT))
+        terminal = TerminalInfo.of(sys.stderr)
+        for heading, steps in error.procedures.items():
+            self._print(_render(heading, terminal, Style.HEADING), sys.stderr)
+            for number, step in enumerate(steps, 1):
+                lines = message.lay_out_step(number, one_line(step), terminal)
+                self._print("\n".join(lines), sys.stderr)
 
     def result(self, text: str, style: Style = Style.PLAIN) -> None:
         """Print a line of the task's result on stdout.

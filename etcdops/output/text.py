@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
-from etcdops.errors import HostsFailed, OpsError, reason_lines
+from etcdops.errors import HostsFailed, OpsError, Reason, reason_lines
 from etcdops.output.markup import MARKED
 
 KIB = 1024
@@ -53,9 +53,13 @@ def error_lines(error: OpsError) -> list[str]:
 
 def error_texts(error: OpsError) -> list[str]:
     """Return the lines of ``error_lines`` without their label."""
-    errors = [*error.reasons, error]
-    if isinstance(error, HostsFailed) and not error.hint:
-        errors.pop()  # without a hint, the summary adds nothing to the host errors
+    errors: list[Reason | OpsError] = [*error.reasons, *error.details]
+    if not error.details:
+        # Without a hint, the summary adds nothing to the host errors.
+        if error.hint or not isinstance(error, HostsFailed):
+            errors.append(error)
+    elif error.headline:
+        errors.append(Reason(error.headline, error.hint, error.host))
     # A line break in a quoted argument must not separate a command's backticks.
     text = "\n".join(reason_lines(errors))
     lines = re.sub(MARKED, lambda command: one_line(command[0]), text).split("\n")

@@ -9,8 +9,8 @@ report_service() {
     if [ -z "$member_unit" ]; then
         fact manager "$member_manager"
         ! pods_are_stopped || fact pods_stopped yes
-        [ -z "$member_pid" ] || fact runs yes
-        [ "$member_kind" != kubeadm ] || report_pod_log
+        [ -z "$member_pid" ] || report_process "$member_pid"
+        [ "$member_kind" != kubeadm ] || { report_pod_log && report_adopted_data && report_database; }
         return
     fi
     read_state
@@ -28,7 +28,7 @@ report_service() {
     *) ! report_assertion || report_denial ;;
     esac
     if [ -e "/proc/${pid:-0}/fd" ]; then # and does not answer
-        fact runs yes
+        report_process "$pid"
         if waits_for_disk "$pid"; then # and so would all that follows
             fact waits_for_disk yes
             return
@@ -45,7 +45,31 @@ report_service() {
     fact room "$(stat -f -c '%a %S' "$dir" 2>/dev/null || echo 1 0)" # free blocks, and their size
     [ -w "$dir" ] || fact read_only yes
     [ -z "$(find "$member_data/member/old-wal" -name '*.wal' -links 1 2>/dev/null)" ] || fact old_wal yes
-    is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
+    report_database
+    # an adopted etcd has its own paths, and needs its drop-ins
+    if is_adopted; then report_adopted_data; else report_files_of_service; fi
+}
+report_process() { # PID
+    fact runs yes
+    if grep -qsi '^State:.T' "/proc/$1/status"; then
+        fact suspended yes
+    elif [ -n "${ETCDCTL_USER:-}" ] && [ -n "$QUERIES" ]; then
+        # A login needs a quorum, so only a query without one shows whether etcd is hung.
+        case $(unset ETCDCTL_USER ETCDCTL_PASSWORD && ask_etcd "$WAIT" endpoint status 2>&1) in
+        *'"Status"'* | *etcdserver:* | *auth:*) fact responds yes ;;
+        esac
+    fi
+}
+# etcd cannot open a database unless one of its first two pages has bbolt's magic number.
+# The page size depends on the host that created the file.
+report_database() {
+    [ -n "$(find "$member_data/member/snap/db" -size +15k 2>/dev/null)" ] || return 0
+    header=$(od -An -tx4 -N 65600 "$member_data/member/snap/db" 2>/dev/null) || return 0
+    case $header in *ed0cdaed*) ;; *) fact invalid_database yes ;; esac
+}
+report_adopted_data() {
+    # An interrupted takeover may have moved the data here.
+    [ -d /var/lib/etcd/default.etcd/member/wal ] || report_lost_data
 }
 # Sets $state. systemd starts a failing etcd again and again, and each try looks like a
 # member that waits for the others. So a new try gets 10 seconds to fail or to be ready.

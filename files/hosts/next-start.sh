@@ -169,6 +169,7 @@ report_unusable_files() {
     found data_dir "$member_data_dir"
     found wal_dir "${member_wal_dir:-$member_data_dir/member/wal}"
     found kind "$member_kind"
+    is_adopted || [ -e /etc/etcd/identity.json ] || found no_identity yes
     if [ -n "$member_unit" ]; then
         names=ActiveState,MainPID,FragmentPath,ExecStart,Environment,EnvironmentFiles
         unit=$(systemctl show "$member_unit" --property="$names,LoadState")

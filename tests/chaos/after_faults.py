@@ -142,6 +142,11 @@ STATES = {
     ),
     "one is wiped": AfterFault((5,), (DEPLOY, sh(WIPE)), ["replace-member etcd02"]),
     "two are wiped": AfterFault((6,), (DEPLOY, sh(WIPE, *OTHERS)), ["recover"]),
+    "one is wiped, and one is stopped": AfterFault(
+        (26,),
+        (DEPLOY, sh(WIPE), sh(STOP, "etcd03")),
+        ["start etcd03", "replace-member etcd02"],
+    ),
     "one is stopped": AfterFault((7, 8), (DEPLOY, sh(STOP)), ["start"]),
     "a learner never starts": AfterFault(
         (10, 11), (DEPLOY, add_learner), ["remove-member ID"]

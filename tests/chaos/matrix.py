@@ -1,4 +1,4 @@
-"""The fault matrix: 25 faults, and the tests that cover each.
+"""The fault matrix: 26 faults, and the tests that cover each.
 
 tests/unit/test_matrix.py checks that these tests exist, and that the matrix lists every
 test in the chaos/ files that it references. after_faults.py builds the state that each
@@ -398,6 +398,19 @@ MATRIX = {
             ),
             *_tests(
                 "lab", recover="newest_survivor_is_used_and_three_lost_hosts_rejoin"
+            ),
+        ),
+    ),
+    26: Scenario(
+        "two of three members have a fault each",
+        "status, health and doctor print one plan, whose steps end in a healthy"
+        " cluster with every write",
+        _tests(
+            "lab",
+            repair_plan=(
+                "one_status_is_enough_after_an_outage_and_after_a_total_loss"
+                " plan_repairs_every_pair_of_faults"
+                " plan_repairs_an_adopted_cluster plan_repairs_a_kubeadm_cluster"
             ),
         ),
     ),

@@ -26,7 +26,7 @@ def named_in(file: str) -> set[str]:
 
 
 def test_every_scenario_has_tests() -> None:
-    assert list(MATRIX) == list(range(1, 26)), "update tests/chaos/matrix.py"
+    assert list(MATRIX) == list(range(1, 27)), "update tests/chaos/matrix.py"
     assert all(scenario.tests for scenario in MATRIX.values()), (
         "update tests/chaos/matrix.py"
     )

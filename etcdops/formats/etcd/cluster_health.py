@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from etcdops.errors import Reason, join_reasons
+from etcdops.errors import Reason, Refused, Unhealthy, join_reasons
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
@@ -19,9 +19,10 @@ from etcdops.formats.etcd.quorum_and_leader import (
 )
 from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 from etcdops.formats.etcd.split_brain import find_split_brain
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, unhealthy_members
-from etcdops.output.markup import recommended_tasks
 
+NOT_HEALTHY = "the cluster is not healthy"
 LAG_LIMIT = 1000  # the most Raft entries that a healthy member may lag by
 
 # A cluster reaches revisions this high only through a restore or recovery.
@@ -40,10 +41,15 @@ class ClusterHealth:
     def __str__(self) -> str:
         return join_reasons(self.reasons)
 
-    def hint(self, fallback: str, *further: str) -> str:
-        """Join the remedies, omitting ``fallback`` if a reason recommends a task."""
-        has_remedy = any(recommended_tasks(reason.hint) for reason in self.reasons)
-        return "; ".join(further if has_remedy else (fallback, *further))
+    def error(self, problem: str = NOT_HEALTHY) -> Unhealthy:
+        """Return an error that lists the reasons, and refers to status."""
+        return Unhealthy(problem, details=self.reasons, hint=STATUS_HINT)
+
+    def refusal(
+        self, problem: str = NOT_HEALTHY, *, hint: str = STATUS_HINT
+    ) -> Refused:
+        """Return a refusal that lists the reasons."""
+        return Refused(problem, details=self.reasons, hint=hint, kind="unhealthy")
 
 
 def check_health(names: Collection[str], views: Views) -> ClusterHealth:
@@ -53,13 +59,18 @@ def check_health(names: Collection[str], views: Views) -> ClusterHealth:
     """
     split = find_split_brain(views)
     if split and not any(view.error == IN_OLD_CLUSTER for view in views.values()):
-        return ClusterHealth((split.reason,))
-    reasons = [
-        *unhealthy_members(views),
-        *leader_problems(views),
-        *lagging_members(views),
-    ]
-    for name, status in statuses_of(views).items():
+        return ClusterHealth((Reason(str(split)),))
+    reasons = unhealthy_members(views)
+    # If a member is cut off or waiting, its lag and its lack of a leader follow.
+    others = views.without(
+        [
+            name
+            for name, view in views.items()
+            if not view.has_quorum and view.error != IN_OLD_CLUSTER
+        ]
+    )
+    reasons += [*leader_problems(others), *lagging_members(others)]
+    for name, status in statuses_of(others).items():
         reported = " ".join(reason.message for reason in reasons)
         reasons += [
             Reason(error, host=name) for error in status.errors if error not in reported

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.flag_values import milliseconds
 from etcdops.formats.etcd.restore_state import NO_RESTORE, RestoreState
-from etcdops.formats.etcd.why_down import ServiceFacts
+from etcdops.formats.etcd.why_down import Cause, ServiceFacts
 
 NOSPACE = "NOSPACE"
 CORRUPT = "CORRUPT"
@@ -146,6 +146,8 @@ class View:
     exports_metrics: bool = False  # the host writes metrics for node-exporter
     manager: str = ""  # the tool that runs the member's container, if any
     service: ServiceFacts | None = None  # set if the member is not serving
+    # A diagnosis from other evidence than these responses, which takes precedence.
+    cause: Cause | None = None
     # The parsed results of additional queries. Read them with ``Probe.of``.
     probed: Mapping[object, Any] = field(default_factory=dict)
 
@@ -176,13 +178,7 @@ class View:
     @property
     def needs_new_data(self) -> bool:
         """Whether etcd fails to start because part of its data is missing."""
-        return (
-            re.search(
-                f"{messages.WAL_TRUNCATED}|{messages.MEMBER_LOST_ITS_DATA}",
-                self.failure,
-            )
-            is not None
-        )
+        return messages.is_data_loss(self.failure)
 
     @property
     def is_damaged(self) -> bool:
@@ -216,7 +212,8 @@ class View:
         return (
             self.service is not None
             and self.service.runs
-            and self.service.active == "active"
+            and (self.service.active == "active" or self.service.is_suspended)
+            and not self.service.responds
             and not self.waits_for_disk
             and self.status is None
             and messages.TIMED_OUT in self.error

@@ -1,4 +1,4 @@
-"""Patterns that match the messages of etcd and its tools, and hints for failures.
+"""Patterns that match the messages of etcd and its tools.
 
 Each regular expression is defined once, here. tests/lab/status/test_messages.py
 provokes the messages from real releases, and `./inv dev.releases` searches new releases
@@ -8,8 +8,6 @@ for them.
 import json
 import re
 
-from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
-
 # Responses to requests
 TIMED_OUT = "context deadline exceeded"
 # The request was sent but its outcome is unknown, so the change may or may not have
@@ -17,8 +15,12 @@ TIMED_OUT = "context deadline exceeded"
 UNCERTAIN = (
     f"{TIMED_OUT}|request timed out|error reading from server|transport is closing"
 )
+NO_LEADER = "no leader"
+# A member without a quorum times out. One that has not had a quorum since it started
+# may not even accept connections.
+NO_RESPONSE = f"{UNCERTAIN}|{NO_LEADER}|connection refused"
 # A membership change was rejected, but may succeed shortly.
-IS_NOT_READY = "unhealthy cluster|no leader"
+IS_NOT_READY = f"unhealthy cluster|{NO_LEADER}"
 # A learner's response to most requests, including authentication.
 UNSUPPORTED_FOR_LEARNER = "rpc not supported for learner"
 IS_COMPACTED = "has been compacted"
@@ -81,66 +83,6 @@ IN_SCRIPTS = {
     ),
 }
 
-START = "`inv start`"
-REPLACE_HOST_HINT = "use another host: `inv replace-member {name} ADDRESS`"
-REPAIR_DISK_HINT = (
-    "on the host, check the disk's errors: `journalctl -k`; repair or replace the"
-    f" disk, then {{start}}; or {REPLACE_HOST_HINT}"
-)
-
-# The hint for each fatal error. The first matching pattern wins.
-HINTS = {
-    DISK_ERROR: REPAIR_DISK_HINT,
-    EXEC_DENIED: (
-        "security software on the host is blocking it; for fapolicyd, after each"
-        " upgrade: `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
-        " --update`; for SELinux: `restorecon -R"
-        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`; then {start}"
-    ),
-    DAMAGE: "its data is damaged: `inv replace-member {name}`",
-    WAL_TRUNCATED: (
-        "this member has lost part of its WAL: `inv replace-member {name}`"
-    ),
-    DATA_INCONSISTENT: (
-        "to find the member whose data differs: `inv check-data`; see"
-        " docs/runbook.md#check-data-consistency"
-    ),
-    MEMBER_LOST_ITS_DATA: (
-        "this member belongs to the cluster, but has lost its data:"
-        " `inv replace-member {name}`"
-    ),
-    V2_REQUEST_IN_WAL: (
-        "its WAL contains v2 API requests, which may just be health checks from when"
-        " enable-v2 was set; to return to 3.5, write a Raft snapshot and retry:"
-        " `inv upgrade VERSION`"
-    ),
-    V2_KEYS: f"it has v2 API keys, users or roles; under etcd 3.5, {MOVE_CLIENTS_HINT}",
-    DISK_IS_FULL: (
-        "free up space or inodes (df -i) for /var/lib/etcd on that host, then {start}"
-    ),
-    DATA_IS_NEWER: (
-        "its data is from a newer etcd: set cluster.version back to that release"
-    ),
-    MEMBER_MISMATCH: (
-        "the members in config.yaml differ from the cluster's; to list the cluster's"
-        " members: `inv members`"
-    ),
-    INVALID_SETTING: (
-        "correct it under cluster.settings in config.yaml, unless it was changed on"
-        " the host; then `inv deploy`"
-    ),
-    FILE_IS_MISSING: "to reinstall it: `inv deploy`",
-    "permission denied|operation not permitted": (
-        "if etcd owns the file, security software on the host or chattr +i is blocking"
-        " access; for SELinux: `restorecon -R /var/lib/etcd /etc/etcd`; to find other"
-        " rules: `journalctl -k`; then {start}"
-    ),
-    "^panic: ": (
-        "on the host: `journalctl -u etcd -e`; if its data is damaged:"
-        " `inv replace-member {name}`"
-    ),
-}
-
 
 def is_damage(error: str) -> bool:
     """Return whether a fatal etcd error means that the member's data is damaged.
@@ -150,17 +92,9 @@ def is_damage(error: str) -> bool:
     return re.search(DAMAGE, error) is not None
 
 
-def find_hint(error: str, name: str, start: str = START) -> str:
-    """Return the hint for a startup error, or '' if the error is not recognized.
-
-    ``name`` is the member, and ``start`` is the command to recommend for starting it.
-    """
-    hints = (
-        hint.format(name=name, start=start)
-        for pattern, hint in HINTS.items()
-        if re.search(pattern, error)
-    )
-    return next(hints, "")
+def is_data_loss(error: str) -> bool:
+    """Return whether a fatal etcd error means that part of the data is missing."""
+    return re.search(f"{WAL_TRUNCATED}|{MEMBER_LOST_ITS_DATA}", error) is not None
 
 
 # SYSTEMD_LINE matches systemd's routine messages about a unit. Its other messages can

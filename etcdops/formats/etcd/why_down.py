@@ -1,7 +1,8 @@
-"""Diagnose why etcd is not serving on a host, and recommend a command.
+"""Diagnose why etcd is not serving on a host.
 
 etcd-status.sh collects the facts. All tasks use this module, so that they describe a
-failure in the same words.
+failure in the same words. It knows only what to correct on that host. Whether a member
+is then started or replaced depends on the others; see tasks/status/repair_plan.py.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ import base64
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from etcdops import paths
 from etcdops.errors import Reason
 from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.restore_state import (
     NO_RESTORE,
     UNFINISHED_RESTORE_HINT,
@@ -21,23 +24,113 @@ from etcdops.formats.etcd.restore_state import (
 )
 from etcdops.output import format_size
 
-START = messages.START
+STATUS_HINT = "for the repair steps: `inv status`"
 DEPLOY = "`inv deploy`"
 # etcd needs this many free bytes to create a new WAL file.
 WAL_FILE_SIZE = 64_000_000
 CANNOT_OPEN = "permission denied"  # etcd's error for a file owned by another user
 LOST_WAL = "its WAL files are missing, so etcd must not start"
 KILLED = "9"  # SIGKILL
-# The commands that inspect etcd's container, for each tool that can run it.
-CONTAINER_COMMANDS = {
-    "kubeadm": "`crictl ps --all --name etcd`; `journalctl -u kubelet`",
-    "Docker": "`docker ps --all`",
-    "Podman": "`podman ps --all`",
+NOT_RESPONDING = "etcd is running but not responding"
+FREE_SPACE = "free some space on the data disk"
+REPAIR_DISK = "repair the disk (journalctl -k shows its errors)"
+CORRECT_ERROR = "correct that error"
+
+
+class Fault(Enum):
+    """The kinds of cause that need different repairs."""
+
+    UNREACHABLE = auto()  # the host does not respond
+    INACCESSIBLE = auto()  # the host responds, but SSH or sudo fails
+    STOPPED = auto()
+    FAILING = auto()  # stopped, for a reason that may be beyond repair
+    BAD_DISK = auto()
+    MISCONFIGURED = auto()  # a file or setting that deploy writes is wrong or missing
+    HUNG = auto()
+    WAITING = auto()  # running, but without a quorum
+    CUT_OFF = auto()  # running, but unable to reach its peers
+    EMPTY = auto()  # the data is lost, or its disk is not mounted
+    DAMAGED = auto()  # the database or the WAL is unusable
+    NEW = auto()  # nothing is deployed
+    NOT_A_MEMBER = auto()
+    ALARM = auto()
+    FOREIGN = auto()  # etcdops has neither deployed nor adopted this etcd
+    UNDECIDED = auto()  # the operator must make a choice before any repair
+    UNCLEAR = auto()  # the facts do not determine a repair
+
+
+@dataclass(frozen=True)
+class Cause:
+    """The reason why one member is not serving.
+
+    Attributes:
+        fix: What the operator must do by hand, whatever the other members' state.
+        command: A command to run on the host after ``fix``.
+    """
+
+    fault: Fault
+    message: str
+    fix: str = ""
+    command: str = ""
+
+    @property
+    def hint(self) -> str:
+        """The advice from a task that has not inspected the whole cluster."""
+        command = self.command and f"on the host: `{self.command}`"
+        manual = "; ".join(filter(None, [self.fix, command]))
+        if self.fault is Fault.MISCONFIGURED:
+            return f"{manual}; then {DEPLOY}" if manual else DEPLOY
+        return f"{manual}; then `inv status`" if manual else STATUS_HINT
+
+
+# The fault and the fix for each of etcd's fatal errors. The first match wins.
+FAILURES = {
+    messages.DISK_ERROR: (Fault.BAD_DISK, REPAIR_DISK),
+    messages.EXEC_DENIED: (
+        Fault.STOPPED,
+        "allow etcd in the host's security software; for fapolicyd, after each"
+        " upgrade: `fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli"
+        " --update`; for SELinux: `restorecon -R"
+        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`",
+    ),
+    messages.DATA_INCONSISTENT: (
+        Fault.UNCLEAR,
+        "to find the member whose data differs: `inv check-data`; see"
+        " docs/runbook.md#check-data-consistency",
+    ),
+    messages.V2_REQUEST_IN_WAL: (
+        Fault.UNCLEAR,
+        "its WAL contains v2 API requests, which may just be health checks from when"
+        " enable-v2 was set; to return to 3.5, write a Raft snapshot and retry:"
+        " `inv upgrade VERSION`",
+    ),
+    messages.V2_KEYS: (
+        Fault.UNCLEAR,
+        f"it has v2 API keys, users or roles; under etcd 3.5, {MOVE_CLIENTS_HINT}",
+    ),
+    messages.DISK_IS_FULL: (Fault.STOPPED, f"{FREE_SPACE}, or some inodes (df -i)"),
+    messages.DATA_IS_NEWER: (
+        Fault.UNCLEAR,
+        "its data is from a newer etcd: set cluster.version back to that release",
+    ),
+    messages.MEMBER_MISMATCH: (
+        Fault.UNCLEAR,
+        "the members in config.yaml differ from the cluster's; to list the cluster's"
+        " members: `inv members`",
+    ),
+    messages.INVALID_SETTING: (
+        Fault.MISCONFIGURED,
+        "correct it under cluster.settings in config.yaml, unless it was changed on"
+        " the host",
+    ),
+    messages.FILE_IS_MISSING: (Fault.MISCONFIGURED, ""),
+    "permission denied|operation not permitted": (
+        Fault.STOPPED,
+        "if etcd owns the file, security software on the host or chattr +i is blocking"
+        " access; for SELinux: `restorecon -R /var/lib/etcd /etc/etcd`; to find other"
+        " rules: `journalctl -k`",
+    ),
 }
-
-
-class DeployHint(str):
-    """The hint for a cause that `inv deploy` removes, but `inv start` does not."""
 
 
 @dataclass(frozen=True)
@@ -67,6 +160,9 @@ class ServiceFacts:
     port: str = ""  # a port that etcd needs but another process is using
     port_owner: str = ""  # that process or its unit
     runs: bool = False  # an etcd process exists
+    # etcd responds to a query without a password. Logging in needs a quorum.
+    responds: bool = False
+    is_suspended: bool = False  # a signal or a debugger has stopped the process
     # Open files, such as "905 of 1024". Set only if etcd is so close to the limit that
     # it accepts no more connections.
     files: str = ""
@@ -85,11 +181,14 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
     free, size = map(int, known.get("room", "1 0").split())
     port, _, owner = known.get("port", "").partition(" ")
     journal = base64.b64decode(known.get("journal", "")).decode(errors="replace")
+    failure = messages.explain_journal(journal)
+    if "invalid_database" in known and not messages.is_damage(failure):
+        failure = "invalid database"  # as etcd would report at its next start
     return ServiceFacts(
         active=known.get("ActiveState", "inactive"),
         result=known.get("Result", "success"),
         exit_status=known.get("ExecMainStatus", ""),
-        failure=messages.explain_journal(journal),
+        failure=failure,
         is_new="new" in known,
         lost_data="lost_data" in known,
         lost_log="lost_log" in known,
@@ -108,6 +207,8 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         port=port,
         port_owner=owner,
         runs="runs" in known,
+        responds="responds" in known,
+        is_suspended="suspended" in known,
         files=known.get("files", ""),
         manager=known.get("manager", ""),
         pods_stopped="pods_stopped" in known,
@@ -118,130 +219,135 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
 
 def find_cause(
     service: ServiceFacts,
-    name: str,
     restore: RestoreState = NO_RESTORE,
     *,
     failure_prefix: str = "etcd fails to start: ",
-    start: str = START,
-) -> Reason:
-    """Return the reason why etcd is not serving on the host of member ``name``.
+) -> Cause:
+    """Return the reason why etcd is not serving on a host.
 
     Current problems on the host take precedence over etcd's last error, whose cause may
-    have been fixed since.
-
-    Args:
-        failure_prefix: The text to put before etcd's own error.
-        start: The command that hints recommend for starting etcd.
+    have been fixed since. ``failure_prefix`` is the text to put before that error.
     """
-    for message, hint in _causes(service, name, restore, start):
-        return Reason(message, hint, name)
+    cause = (
+        _interrupted_restore(service, restore)
+        or disk_problem(service)
+        or _data_problem(service)
+        or next(_host_problems(service), None)
+    )
+    if cause:
+        return cause
     if service.failure:
-        message, hint = _failure_cause(service, name, start)
-        return Reason(failure_prefix + message, hint, name)
-    return Reason("etcd is not running", start, name)
+        return _failure_cause(service, failure_prefix + service.failure)
+    manager = service.manager and f" (run by {service.manager})"
+    return Cause(Fault.STOPPED, f"etcd{manager} is not running")
 
 
-def _causes(
-    service: ServiceFacts, name: str, restore: RestoreState, start: str
-) -> Iterator[tuple[str, str]]:
-    """Yield a message and a hint for each problem on the host, in order of priority."""
+def _interrupted_restore(service: ServiceFacts, restore: RestoreState) -> Cause | None:
     # For pods, the task must have been `inv restore MEMBER`, because `inv recover` does
     # not support them.
     if restore.blocked_by == paths.RECOVERY and not service.manager:
-        yield (
+        return Cause(
+            Fault.UNDECIDED,
             "recover was interrupted, so etcd cannot start",
             "continue with: `inv recover`",
         )
     # The kubelet starts a pod as soon as its manifest is back, even if the restore is
     # unfinished.
     if service.pods_stopped or (restore.unfinished and not service.manager):
-        yield (
+        return Cause(
+            Fault.UNDECIDED,
             "a restore was interrupted, so etcd cannot start",
             UNFINISHED_RESTORE_HINT,
         )
-    if service.manager and service.failure and not service.runs:
-        what = f"etcd (run by {service.manager}) fails to start"
-        yield f"{what}: {service.failure}", f"`inv logs {name} --errors`"
-    if service.manager:
-        remedy = CONTAINER_COMMANDS.get(service.manager, "inspect its container")
-        yield (
-            f"etcd (run by {service.manager}) is not responding",
-            f"on the host: {remedy}",
-        )
-    if problem := disk_problem(service, name, start):
-        yield problem
+    return None
+
+
+def _data_problem(service: ServiceFacts) -> Cause | None:
+    """Return a cause if the member's data is missing or unusable."""
+    fix = FREE_SPACE if service.free_bytes < WAL_FILE_SIZE else ""
     if service.is_new:
-        yield "nothing is deployed here", DeployHint(DEPLOY)
+        return Cause(Fault.NEW, "nothing is deployed here", fix)
     if service.lost_data:
-        yield (
-            "its data directory is empty or not mounted, so etcd cannot start",
-            f"mount its disk, then {start}",
-        )
+        return Cause(Fault.EMPTY, "its data directory is empty or not mounted", fix)
     if service.lost_log:
-        yield LOST_WAL, f"`inv replace-member {name}`"
+        return Cause(Fault.DAMAGED, LOST_WAL, fix)
+    if messages.is_damage(service.failure):
+        return Cause(Fault.DAMAGED, f"its data is damaged ({service.failure})", fix)
+    if messages.is_data_loss(service.failure):
+        message = f"it has lost part of its data ({service.failure})"
+        return Cause(Fault.DAMAGED, message, fix)
+    return None
+
+
+def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
+    """Yield each other problem on the host, in order of priority."""
     if service.cannot_execute:
-        mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
-        yield (
+        yield Cause(
+            Fault.STOPPED,
             f"etcd cannot start, because {paths.RELEASES} is mounted with noexec",
-            f"remove that option from /etc/fstab; {host_command_hint(mount, start)}",
+            "remove that option from /etc/fstab",
+            f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})",
         )
     if service.missing:
         state = "etcd is running, but" if service.runs else "etcd is not running, and"
-        yield f"{state} {service.missing[-1]} is missing", DeployHint(DEPLOY)
+        yield Cause(Fault.MISCONFIGURED, f"{state} {service.missing[-1]} is missing")
     if service.runs:
-        yield _unresponsive_cause(service, name, start)
+        yield _unresponsive_cause(service)
     if service.replaced_conf:
-        yield (
+        yield Cause(
+            Fault.MISCONFIGURED,
             f"etcd cannot start: another tool has replaced {paths.CONF}",
-            DeployHint(DEPLOY),
         )
     directory = paths.STATE_DIR
     if service.read_only:
-        mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})"
-        remedy = (
-            f"{host_command_hint(mount, start)}; if its disk has failed,"
-            f" {replace_host_hint(name)}"
+        yield Cause(
+            Fault.BAD_DISK,
+            f"etcd is not running, and {directory} is read-only",
+            command=f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})",
         )
-        yield f"etcd is not running, and {directory} is read-only", remedy
     if service.free_bytes < WAL_FILE_SIZE:
-        left = f"only {format_size(service.free_bytes)} left"
-        remedy = f"free some space, then {start}"
+        left = format_size(service.free_bytes)
+        message = f"etcd is not running, and {directory} has only {left} left"
         if service.has_old_wal:
-            remedy = f"to delete the old WAL files that etcd does not need: {start}"
-        yield f"etcd is not running, and {directory} has {left}", remedy
+            message += "; the start task deletes old WAL files that etcd does not need"
+        yield Cause(Fault.STOPPED, message, "" if service.has_old_wal else FREE_SPACE)
     if service.port:
         stop = f"systemctl stop {service.port_owner}"
         if process := re.search(r"\(pid (\d+)\)", service.port_owner):
             stop = f"kill {process[1]}"
         what = f"port {service.port}, which etcd needs, is in use by"
-        yield f"{what} {service.port_owner}", host_command_hint(stop, start)
+        yield Cause(Fault.STOPPED, f"{what} {service.port_owner}", command=stop)
+    # The start task corrects the ownership.
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
-        yield (
+        yield Cause(
+            Fault.STOPPED,
             f"etcd is not running, and does not own {service.foreign_file}",
-            f"to fix the ownership: {start}",
         )
     if service.denial:
-        yield _selinux_denial(service.denial, start)
+        yield _selinux_denial(service.denial)
     if service.assertion:
-        yield (
+        yield Cause(
+            Fault.STOPPED,
             "etcd is not running, because an assertion in its unit failed at the last"
             f" start ({service.assertion})",
-            f"once the assertion holds: {start}",
+            "make sure that the assertion holds",
         )
     if service.result in {"signal", "core-dump", "oom-kill"}:
         if service.exit_status == KILLED:
-            yield (
+            yield Cause(
+                Fault.STOPPED,
                 "etcd was killed, probably because the host has too little memory",
-                host_command_hint("journalctl -k -g 'out of memory'", start),
+                command="journalctl -k -g 'out of memory'",
             )
-        yield (
+        yield Cause(
+            Fault.STOPPED,
             f"etcd was terminated by signal {service.exit_status}",
-            host_command_hint("journalctl -u etcd -e", start),
+            command="journalctl -u etcd -e",
         )
 
 
-def _selinux_denial(line: str, start: str) -> tuple[str, str]:
-    """Return a message and a hint for an SELinux denial in the audit log.
+def _selinux_denial(line: str) -> Cause:
+    """Return the cause for an SELinux denial in the audit log.
 
     ``line`` looks like this: avc: denied { read } for comm="systemd" name="wal"
     tcontext=...
@@ -254,34 +360,28 @@ def _selinux_denial(line: str, start: str) -> tuple[str, str]:
         f"etcd cannot start: SELinux denied {program} '{access}' access to {target},"
         f" which has the label {fields.get('tcontext')}"
     )
+    # The unit that deploy installs does not make systemd follow a symlink.
     if program == "systemd" and target in {"wal", "log"}:
-        return message, DeployHint(
-            f"to install a unit that does not make systemd follow a symlink: {DEPLOY}"
-        )
-    relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
-    return (
+        return Cause(Fault.MISCONFIGURED, message)
+    return Cause(
+        Fault.STOPPED,
         message,
-        f"{host_command_hint(relabel, start)}; to list all denials: `ausearch -m avc`",
+        "list all denials with ausearch -m avc",
+        f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}",
     )
 
 
-def disk_problem(
-    service: ServiceFacts, name: str, start: str = START
-) -> tuple[str, str] | None:
-    """Return a message and a hint if the disk itself is hung or has failed."""
+def disk_problem(service: ServiceFacts) -> Cause | None:
+    """Return a cause if the disk itself is hung or has failed."""
     if service.waits_for_disk:
-        return (
+        return Cause(
+            Fault.BAD_DISK,
             "etcd is waiting for its disk, which is hung, frozen or far too slow",
-            f"a restart does not help: repair the disk, or {replace_host_hint(name)}",
+            "repair the disk, because a restart does not help",
         )
     if service.disk_error:
-        hint = messages.REPAIR_DISK_HINT.format(name=name, start=start)
-        return "its disk has failed", hint
+        return Cause(Fault.BAD_DISK, "its disk has failed", REPAIR_DISK)
     return None
-
-
-def replace_host_hint(name: str) -> str:
-    return messages.REPLACE_HOST_HINT.format(name=name)
 
 
 def host_command_hint(command: str, then: str) -> str:
@@ -307,30 +407,29 @@ def _remove_drop_in(path: str) -> str:
     return f"mv {path} {path}.off && systemctl daemon-reload"
 
 
-def _unresponsive_cause(
-    service: ServiceFacts, name: str, start: str
-) -> tuple[str, str]:
+def _unresponsive_cause(service: ServiceFacts) -> Cause:
+    if service.is_suspended:
+        return Cause(Fault.HUNG, NOT_RESPONDING)
     if service.active != "active":
         last = f"; its last message: {service.failure}" if service.failure else ""
-        remedy = messages.find_hint(service.failure, name, start) or start
-        return f"etcd has started but is not ready yet{last}", remedy
+        return Cause(Fault.WAITING, f"etcd has started but is not ready yet{last}")
     if service.files:
-        return (
-            f"etcd is running but not responding: it has {service.files} files open"
-            " and accepts no more connections",
-            f"to restart it: {start}; if clients need that many connections, raise"
-            " LimitNOFILE in cluster.unit",
+        return Cause(
+            Fault.HUNG,
+            f"{NOT_RESPONDING}: it has {service.files} files open and accepts no more"
+            " connections; if clients need that many, raise LimitNOFILE in"
+            " cluster.unit",
         )
-    return "etcd is running but not responding", f"to restart it: {start}"
+    return Cause(Fault.HUNG, NOT_RESPONDING)
 
 
-def _failure_cause(service: ServiceFacts, name: str, start: str) -> tuple[str, str]:
-    message = service.failure
-    hint = messages.find_hint(service.failure, name, start)
-    is_setting = re.search(messages.INVALID_SETTING, service.failure)
-    is_forbidden = re.search(messages.EXEC_DENIED, service.failure)
-    if service.drop_ins and (is_setting or is_forbidden or not hint):
+def _failure_cause(service: ServiceFacts, message: str) -> Cause:
+    """Return the cause for the error that etcd logged at its last start."""
+    known = next((key for key in FAILURES if re.search(key, service.failure)), "")
+    may_be_drop_in = known in {"", messages.INVALID_SETTING, messages.EXEC_DENIED}
+    if service.drop_ins and may_be_drop_in and not service.failure.startswith("panic:"):
         path = service.drop_ins[-1]
-        remedy = host_command_hint(_remove_drop_in(path), start)
-        return f"{message}; {path} overrides its unit", remedy
-    return message, hint or start
+        message += f"; {path} overrides its unit"
+        return Cause(Fault.STOPPED, message, command=_remove_drop_in(path))
+    fault, fix = FAILURES.get(known, (Fault.FAILING, CORRECT_ERROR))
+    return Cause(fault, message, fix)

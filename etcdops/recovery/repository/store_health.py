@@ -18,7 +18,6 @@ from etcdops.output import format_duration
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.planner import (
-    MISSING_STORE_HINT,
     Plan,
     PlanRefused,
     describe_timeline,
@@ -60,26 +59,6 @@ def lost_writes_reason(end: WalPosition, member: str) -> Reason:
         " snapshots may have been rolled back; WAL archiving has stopped",
         "to restore those writes, discarding all writes since the rollback:"
         f" `inv restore latest`; to continue without them: `inv restore {member}`",
-    )
-
-
-def lost_cluster_reason(catalog: Catalog) -> Reason | None:
-    """Return advice for empty hosts if the store has, or may have, their data."""
-    if catalog.listing.is_missing:
-        return Reason(
-            f"these hosts are empty, and {catalog.listing.where} does not exist",
-            (
-                f"{MISSING_STORE_HINT}, then `inv restore latest`; to create a new"
-                " cluster: `inv deploy`"
-            ),
-        )
-    if not catalog.history.has_data:
-        return None
-    return Reason(
-        f"these hosts are empty, and {catalog.listing.where} has backups of"
-        f" {catalog.cluster}",
-        "to restore the cluster, losing any writes that are not in the store:"
-        " `inv restore latest`; to create an empty cluster: `inv deploy`",
     )
 
 

@@ -47,13 +47,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
         views.raise_errors()
     if not names:
         health = cluster_health.check_health(run.config.names, views)
-        hint = health.hint(
-            "`inv status`; if most members are permanently lost, along with any writes"
-            " that only they had: `inv recover`"
-        )
-        raise Unhealthy(
-            f"cannot take a backup: no member can commit: {health}", hint=hint
-        )
+        raise health.error("cannot take a backup: no member can commit")
     behind = minority_behind(views)
     names.sort(key=lambda name: name in behind)
     failed: list[OpsError] = []

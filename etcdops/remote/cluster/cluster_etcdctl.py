@@ -12,6 +12,8 @@ from typing import Any
 from etcdops import host_scripts
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.credentials import Credentials
+from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.formats.etcd.why_unhealthy import no_member_error
 from etcdops.host_scripts import HostScript
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.runs.run import Run
@@ -69,26 +71,23 @@ def choose_host(run: Run, probe: str = ":") -> str:
         answers.raise_errors()
     name = min(reached, key=lambda name: reached[name] != 0)
     if reached[name]:
-        health_gate.require_quorum(run)
+        views = health_gate.require_quorum(run)
         if answers.errors:
-            _require_response(run, name, list(answers.errors))
+            _require_response(run, name, views)
     return name
 
 
-def _require_response(run: Run, name: str, unreachable: list[str]) -> None:
+def _require_response(run: Run, name: str, views: Views) -> None:
     """Raise ``OpsError`` if a read from the host ``name`` times out.
 
-    The members on the ``unreachable`` hosts may still form a quorum, since only SSH is
+    The members on unreachable hosts may still form a quorum, since only SSH is
     known to have failed. If they do not, ``etcdctl txn`` would hang, whereas ``etcdctl
     get`` gives up after five seconds.
     """
     result = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
     if result.rc and "context deadline exceeded" in result.stderr:
-        raise OpsError(
-            f"no quorum: no member responded to a read from {name}, and"
-            f" {', '.join(unreachable)} could not be reached",
-            hint="`inv status`; see docs/runbook.md for what to do",
-        )
+        problem = f"no quorum: no member responded to a read from {name}"
+        raise no_member_error(problem, views, OpsError)
 
 
 def run_etcdctl(

@@ -11,6 +11,7 @@ from typing import Any
 
 from etcdops.errors import Refused, Unreachable
 from etcdops.formats.etcd.quorum_and_leader import can_stop_one, quorum
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
@@ -34,17 +35,14 @@ def require_others(
     names = ",".join([*run.excluded, *unreachable])
     hint = f"to skip it until it is back: `{run.command} --without={names}`"
     if run.without is None:
-        hint = (
-            "this task needs every host: bring it back online or, if it is permanently"
-            f" lost: `inv replace-member {names}`"
-        )
+        hint = f"this task needs every host; {STATUS_HINT}"
     elif restarts and not can_stop_one(voters, len(answers)):
         hint = (
             f"{quorum(voters)} of {voters} members must stay up, so none can be"
             " restarted until the host is back"
         )
     elif len(answers) < quorum(voters):
-        hint = "too few hosts responded to continue without the others"
+        hint = f"too few hosts responded to continue without the others; {STATUS_HINT}"
     answers.raise_errors(
         f"no host was changed; {hint}; if its address is wrong, correct {run.path}"
     )

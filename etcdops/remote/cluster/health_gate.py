@@ -59,15 +59,17 @@ def query_ignoring_alarms(host: Host) -> View:
     return query_member(host).without_alarms()
 
 
-def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
+def require_quorum(run: Run, error: type[OpsError] = OpsError) -> Views:
     """Raise ``error`` if the cluster is known to have no quorum or is not deployed.
 
     Unlike etcdctl's own error, the message explains what is wrong with each member.
+    Otherwise, return the members' responses.
     """
     views = query_members(run)
     is_undeployed = bool(views) and all(view.is_new for view in views.values())
     if is_undeployed or has_lost_quorum(views):
         raise no_member_error("no member can commit", views, error)
+    return views
 
 
 def wait_until(
@@ -103,7 +105,9 @@ def wait_until(
         if not reasons or (now - started_at >= limit and accept_on_timeout(result)):
             return result
         if now - started_at >= limit:
-            raise Unhealthy(join_reasons(reasons), hint=resume_hint(run))
+            raise Unhealthy(
+                f"timed out after {limit:g} s", details=reasons, hint=resume_hint(run)
+            )
         if now >= next_message_at and reasons != reported:
             run.ui.line(f"waiting: {join_reasons(reasons)}")
             reported = reasons
@@ -142,7 +146,11 @@ def wait_healthy(
         if not verdict:
             healthy_since = None
             if check_health(run.config.names, views.map(View.without_nospace)):
-                raise Unhealthy(str(verdict), hint=ALARM_HINTS[etcdctl_output.NOSPACE])
+                raise Unhealthy(
+                    "the quota is full",
+                    details=verdict.reasons,
+                    hint=ALARM_HINTS[etcdctl_output.NOSPACE],
+                )
             return verdict.reasons
         now = time.monotonic()
         healthy_since = healthy_since or now

@@ -9,9 +9,6 @@ from collections.abc import Collection, Mapping
 
 from etcdops import host_scripts
 from etcdops.config.settings import Config
-from etcdops.errors import HostsFailed
-from etcdops.formats.etcd.messages import is_damage
-from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.remote.hosts import apply
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import timeout_for_size
@@ -44,21 +41,11 @@ def start_members(
         begin_members(run, [name])
     seconds = run.timeout + timeout_for_size(size)
     wait_message = f"waiting: etcd is not ready yet; the timeout is {seconds} s"
-    try:
-        with run.ui.line_after(MESSAGE_DELAY, wait_message):
-            run.fleet.all(
-                lambda host: apply.control_etcd(
-                    host, verbs[host.name], seconds=seconds
-                ),
-                verbs,
-            )
-    except HostsFailed as error:
-        damaged = [failure for failure in error.reasons if is_damage(failure.message)]
-        # Without a quorum of intact members, the damaged ones cannot be replaced.
-        if len(run.names) - len(damaged) < quorum(len(run.names)):
-            for failure in damaged:
-                failure.hint = "its data is damaged; to see the fix: `inv status`"
-        raise
+    with run.ui.line_after(MESSAGE_DELAY, wait_message):
+        run.fleet.all(
+            lambda host: apply.control_etcd(host, verbs[host.name], seconds=seconds),
+            verbs,
+        )
     # A crash of etcd during this run stops its dependents without leaving a record.
     run.resume_dependents()
 

@@ -32,6 +32,8 @@ class ClosedPort:
         is_harmful: False for a client port that may be intentionally closed to members
             but open to clients.
         opened_by_deploy: Whether the host is missing a rule that etcdops would add.
+        rule_hint: How to add the rule that the host's firewall is missing, or '' if
+            the cause is unknown.
     """
 
     target: Target
@@ -40,6 +42,7 @@ class ClosedPort:
     sources: Collection[str]
     is_harmful: bool
     opened_by_deploy: bool
+    rule_hint: str = ""
 
     def concerns(self, name: str) -> bool:
         return name == self.reason.host or (self.is_for_peers and name in self.sources)
@@ -135,6 +138,7 @@ def _closed_port(
         sources=sources,
         is_harmful=is_harmful,
         opened_by_deploy=is_missing_rules(config, name, host),
+        rule_hint=_firewall_hint(config, host, target, name) if firewall else "",
     )
 
 

@@ -134,7 +134,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
             host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
         ).stdout
         service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
-        reason = _diagnose_failure(host, result, service)
+        reason = _diagnose_failure(result, service)
         message = f"etcd did not {verb}: {reason.message}"
         for path in service.drop_ins:
             if path not in message:
@@ -143,9 +143,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     return result.stdout.strip() == "notify"
 
 
-def _diagnose_failure(
-    host: Host, result: CommandResult, service: why_down.ServiceFacts
-) -> Reason:
+def _diagnose_failure(result: CommandResult, service: why_down.ServiceFacts) -> Reason:
     """Return why etcd did not start or stop, given the result of service.sh."""
     if script_output := result.stdout.strip() or result.stderr.strip():
         last = f"; last log message: {service.failure}" if service.failure else ""
@@ -157,6 +155,5 @@ def _diagnose_failure(
             )
         return Reason(f"{script_output}{last}", hint)
     # Ignore a running process: it may be a retry by systemd that has yet to fail.
-    return why_down.find_cause(
-        replace(service, runs=False), host.name, failure_prefix=""
-    )
+    cause = why_down.find_cause(replace(service, runs=False), failure_prefix="")
+    return Reason(cause.message, cause.hint)

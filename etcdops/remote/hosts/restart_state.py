@@ -66,6 +66,7 @@ class RestartState:
     """
 
     kind: str = "own"  # the runtime, as member.sh names it
+    has_identity: bool = True  # a member has joined or was adopted on this host
     data_dir: str = ""  # where etcdops expects the data
     wal_dir: str = ""
     running: EffectiveSettings = NO_SETTINGS
@@ -83,6 +84,13 @@ class RestartState:
     is_masked: bool = False
     read_only: str = ""  # a data or WAL directory that is read-only
     free_bytes: Mapping[str, int] = field(default_factory=dict)  # by directory
+
+    @property
+    def member_names(self) -> list[str]:
+        """The members in its settings, if they are ours and therefore up to date."""
+        if self.kind != "own" or self.is_overwritten or not self.has_identity:
+            return []
+        return re.findall("([^=,]+)=", self.settings.get("initial-cluster"))
 
 
 def parse(report: Report) -> RestartState:
@@ -106,8 +114,10 @@ def parse(report: Report) -> RestartState:
     absent = values_of("absent")
     directories = known.get("data_dir", ""), known.get("wal_dir", "")
     free_space = [_free_bytes(value) for name, value in rows if name == "room"]
+    has_identity = "no_identity" not in known
     return RestartState(
         known.get("kind", "own"),
+        has_identity,
         *directories,
         running=running,
         settings=settings,
@@ -119,6 +129,7 @@ def parse(report: Report) -> RestartState:
         ),
         second_wal=known.get("second_log", ""),
         is_overwritten=known.get("kind") == "own"
+        and has_identity
         and "ETCDOPS_STARTED_WITH" not in variables,
         has_seen_files="seen" in known,
         lost=values_of("lost"),

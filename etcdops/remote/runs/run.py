@@ -489,7 +489,9 @@ class Run:
         is_lab = self.path == paths.LAB / "config.yaml"
         if is_lab and len(unreachable) == len(self.config.members):
             hint += ", and the lab seems to be down: `inv lab.up`"
-        return HostsFailed(error.reasons, hint=hint)
+        explained = HostsFailed(error.reasons, hint=hint)
+        explained.procedures = error.procedures
+        return explained
 
     def only(self, names: Sequence[str]) -> Run:
         """Return a derived run whose cluster has only the members ``names``."""

@@ -195,10 +195,7 @@ class Rotation:
             return
         verdict = check_health(run.config.names, views_of(facts))
         if not verdict:
-            hint = "`inv status`; if certificates have expired: `inv rotate-certs`"
-            raise Refused(
-                f"nothing was changed: {verdict}", hint=hint, kind="unhealthy"
-            )
+            raise verdict.refusal("nothing was changed")
         preflight.refuse(tls_checks.hosts_without_forwarding(run))
         require_third_member(run, views_of(facts), run.names)
 

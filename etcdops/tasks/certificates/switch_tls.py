@@ -135,11 +135,7 @@ def _find_failed_member(run: Run, facts: HostResults[HostFacts]) -> dict[str, Tl
         before = tls_stage.previous(facts[down[0]], others)
         if before is not None:
             return {down[0]: before}
-    raise Refused(
-        f"the cluster is not healthy: {verdict}",
-        hint=verdict.hint("`inv status`; `inv start`"),
-        kind="unhealthy",
-    )
+    raise verdict.refusal()
 
 
 def _refusals(change: TlsChange) -> Iterator[Refused]:

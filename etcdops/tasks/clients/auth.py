@@ -15,7 +15,7 @@ from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
-from etcdops.errors import OpsError, Refused, Unhealthy
+from etcdops.errors import OpsError, Unhealthy
 from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.credentials import ROOT, Credentials
@@ -255,11 +255,7 @@ def _inspect_healthy_cluster(run: Run) -> Facts:
     facts = run.fleet.all(lambda host: read_facts(host, directory))
     health = check_health(run.config.names, views_of(facts).map(View.without_nospace))
     if not health:
-        raise Refused(
-            f"the cluster is not healthy: {health}",
-            hint=health.hint("`inv status`"),
-            kind="unhealthy",
-        )
+        raise health.refusal()
     return facts
 
 

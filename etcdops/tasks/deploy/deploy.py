@@ -108,7 +108,7 @@ def deploy(
     # health check can report what those hosts need.
     if len(facts) < len(run.names):
         views = query_members(run)
-        raise Unhealthy(str(check_health(run.config.names, views)))
+        raise check_health(run.config.names, views).error()
     restart_members(run, plan, rollbacks)
     plan.firewall.remove.do()
     check_cluster(run, plan)

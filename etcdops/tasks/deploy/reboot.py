@@ -96,9 +96,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     views = views_of(facts)
     health = check_health(run.names, views)
     if run.dry_run and not health:
-        raise Unhealthy(
-            f"no host would be rebooted now: {health}", hint=health.hint("`inv status`")
-        )
+        raise health.error("no host would be rebooted now")
     names = leader_last(names, views)
     require_third_member(run, views, names)
     _refuse_closed_ports(run, names)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from etcdops.config.settings import Config
-from etcdops.errors import HostsFailed, Refused, Unhealthy
+from etcdops.errors import HostsFailed, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, leader_last, quorum
@@ -94,7 +94,7 @@ def start(run: Run, members: Collection[str] = ()) -> bool:
     if is_stuck and not plan.start:
         # Waiting is pointless: either a restart would not help, or there is no quorum
         # to allow one.
-        raise Unhealthy(str(check_health(run.config.names, views)))
+        raise check_health(run.config.names, views).error()
     if not any(fact.has_data for fact in facts.values()):
         confirm_empty_cluster(run)
     if plan.joining:
@@ -140,7 +140,7 @@ def _require_data(facts: Facts) -> None:
     lost = [
         reason
         for fact in facts.values()
-        for reason in preflight.data.data_missing(fact, facts)
+        for reason in preflight.data.data_missing(fact)
     ]
     hosts = {reason.host for reason in lost}
     if lost and any(
@@ -163,12 +163,21 @@ def start_existing_members(
         unavailable: The hosts to skip.
         selected_names: If not empty, the only members to start.
     """
-    facts = run.fleet.all(
+    facts = run.fleet.try_all(
         read_facts, [name for name in run.names if name not in unavailable]
     )
+    if selected_names:  # another host that is down is a common reason to select some
+        facts = facts.without(
+            [
+                name
+                for name, error in facts.errors.items()
+                if isinstance(error, Unreachable) and name not in selected_names
+            ]
+        )
+    facts.raise_errors()
     preflight.refuse_other_members(run.config, facts)
     preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
-    members = {name: fact for name, fact in facts.items() if fact.may_serve}
+    members = _startable(facts, selected_names)
     wanted = [name for name in members if name in (selected_names or members)]
     stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
@@ -187,6 +196,21 @@ def start_existing_members(
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd is running on {started}")
     return bool(started)
+
+
+def _startable(facts: Facts, selected_names: Collection[str]) -> list[str]:
+    """Return the members that have joined the cluster and still have their data.
+
+    A member whose unit is disabled counts only if the operator has selected it, and if
+    no host has the data of a newer cluster.
+    """
+    is_one_cluster = len({fact.token for fact in facts.values() if fact.token}) == 1
+    return [
+        name
+        for name, fact in facts.items()
+        if fact.may_serve
+        or (name in selected_names and is_one_cluster and fact.has_member_data)
+    ]
 
 
 def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
@@ -266,8 +290,7 @@ def _require_healthy(run: Run, views: Views, action: str) -> None:
     """
     health = check_health(run.config.names, views)
     if not health:
-        hint = health.hint("`inv start`", "then run the same command again")
-        raise Refused(f"nothing was {action}: {health}", hint=hint, kind="unhealthy")
+        raise health.refusal(f"nothing was {action}")
 
 
 def restart(run: Run, members: str = "") -> None:
@@ -282,11 +305,7 @@ def restart(run: Run, members: str = "") -> None:
     _require_deployed(run, facts)
     excluded_hosts.refuse_if_unsafe(run, facts, restart=facts)
     preflight.refuse(preflight.data.members_in_different_clusters(facts))
-    # This refusal recommends replacing the member, which requires a quorum.
-    if any(fact.view.has_quorum for fact in facts.values()):
-        preflight.refuse_hosts(
-            facts, lambda fact: preflight.data.data_missing(fact, facts)
-        )
+    preflight.refuse_hosts(facts, preflight.data.data_missing)
     views = views_of(facts).map(View.without_nospace)
     names = selected_names or run.names
     hanging = [name for name in hanging_members(views) if name in names]

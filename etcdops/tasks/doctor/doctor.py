@@ -10,12 +10,12 @@ from dataclasses import replace
 
 from etcdops import paths
 from etcdops.config.settings import Member
-from etcdops.formats.etcd.running_restore import running_restore
+from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
-from etcdops.recovery.repository.store_health import lost_cluster_reason
 from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts.connected_clients import CONNECTED
+from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import unused_settings
 from etcdops.tasks.doctor import inspection
@@ -34,7 +34,10 @@ from etcdops.tasks.doctor.rules import (
     releases,
 )
 from etcdops.tasks.space.defrag import databases
+from etcdops.tasks.status.collect import collect_situation
+from etcdops.tasks.status.repair_plan import RepairPlan
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
+from etcdops.tasks.status.verdict import evaluate
 
 DOCTOR_RULES = HOST_RULES | rules_by_name(
     members.service,
@@ -74,22 +77,27 @@ DEPLOY_ONLY_RULES = {"machine", "boot", "config", "trust", "pki"}
 def doctor(run: Run, *, show_all: bool = False) -> None:
     """Check the cluster, and raise an error if any rule reports an error or warning."""
     cluster = inspection.collect(
-        run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, CONNECTED
+        run, *rollback.PROBES, WALS, NEXT_START, SLOW_REQUESTS, REJECTIONS, CONNECTED
     )
     cluster = replace(cluster, unused_settings=unused_settings.find(run, cluster.hosts))
     cluster = inspection.with_applications(run, cluster)
     cluster = inspection.with_newest_backup(run, cluster)
-    health = cluster.store_health
-    is_empty = cluster.is_new and not running_restore(cluster.answers)
-    lost = is_empty and health and lost_cluster_reason(health.catalog)
     skipped = DEPLOY_ONLY_RULES if cluster.runtime.in_container else set()
     rules = {name: rule for name, rule in DOCTOR_RULES.items() if name not in skipped}
-    try:
-        report(run, rules, cluster, _member_row, show_all=show_all)
-    finally:
-        # This comes last, because the table's advice would create an empty cluster.
-        if lost:
-            run.ui.warn(lost.text)
+    plan = _repair_plan(run, cluster)
+    report(run, rules, cluster, _member_row, show_all=show_all, plan=plan)
+
+
+def _repair_plan(run: Run, cluster: Inspection) -> RepairPlan:
+    """Return the plan that status would print, without any cost if all is well."""
+    hosts = cluster.hosts.values()
+    is_well = check_health(run.config.names, cluster.answers) and not any(
+        host.next_start.lost or host.runs_foreign_etcd for host in hosts
+    )
+    # A member that rejects our credentials reveals nothing about its health.
+    if is_well or any(host.denied for host in hosts):
+        return RepairPlan()
+    return evaluate(collect_situation(run, cluster.answers)).plan
 
 
 def _member_row(member: Member, cluster: Inspection) -> Row:

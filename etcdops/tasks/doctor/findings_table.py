@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from etcdops.errors import NeedsAttention, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.running_restore import running_restore
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.output import count
 from etcdops.output.footnotes import Footnotes
 from etcdops.output.markup import plain_document
@@ -21,6 +22,8 @@ from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.latency import TOO_FEW_SAMPLES
 from etcdops.tasks.doctor.rules.members import one_cluster
 from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
+from etcdops.tasks.status.repair_plan import RepairPlan
+from etcdops.tasks.status.report_problems import final_error
 
 Row = dict[str, Any]  # a member's entry in the JSON output
 SERIOUS_LEVELS = ("error", "warning")
@@ -44,6 +47,7 @@ def report(
     row: Callable[..., Row],
     *,
     show_all: bool = True,
+    plan: RepairPlan | None = None,
 ) -> None:
     """Apply ``rules`` and print the findings.
 
@@ -54,7 +58,8 @@ def report(
     Args:
         row: Builds a member's entry in the JSON output.
         show_all: Whether to list the checks that have nothing to report, instead of
-            only counting them.
+            only counting them, and the findings that ``plan`` makes redundant.
+        plan: The repair plan to print at the end.
     """
     results = apply(rules, cluster)
     # The same finding on several hosts counts once.
@@ -80,24 +85,68 @@ def report(
                 "level": finding.level,
                 "member": finding.host,
                 "found": finding.message,
-                "do": finding.hint,
+                "do": str(plan)
+                if plan and finding.hint == STATUS_HINT
+                else finding.hint,
             }
             for result in results
             for finding in result.findings
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
+    failed_rules = [result.rule for result in results if result.state in SERIOUS_LEVELS]
+    summary = f"{' and '.join(problems)}: {', '.join(failed_rules)}"
+    if plan and problems:
+        run.emit(
+            plain_document(document),
+            lambda: _show_before_plan(run, results, plan, show_all=show_all),
+        )
+        raise final_error(
+            cluster.answers, plan, summary="" if plan.is_outage else summary
+        )
     run.emit(
         plain_document(document),
         lambda: _show(run, results, cluster.hosts.errors.values(), show_all=show_all),
     )
     cluster.hosts.raise_errors()
     if problems:
-        failed_rules = [
-            result.rule for result in results if result.state in SERIOUS_LEVELS
-        ]
-        error_type = Unhealthy if counts["error"] else NeedsAttention
-        raise error_type(f"{' and '.join(problems)}: {', '.join(failed_rules)}")
+        raise (Unhealthy if counts["error"] else NeedsAttention)(summary)
+
+
+def _show_before_plan(
+    run: Run, results: Sequence[RuleResult], plan: RepairPlan, *, show_all: bool
+) -> None:
+    """Print the findings, without the advice that the plan replaces.
+
+    Unless ``show_all`` is set, omit what the plan states and, during an outage,
+    whatever cannot be its cause.
+    """
+    stated = {(problem.host, problem.message) for problem in plan.problems}
+
+    def is_planned(rule: str, finding: Finding) -> bool:
+        is_stated = (finding.host, finding.message) in stated
+        return is_stated or finding.hint == STATUS_HINT or rule in {"hosts", "alarms"}
+
+    def remaining(result: RuleResult) -> Iterator[Finding]:
+        for finding in result.findings:
+            may_be_cause = finding.level == "error" and plan.needs_diagnosis
+            if is_planned(result.rule, finding):
+                if show_all:
+                    yield replace(finding, hint="")
+            elif show_all or may_be_cause or not plan.is_outage:
+                yield finding
+
+    is_brief = plan.is_outage and not show_all
+    if is_brief:
+        run.ui.result(
+            "only the repair is shown; to list every check: `inv doctor --all`"
+        )
+    shown = []
+    for result in results:
+        findings = tuple(remaining(result))
+        if findings or not (result.findings or is_brief):
+            shown.append(replace(result, findings=findings))
+    _show(run, shown, (), show_all=show_all)
 
 
 def _show(

@@ -15,13 +15,14 @@ from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
-from etcdops.errors import HostsFailed, Refused, UsageError
+from etcdops.errors import HostsFailed, UsageError
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     even_size_warning,
     members_without_quorum,
 )
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
 from etcdops.remote.runs.client_impact import ClientImpact
@@ -225,9 +226,7 @@ def _require_healthy(join: Join, new_host: Sequence[str]) -> None:
             f"if {name} is lost: `inv replace-member {shlex.join([name, *new_host])}`"
             for name in lost
         ]
-        hints = ["`inv start`", *replacing] if lost else ["`inv status`"]
-        raise Refused(
-            f"a member can only be added to a healthy cluster: {health}",
-            hint=health.hint(*hints),
-            kind="unhealthy",
+        raise health.refusal(
+            "a member can only be added to a healthy cluster",
+            hint="; ".join([STATUS_HINT, *replacing]),
         )

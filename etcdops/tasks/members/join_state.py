@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.tasks.members.clean_host import leftovers
 from etcdops.tasks.members.member_list import addresses, peer_url
@@ -119,8 +120,7 @@ def _refuse_other_member(
     if not listed.learner and not runs_as(fact, listed):
         raise fact.refused(
             "is a voter, but its etcd is not running on this host",
-            "on the host: `systemctl start etcd`; if its data is lost:"
-            f" `inv replace-member {member.name}`",
+            STATUS_HINT,
             kind="member-down",
         )
 

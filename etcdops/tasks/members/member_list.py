@@ -26,6 +26,7 @@ from etcdops.formats.etcd import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.remote.cluster.host_changes import Changes
@@ -162,12 +163,9 @@ def survey_cluster(run: Run, changed: str) -> ClusterSurvey:
     if not survey.members:
         health = check_health(run.config.names, survey.views)
         raise Refused(
-            "cannot change the membership, because no other member has a quorum:"
-            f" {health}",
-            hint=(
-                "`inv status`; if a majority of the members is permanently lost, along"
-                " with any writes that only they had: `inv recover`"
-            ),
+            "cannot change the membership, because no other member has a quorum",
+            details=health.reasons,
+            hint=STATUS_HINT,
             kind="no-quorum",
         )
     if quorum_and_leader.is_corrupt(views):

@@ -6,7 +6,7 @@ target.
 
 from __future__ import annotations
 
-from etcdops.errors import Refused, Unhealthy
+from etcdops.errors import Refused
 from etcdops.formats.etcd import quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.remote.cluster.leader import hand_over, successor
@@ -23,11 +23,7 @@ def move_leader(run: Run, to: str) -> None:
     views = query_members(run)
     leader = quorum_and_leader.find_leader(views)
     if not leader:
-        health = check_health(run.config.names, views)
-        raise Unhealthy(
-            f"the cluster has no leader: {health}",
-            hint="to see every member: `inv status`",
-        )
+        raise check_health(run.config.names, views).error("the cluster has no leader")
     if leader == to:
         run.ui.result(f"{leader} is already the leader")
         return

@@ -15,6 +15,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import OtherCluster, Refused, UsageError
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.output import count
 from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import host_changes, revoke_member
@@ -300,7 +301,7 @@ def require_removable(
     raise Refused(
         f"cannot be removed: {why}",
         host=name,
-        hint="`inv status`; start the others first",
+        hint=STATUS_HINT,
         kind="would-lose-quorum",
     )
 

@@ -21,6 +21,7 @@ from etcdops.errors import HostsFailed, OtherCluster, Refused
 from etcdops.formats.etcd import why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
@@ -198,8 +199,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             hint=(
                 "if it is still running, add the new host first:"
                 " `inv add-member NAME ADDRESS`;"
-                " if its data is lost, along with any writes that are not in"
-                " the store: `inv restore latest`"
+                f" otherwise, {STATUS_HINT}"
             ),
             kind="only-member",
         )
@@ -226,7 +226,7 @@ def _plan(
         [
             *preflight.host.data_dir_mismatch(run.config, fact),
             # A member whose data is missing keeps serving only until it stops.
-            *preflight.data.data_missing(fact, survey.facts),
+            *preflight.data.data_missing(fact),
             *fact.next_start.lost,
         ]
     )
@@ -316,16 +316,9 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
     for listed in members:
         if not listed.learner and listed.id not in join.survey.healthy_ids:
             name = listed.name_or_id
-            address = next(iter(member_list.addresses(listed)))
             raise Refused(
                 f"etcd {version} cannot add a member while another is down: {name}",
-                hint=(
-                    "if it still has its data: `inv start`; if it is lost, remove it,"
-                    " which leaves one less copy of the data:"
-                    f" `inv remove-member {name}`;"
-                    " then run the same command again, then"
-                    f" `inv add-member {name} --address={address}`"
-                ),
+                hint=STATUS_HINT,
                 kind="other-member-down",
             )
 

@@ -36,6 +36,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import Progress, format_size
@@ -498,9 +499,13 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         return
     total = preflight.member_list.expected_member_count(run.config, hosts.facts)
     have_moved = preflight.member_list.too_many_have_moved(run.config, hosts.facts)
-    # A member without its WAL cannot start, although its database can still be saved.
+    # A member without its entire WAL cannot start, although its data can be saved.
     intact = [
-        name for name in hosts.survivors if not hosts.facts[name].view.has_lost_wal
+        name
+        for name in hosts.survivors
+        if not (
+            hosts.facts[name].view.has_lost_wal or hosts.facts[name].view.needs_new_data
+        )
     ]
     if len(intact) < quorum(total) or have_moved:
         return
@@ -524,10 +529,10 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         f" {quorum(total)} of {total} members",
         hint=preflight.member_list.new_addresses_hint(run.config, hosts.facts)
         or (
-            "`inv start`; or on those hosts: `systemctl start etcd`; if they are"
-            " running but still not serving, the cluster has members that are missing"
-            " from config.yaml, perhaps from an interrupted add-member, so add them to"
-            " config.yaml, then repeat: `inv recover`"
+            f"{STATUS_HINT}; if they are all running but still not serving, the cluster"
+            " has members that are missing from config.yaml, perhaps from an"
+            " interrupted add-member, so add them to config.yaml, then repeat:"
+            " `inv recover`"
         ),
         kind="nothing-lost",
     )

@@ -17,7 +17,6 @@ from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     leader_last,
-    members_without_quorum,
     quorum,
 )
 from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, quota
@@ -75,18 +74,7 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
     views = facts.map(lambda fact: fact.view.without_nospace())
     health = check_health(run.config.names, views)
     if not health:
-        lost = members_without_quorum(views)
-        hint = health.hint("`inv status`")
-        if 0 < len(lost) < quorum(len(views.names)):
-            options = [
-                f"if {name} is lost, first `inv replace-member {name}`; or, to"
-                f" continue with one less copy of the data: `inv remove-member {name}`"
-                for name in lost
-            ]
-            hint = health.hint("`inv start`", *options)
-        raise Refused(
-            f"the cluster is not healthy: {health}", hint=hint, kind="unhealthy"
-        )
+        raise health.refusal()
     return databases(facts)
 
 

@@ -18,13 +18,14 @@ from etcdops.errors import (
     Reason,
     UsageError,
 )
+from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     cluster_ids_of,
 )
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
-from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, is_non_member
+from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
 from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
 from etcdops.recovery.lost_writes import diverged_member, rollback
@@ -50,6 +51,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.remote.ssh.background import in_background
 from etcdops.tasks.monitoring import expiry
+from etcdops.tasks.status.other_causes import with_causes
 
 if TYPE_CHECKING:
     from etcdops.tasks.certificates.rotate_ca import CaRotation
@@ -90,19 +92,24 @@ class Situation:
     warnings: Sequence[Reason] = ()
 
 
-def collect_situation(run: Run) -> Situation:
+def collect_situation(run: Run, views: Views | None = None) -> Situation:
+    """Collect the state. Pass ``views`` if they were just queried with ``PROBES``."""
     config = run.config
     repository = Repository(run)
     listing = in_background(lambda: _read_store(repository))
-    views = query_members(run, also=PROBES)
-    facts = run.fleet.try_all(read_facts) if find_split_brain(views) else {}
-    views = _with_moved_hosts(run, _with_older_clusters(views, facts))
+    if views is None:
+        views = query_members(run, also=PROBES)
+    is_split = find_split_brain(views) is not None
+    needs_facts = is_split or any(map(_is_suspect, views.values()))
+    facts = run.fleet.try_all(read_facts, views) if needs_facts else HostResults({})
+    facts = HostResults({**facts, **facts.errors, **views.errors})
     is_restoring = running_restore(views) is not None
-    split = [] if is_restoring else _split_reasons(run, facts)
-    if not split:
-        _mark_abandoned(views)
+    split = _split_reasons(run, facts) if is_split and not is_restoring else []
+    if is_split:
+        views = _with_older_clusters(views, facts)
     deployed = [name for name, view in views.items() if not view.is_new]
     closed_ports = ports.find_closed(run, deployed)
+    views = with_causes(config, views, facts, closed_ports)
     error = None
     try:
         recovery_hint, project_dir_warning = wait_for_store(run, listing, STORE_TIMEOUT)
@@ -164,19 +171,10 @@ def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
     return [*diverged_member.find_in_former_members(repository.run, views)]
 
 
-def _mark_abandoned(views: Views) -> None:
-    """Correct the hints for unreachable hosts that are no longer members.
-
-    After ``inv recover``, for example, the old etcd on such a host must not start.
-    """
-    serving = {name: view for name, view in views.items() if view.has_quorum}
-    for name, error in views.errors.items():
-        if is_non_member(name, serving):
-            error.message += ", and it is no longer a member"
-            error.hint = (
-                "do not start its etcd; to revoke its keys and set its old data aside:"
-                f" `inv remove-member {name}`"
-            )
+def _is_suspect(view: View) -> bool:
+    """Return whether a host may have a new address or another tool's etcd."""
+    start = NEXT_START.of(view)
+    return not start.has_identity or bool(start.foreign_addresses and not view.healthy)
 
 
 def _split_reasons(run: Run, facts: Facts) -> list[Reason]:
@@ -203,36 +201,6 @@ def _with_older_clusters(views: Views, facts: Facts) -> Views:
         if name in views  # it may have failed the first query
     }
     return HostResults({**views, **views.errors, **marked}) if marked else views
-
-
-def _with_moved_hosts(run: Run, views: Views) -> Views:
-    """Mark the members that are down because their host has a new address.
-
-    They need a different hint, because ``inv start`` refuses to start them.
-    """
-    suspects = [
-        name
-        for name, view in views.items()
-        if not view.healthy and NEXT_START.of(view).foreign_addresses
-    ]
-    if not suspects:
-        return views
-    facts = run.fleet.try_all(read_facts)
-    marked = {}
-    for name in suspects:
-        if name not in facts or not facts[name].has_moved:
-            continue
-        hint = f"`inv move-member {name} --address=ADDRESS`"
-        if facts[name].has_address(run.config.member(name).address):
-            hint = preflight.member_list.new_addresses_hint(run.config, facts)
-        error = f"its host has a new address; {hint}"
-        marked[name] = replace(views[name], error=error, service=None)
-    return HostResults(
-        {
-            name: views.errors.get(name) or marked.get(name, views[name])
-            for name in views.names
-        }
-    )
 
 
 def _ca_rotation(run: Run) -> CaRotation | None:

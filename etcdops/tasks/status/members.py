@@ -7,7 +7,6 @@ from etcdops.formats.etcd.quorum_and_leader import member_list
 from etcdops.formats.etcd.why_unhealthy import no_member_error
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.status.health import raise_errors
 
 
 def members(run: Run) -> None:
@@ -42,4 +41,6 @@ def members(run: Run) -> None:
         )
     columns = ("id", "name", "state", "peer URLs", "client URLs")
     run.emit(rows, lambda: run.ui.table(columns, cells))
-    raise_errors(views, check_health(run.config.names, views).reasons)
+    views.raise_errors()
+    if not (health := check_health(run.config.names, views)):
+        raise health.error()

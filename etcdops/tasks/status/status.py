@@ -8,8 +8,6 @@ from typing import Any
 
 from etcdops.errors import (
     Reason,
-    Unhealthy,
-    join_reasons,
     reason_lines,
 )
 from etcdops.formats.etcd import quota_and_defrag
@@ -37,13 +35,14 @@ from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.collect import Situation, collect_situation
-from etcdops.tasks.status.health import (
-    YES_NO,
-    final_reasons,
-    raise_errors,
-    warn_about_other_members,
+from etcdops.tasks.status.health import YES_NO
+from etcdops.tasks.status.report_problems import final_error
+from etcdops.tasks.status.verdict import (
+    Verdict,
+    damaged_certificates,
+    evaluate,
+    foreign_members,
 )
-from etcdops.tasks.status.verdict import Verdict, damaged_certificates, evaluate
 
 NO_BACKUP = "no backup yet"
 COLUMNS = (
@@ -69,16 +68,19 @@ def status(run: Run) -> None:
 def _report(run: Run, situation: Situation, verdict: Verdict) -> None:
     document = _document(situation, verdict)
     run.emit(plain_document(document), lambda: _show(run, situation, verdict, document))
-    if situation.split:
-        raise Unhealthy(join_reasons(situation.split))
+    plan = verdict.plan
+    # Other findings would only distract, and most of them are consequences.
+    if plan.is_outage or situation.split:
+        raise final_error(situation.views, plan)
     damaged = damaged_certificates(situation.views, verdict.rows)
     for warning in reason_lines([*verdict.warnings, *damaged]):
         run.ui.warn(warning)
-    reasons = [*verdict.reasons, *verdict.backup_reasons]
+    others = [*verdict.unplanned, *verdict.backup_reasons]
     if upkeep := situation.upkeep:
-        reasons += list(upkeep.reasons(datetime.now(UTC), shown=reasons))
-    warn_about_other_members(run, situation.views, verdict.reasons)
-    raise_errors(situation.views, reasons)
+        shown = [*verdict.reasons, *verdict.backup_reasons]
+        others += upkeep.reasons(datetime.now(UTC), shown=shown)
+    if plan or others:
+        raise final_error(situation.views, plan, others)
 
 
 def _document(situation: Situation, verdict: Verdict) -> dict[str, Any]:
@@ -93,6 +95,7 @@ def _document(situation: Situation, verdict: Verdict) -> dict[str, Any]:
         "healthy": not verdict.reasons,
         "reasons": [str(reason) for reason in verdict.reasons],
         "members": verdict.rows,
+        "plan": verdict.plan.document if verdict.plan else None,
         "back_to": back_to and back_to.isoformat(),
         "backup": verdict.scheduled and verdict.scheduled.document(back_to),
         "stored_log": window_document(situation.store.window),
@@ -127,9 +130,11 @@ def _show(
         [_status_cells(row, limit) for row in verdict.rows],
         printed_later=[
             *damaged_certificates(situation.views, verdict.rows),
-            *final_reasons(situation.views, verdict.reasons),
+            *verdict.reasons,
         ],
     )
+    if verdict.plan.is_outage:
+        return
     backup = situation.config.backup
     # A local store without a copy of this directory is of no use on another machine.
     is_store_portable = backup.s3 or backup.sftp or backup.include_folder
@@ -158,6 +163,8 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     """
     if document["healthy"]:
         state = "is healthy"
+    elif views and len(foreign_members(views)) == len(views):
+        state = "is not managed by etcdops yet"
     elif split := find_split_brain(views):
         state = f"is split into {len(split.parts)} clusters"
     elif any(NOSPACE in view.alarms for view in views.values()):

@@ -10,10 +10,11 @@ from typing import Any
 from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.errors import Reason
-from etcdops.formats.etcd import restore_state
+from etcdops.formats.etcd import messages, restore_state, runtime
 from etcdops.formats.etcd.cluster_health import (
     check_health,
     has_missed_election,
+    unfinished_members,
 )
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
@@ -23,26 +24,31 @@ from etcdops.formats.etcd.quorum_and_leader import (
 )
 from etcdops.formats.etcd.releases import unsupported_release_reason
 from etcdops.formats.etcd.running_restore import running_restore
-from etcdops.formats.etcd.why_unhealthy import why_unhealthy
+from etcdops.formats.etcd.why_down import Fault
+from etcdops.formats.etcd.why_unhealthy import unhealthy_members, why_unhealthy
 from etcdops.pki import read_certificate
 from etcdops.pki.layout import CLIENT_CA
 from etcdops.pki.renewal import valid_until
 from etcdops.recovery.plan.catalog import with_hosts
+from etcdops.recovery.plan.planner import MISSING_STORE_HINT, PlanRefused
 from etcdops.recovery.plan.recovery_window import (
     earliest_restore_time,
 )
-from etcdops.recovery.repository.store_health import StoreHealth, lost_cluster_reason
+from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
-from etcdops.remote.hosts import preflight, tls_stage
+from etcdops.remote.hosts import preflight, runtime_support, tls_stage
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
+from etcdops.remote.hosts.preflight.restart_safety import Risk, lack_of_space
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
+from etcdops.remote.runs.time_args import show
 from etcdops.tasks.status import quota
+from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.status.collect import Situation
-from etcdops.tasks.status.health import with_applicable_hint
+from etcdops.tasks.status.repair_plan import RepairPlan, plan_repair
 
 Row = dict[str, Any]  # one member, as printed by --json
 DAMAGED_CERTIFICATE = Reason("its certificate is damaged", "`inv distribute`")
@@ -54,6 +60,7 @@ class Verdict:
 
     Attributes:
         reasons: The reasons why the cluster is unhealthy.
+        unplanned: Those of the ``reasons`` that ``plan`` does not cover.
         backup_reasons: Other problems that make status fail, mostly with backups.
         scheduled: The state of the scheduled backups on the hosts, if any.
         back_to: The earliest time that can be restored, if known.
@@ -63,6 +70,8 @@ class Verdict:
 
     rows: Sequence[Row]
     reasons: Sequence[Reason]
+    plan: RepairPlan
+    unplanned: Sequence[Reason]
     backup_reasons: Sequence[Reason]
     warnings: Sequence[Reason]
     scheduled: ScheduleStatus | None
@@ -75,9 +84,10 @@ def evaluate(situation: Situation) -> Verdict:
     store = situation.store
     rows = _rows(situation)
     reasons = [
-        with_applicable_hint(reason, views)
-        for reason in situation.split or _reasons(situation)
+        _for_runtime(reason, views) for reason in situation.split or _reasons(situation)
     ]
+    state = cluster_state(situation)
+    plan = plan_repair(state)
     scheduled = schedule_status.summarize(views)
     catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
     back_to = earliest_restore_time(catalog, views, store.damage)
@@ -85,16 +95,15 @@ def evaluate(situation: Situation) -> Verdict:
         return Verdict(
             rows=rows,
             reasons=[restore] if reasons else [],
-            backup_reasons=[] if reasons else [restore],
+            plan=plan,
+            unplanned=[],
+            backup_reasons=[],
             warnings=[],
             scheduled=scheduled,
             back_to=back_to,
             cost="",
         )
     is_empty = bool(views) and all(view.is_new for view in views.values())
-    lost = lost_cluster_reason(store.catalog) if is_empty else None
-    if lost:
-        reasons = _advise_restore(views, lost, rows)
     warnings = [*_warnings(views), *situation.warnings]
     warnings += _expiring(situation, is_outage=False)
     backup_reasons = [*scheduled.reasons] if scheduled else []
@@ -107,17 +116,131 @@ def evaluate(situation: Situation) -> Verdict:
             backup_reasons.append(unknown)
         else:
             warnings.append(unknown)
-    elif not lost:
+    else:
         backup_reasons += store.reasons(continuous)
     return Verdict(
         rows=rows,
         reasons=reasons,
+        plan=plan,
+        unplanned=_unplanned(reasons, state, plan) if plan else reasons,
         backup_reasons=backup_reasons,
         warnings=warnings,
         scheduled=scheduled,
         back_to=back_to,
         cost="" if error else _describe_data_loss(store, is_empty=is_empty),
     )
+
+
+def cluster_state(situation: Situation) -> ClusterState:
+    """Return the input of the repair plan."""
+    views = situation.views
+    starts = views.map(NEXT_START.of)
+    risks = [risk for risk in _risks(views) if risk.endangers_data]
+    deleted = [risk for risk in risks if risk.refusal.kind == "files-lost"]
+    down = [name for name, view in views.items() if not view.status]
+    decisions = [
+        *(
+            risk.reason
+            for risk in risks
+            if risk not in deleted and risk.reason.host in down
+        ),
+        *situation.lost_writes,
+        *_unfinished_restores(views),
+    ]
+    # While every member serves, these are ordinary findings with their own hints.
+    if not unhealthy_members(views):
+        decisions = []
+    closed = [port for port in situation.closed_ports if port.is_harmful]
+    return ClusterState(
+        situation.config,
+        views,
+        runtimes=views.map(lambda view: CERTIFICATES.of(view).runtime),
+        recorded_members=[
+            start.member_names for start in starts.values() if start.member_names
+        ],
+        has_formed=any(start.has_identity for start in starts.values())
+        or bool(statuses_of(views)),
+        closed_ports=closed if any(port.is_for_peers for port in closed) else (),
+        expired=[*_expiring(situation, is_outage=True)],
+        full_disks=[
+            Reason(problem, host=name)
+            for name, start in starts.items()
+            if (problem := lack_of_space(start))
+        ],
+        deleted_files=[risk.reason for risk in deleted],
+        decisions=[
+            _for_runtime(reason, views) for reason in situation.split or decisions
+        ],
+        backup=_restore_source(situation),
+    )
+
+
+def _restore_source(situation: Situation) -> RestoreSource:
+    """Return the newest data in the store, or a scheduled backup that is newer."""
+    store = situation.store
+    listing = store.catalog.listing
+    if error := situation.store_error:
+        return RestoreSource(obstacle=Reason(f"repair the store: {error}", error.hint))
+    if listing.is_missing:
+        missing = Reason(f"{listing.where} does not exist", MISSING_STORE_HINT)
+        return RestoreSource(obstacle=missing)
+    latest = store.latest
+    scheduled = schedule_status.summarize(situation.views)
+    on_host = scheduled and scheduled.newest
+    if not isinstance(latest, PlanRefused):
+        end = latest.end
+        is_host_newer = (
+            on_host
+            and on_host.cluster_id == latest.timeline.id
+            and on_host.revision > end.revision
+        )
+        if not is_host_newer:
+            return RestoreSource(end=show(end.time) if end.time else "")
+    elif store.catalog.history.has_data:
+        return RestoreSource(obstacle=Reason(latest.message, latest.hint))
+    return (
+        RestoreSource(on_host.name, show(on_host.taken))
+        if on_host
+        else RestoreSource("")
+    )
+
+
+def _unplanned(
+    reasons: Sequence[Reason], state: ClusterState, plan: RepairPlan
+) -> list[Reason]:
+    """Omit the reasons that the plan states, or that its steps remove."""
+    covered = [
+        *plan.problems,
+        *unhealthy_members(state.views),
+        *unfinished_members(state.config.names, state.views),
+        *(port.reason for port in state.closed_ports),
+    ]
+    return [
+        reason
+        for reason in reasons
+        if not any(
+            reason.host == other.host and reason.message.endswith(other.message)
+            for other in covered
+        )
+    ]
+
+
+def _risks(views: Views) -> list[Risk]:
+    """Return the risks of a restart, which are unknown for another tool's etcd."""
+    ours = views.without(foreign_members(views))
+    return [*preflight.restart_safety.risks(ours.map(NEXT_START.of))]
+
+
+def foreign_members(views: Views) -> list[str]:
+    causes = {name: view.cause for name, view in views.items() if view.cause}
+    return [name for name, cause in causes.items() if cause.fault is Fault.FOREIGN]
+
+
+def _for_runtime(reason: Reason, views: Views) -> Reason:
+    """Adapt the hint to the tool that manages etcd."""
+    manager = max((view.manager for view in views.values()), default="")
+    kind = runtime.parse({"MANAGER": manager})
+    return replace(reason, hint=runtime_support.adapt_hint(reason.hint, kind))
 
 
 def _describe_data_loss(store: StoreHealth, *, is_empty: bool) -> str:
@@ -141,7 +264,7 @@ def _reasons(situation: Situation) -> Iterator[Reason]:
     """
     views = situation.views
     names = situation.config.names
-    risks = [*preflight.restart_safety.risks(views.map(NEXT_START.of), len(names))]
+    risks = _risks(views)
     yield from (risk.reason for risk in risks if risk.endangers_data)
     yield from situation.lost_writes
     yield from _expiring(situation, is_outage=True)
@@ -213,7 +336,7 @@ def _rows(situation: Situation) -> list[Row]:
 def _status_row(member: Member, views: Views, newest_index: int, now: datetime) -> Row:
     view = views.get(member.name, View())
     reason = why_unhealthy(member.name, views)
-    errors = [with_applicable_hint(reason, views).text] if reason else []
+    errors = [(running_restore(views) or reason).text] if reason else []
     row: Row = {
         "member": member.name,
         "address": member.address,
@@ -222,7 +345,12 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
         "errors": errors,
     }
     if status := view.status:
-        errors += [error for error in status.errors if error not in errors]
+        # The reason already explains a missing leader.
+        errors += [
+            error
+            for error in status.errors
+            if error not in errors and not (reason and messages.NO_LEADER in error)
+        ]
         is_former = status.is_leader and has_missed_election(member.name, views)
         row |= {
             "role": "no leader" if is_former else status.role,
@@ -268,16 +396,3 @@ def _mark_closed_ports(rows: Sequence[Row], closed: Sequence[ClosedPort]) -> Non
         row["errors"].append(port.reason.message)
         if port.is_harmful and not port.is_for_peers:
             row["healthy"] = False
-
-
-def _advise_restore(views: Views, lost: Reason, rows: Sequence[Row]) -> list[Reason]:
-    """Recommend a restore rather than a deploy for empty hosts."""
-    for row in rows:
-        if row["member"] in views:
-            row["errors"] = [
-                (
-                    "nothing is deployed here; to restore from the store:"
-                    " `inv restore latest`"
-                )
-            ]
-    return [lost]

@@ -248,11 +248,7 @@ class RollingUpgrade:
             require_running(run, facts, self.step.start)
         health = check_health(run.config.names, query_members(run))
         if not health:
-            raise Refused(
-                f"the cluster is not healthy: {health}",
-                hint=health.hint("`inv start`; `inv status`"),
-                kind="unhealthy",
-            )
+            raise health.refusal()
         has_no_space = partial(preflight.host.not_enough_space, self.new.config)
         preflight.refuse_hosts(facts, has_no_space)
 

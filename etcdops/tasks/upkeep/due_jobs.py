@@ -161,7 +161,7 @@ def timeline_due(state: UpkeepState) -> str:
 
 def _require_timeline_choice(state: UpkeepState) -> None:
     if reasons := state.store_health and list(state.store_health.timeline_reasons()):
-        raise Unhealthy(join_reasons(reasons))
+        raise Unhealthy(details=reasons)
 
 
 def _send_records(run: Run, state: UpkeepState) -> None:
@@ -247,8 +247,8 @@ def prometheus_due(state: UpkeepState) -> str:
 
 def _require_operator(reasons: Iterable[Reason]) -> str:
     """Raise ``Unhealthy`` if there are any ``reasons``; otherwise return ''."""
-    if text := join_reasons(reasons):
-        raise Unhealthy(text)
+    if details := [*reasons]:
+        raise Unhealthy(details=details)
     return ""
 
 
@@ -406,7 +406,7 @@ def _scrub(run: Run, state: UpkeepState) -> None:
         repository.forget_listing()
         health = repository.health(running)
     if reasons := list(health.damage_reasons()):
-        raise Unhealthy(join_reasons(reasons))
+        raise Unhealthy(details=reasons)
 
 
 def store_due(state: UpkeepState) -> str:

@@ -20,11 +20,11 @@ from etcdops.errors import (
     Refused,
     Unhealthy,
     exit_code,
-    join_reasons,
     reason_lines,
 )
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.output import error_lines
 from etcdops.output.markup import plain_document, recommended_tasks
 from etcdops.output.table import SEE_BELOW
@@ -98,7 +98,7 @@ class JobResult:
         """The lines of ``error``, with the job's name in place of a host."""
         if not self.error:
             return []
-        if self.error.reasons:
+        if self.error.reasons or self.error.details:
             return [Reason(text, host=self.job) for text in error_texts(self.error)]
         return [Reason(str(self.error), self.error.hint, self.job)]
 
@@ -225,14 +225,7 @@ def _plan(run: Run, state: UpkeepState) -> None:
     """Print or record the jobs that are due now; running them may make others due."""
     refuse_during_restore(state.answers)  # a dry run does not wait for the lock
     if state.is_new:
-        raise Unhealthy(
-            "there is no cluster on these hosts",
-            hint=(
-                "to restore a lost cluster, losing any writes that are not in the"
-                " store: `inv restore latest`; to create a new, empty cluster:"
-                " `inv deploy`"
-            ),
-        )
+        raise Unhealthy("there is no cluster on these hosts", hint=STATUS_HINT)
     for split in preflight.split_brain.separate_clusters(state.hosts):
         raise Unhealthy(split.message, hint=split.hint)
     lines = []
@@ -426,14 +419,13 @@ def _report(
 
     run.emit(plain_document(document), show)
     if not health:
-        hint = health.hint("`inv status`")
-        raise Unhealthy(f"the cluster is not healthy: {health}", hint=hint)
+        raise health.error()
     if missing := rollback.find(Repository(run), views, stored):
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
     if differing := find_skipped_writes(run, views):
         raise Unhealthy(differing.message, hint=differing.hint)
     if risks := preflight.restart_safety.of_hosts(locked.hosts):
-        raise Unhealthy(join_reasons(risk.reason for risk in risks))
+        raise Unhealthy(details=[risk.reason for risk in risks])
     if left := [result for result in results if result.exit_code]:
         error = OpsError(
             f"jobs that need attention: {', '.join(result.job for result in left)}"

@@ -19,6 +19,12 @@ ON_HOST = re.compile(
 LOOK = "status"  # gives advice, and may be repeated after any other command
 
 
+def printed_routes(text: str) -> dict[str, list[str]]:
+    """Return the numbered steps in ``text``, by heading."""
+    routes = re.findall(r"(?m)^(\S.*):\n((?:  \d+\. .*\n)+)", text)
+    return {heading: re.findall(r"  \d+\. (.*)", steps) for heading, steps in routes}
+
+
 def advice(text: str, done: Collection[str] = ()) -> list[str]:
     """Return the first command other than status that ``text`` recommends.
 

@@ -9,11 +9,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import cluster_id_mismatch
 from etcdops.formats.etcd.quorum_and_leader import has_quorum, quorum
-from etcdops.formats.etcd.why_down import LOST_WAL, disk_problem
+from etcdops.formats.etcd.why_down import LOST_WAL, STATUS_HINT, disk_problem
 from etcdops.formats.etcd.why_unhealthy import (
     IN_OLD_CLUSTER,
-    has_lost_data_quorum,
-    lost_majority_hint,
     why_unhealthy,
 )
 from etcdops.remote.hosts.facts import Facts, HostFacts, views_of
@@ -45,7 +43,7 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
             continue
         if reasons := (
             [*member_mismatch(config, fact)]
-            or [*data_missing(fact, facts)]
+            or [*data_missing(fact)]
             or [*data_of_unknown_origin(config, fact)]
         ):
             yield from reasons
@@ -72,42 +70,37 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from members_in_different_clusters(facts)
 
 
-def data_missing(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
+def data_missing(fact: HostFacts) -> Iterator[Refused]:
     """Refuse if a member that has joined is missing its data or its WAL.
 
-    etcd may still be running. The hint depends on the ``facts`` of all hosts, because a
-    member can be replaced only while a majority still has its data.
+    etcd may still be running.
     """
-    remedy = lost_majority_hint(views_of(facts)) or f"`inv replace-member {fact.name}`"
     if fact.wal_path and (
         fact.data == "files" or (fact.identity and fact.data == "unfinished")
     ):
         yield fact.refused(
             f"its write-ahead log in {fact.wal_path} is missing",
-            f"mount the disk; if the WAL is lost: {remedy}",
+            STATUS_HINT,
             kind="wal-missing",
         )
     elif fact.view.has_lost_wal:
-        yield fact.refused(LOST_WAL, remedy, kind="wal-missing")
+        yield fact.refused(LOST_WAL, STATUS_HINT, kind="wal-missing")
     elif fact.view.needs_new_data:
         message = "part of its data is lost, and it must not start with the rest"
-        yield fact.refused(
-            message, f"`inv replace-member {fact.name}`", kind="data-gone"
-        )
+        yield fact.refused(message, STATUS_HINT, kind="data-gone")
     elif fact.identity and fact.data in {"", "unfinished"}:
         is_moved = fact.conf.get("ETCD_DATA_DIR", paths.DATA_DIR) != paths.DATA_DIR
-        first = moved_dir_hint("data-dir") if is_moved else "mount the disk"
         yield fact.refused(
             f"was a member, but {paths.DATA_DIR} is empty or not mounted",
-            f"{first}; if the data is lost: {remedy}",
+            moved_dir_hint("data-dir") if is_moved else STATUS_HINT,
             kind="data-gone",
         )
 
 
 def disk_failure(fact: HostFacts) -> Iterator[Refused]:
     """Refuse to put a new member on the failed disk that stopped the old member."""
-    if fact.view.service and (problem := disk_problem(fact.view.service, fact.name)):
-        yield fact.refused(*problem, kind="disk-failed")
+    if fact.view.service and (problem := disk_problem(fact.view.service)):
+        yield fact.refused(problem.message, STATUS_HINT, kind="disk-failed")
 
 
 def still_in_old_cluster(facts: Facts) -> Iterator[Refused]:
@@ -154,13 +147,6 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
     """
     live = live_members(config, facts)
     joined = [fact.name for fact in hosts_in_cluster(config, facts) if fact.identity]
-    with_data = sum(fact.has_data for fact in facts.values())
-    remedy = (
-        "if most members are lost, along with any writes that only they had:"
-        " `inv recover`"
-    )
-    if with_data >= quorum(len(config.members)):
-        remedy = "otherwise start the others first: `systemctl start etcd`"
     for name, fact in facts.items():
         if fact.has_data or fact.identity or fact.is_running:
             continue
@@ -172,14 +158,14 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
             yield fact.refused(
                 "is a member of the running cluster, but has no data: it was probably"
                 " lost with the disk or the host",
-                f"do not start it without its data: `inv replace-member {name}`",
+                STATUS_HINT,
                 kind="data-lost",
             )
         elif live is None and joined:
             yield fact.refused(
                 "has no data, and the cluster is down, so it is unknown whether this"
                 f" host was a member like {', '.join(joined)}",
-                f"mount its disk if it is not mounted; {remedy}",
+                STATUS_HINT,
                 kind="data-maybe-lost",
             )
 
@@ -188,11 +174,12 @@ def most_data_is_damaged(config: Config, facts: Facts) -> Iterator[Refused]:
     """Refuse if too few members have intact data to form a quorum."""
     views = views_of(facts)
     total = expected_member_count(config, facts)
-    if not has_quorum(views) and has_lost_data_quorum(total, views.values()):
+    intact = total - sum(view.is_missing_data for view in views.values())
+    if not has_quorum(views) and intact < quorum(total):
         for name, fact in facts.items():
             reason = why_unhealthy(name, views) if fact.view.is_damaged else None
             if reason:
-                yield fact.refused(reason.message, reason.hint, kind="data-damaged")
+                yield fact.refused(reason.message, STATUS_HINT, kind="data-damaged")
 
 
 def empty_hosts(config: Config, facts: Facts) -> list[str]:

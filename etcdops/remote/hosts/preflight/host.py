@@ -23,6 +23,8 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.packages import install_hint
 from etcdops.remote.hosts.preflight import tls
 
+RUNS_FOREIGN_ETCD = "runs an etcd that etcdops did not set up"
+HAS_FOREIGN_DATA = "has the data of a stopped etcd that etcdops did not set up"
 MOVE_DATA_HINT = (
     f"if its data is not needed: `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
@@ -91,8 +93,7 @@ def unsuitable_host(
     yield from _ports_taken(member, facts)
     if facts.runs_foreign_etcd:
         yield facts.refused(
-            f"runs an etcd that etcdops did not set up ({facts.executable},"
-            f" {facts.unit.fragment})",
+            f"{RUNS_FOREIGN_ETCD} ({facts.executable}, {facts.unit.fragment})",
             "if it belongs to this cluster, run `inv adopt`; otherwise, on that"
             " host: `systemctl disable --now etcd`",
             kind="foreign-etcd",
@@ -257,8 +258,7 @@ def _stopped_installation(member: Member, facts: HostFacts) -> Refused:
             f" `{' && '.join(map(shlex.join, commands))}`"
         )
     return facts.refused(
-        "has the data of a stopped etcd that etcdops did not set up"
-        f" ({', '.join(data or facts.other_data)})",
+        f"{HAS_FOREIGN_DATA} ({', '.join(data or facts.other_data)})",
         hint,
         kind="foreign-etcd",
     )

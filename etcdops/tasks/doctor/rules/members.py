@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from etcdops import paths
 from etcdops.formats.etcd import cluster_health, quorum_and_leader, why_unhealthy
-from etcdops.formats.etcd.why_down import drop_in_reason
+from etcdops.formats.etcd.why_down import STATUS_HINT, drop_in_reason
 from etcdops.output import count
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.hosts import (
@@ -35,9 +35,7 @@ def service(cluster: Inspection) -> FindingsAndSummary:
     denied = [name for name, host in cluster.hosts.items() if host.denied]
     views = cluster.views.without([*denied, *cluster.hosts.errors])
     reasons = why_unhealthy.unhealthy_members(views)
-    yield from findings(
-        reasons, "for the cause, on the host: `journalctl -u etcd`; then `inv start`"
-    )
+    yield from findings(reasons, STATUS_HINT)
     for name, host in cluster.hosts.items():
         if host.denied:
             yield Finding("error", host.denied.message, name, host.denied.hint)
@@ -56,7 +54,8 @@ def service(cluster: Inspection) -> FindingsAndSummary:
 
 def restart(cluster: Inspection) -> FindingsAndSummary:
     """Report members that would fail to restart with the same identity and data."""
-    risks = preflight.restart_safety.of_hosts(cluster.hosts, len(cluster.config.names))
+    foreign = [name for name, host in cluster.hosts.items() if host.runs_foreign_etcd]
+    risks = preflight.restart_safety.of_hosts(cluster.hosts.without(foreign))
     yield from findings(risk.refusal for risk in risks)
     for name, host in cluster.running.items():
         if host.next_start.running.values and not host.next_start.has_seen_files:
@@ -122,13 +121,7 @@ def transport(cluster: Inspection) -> FindingsAndSummary:
 
 def leader(cluster: Inspection) -> FindingsAndSummary:
     """Report a missing leader, several leaders, or too many elections."""
-    hint = "`inv status`"
-    if not quorum_and_leader.has_quorum(cluster.views):
-        hint += (
-            "; if most members are permanently lost, along with any writes that only"
-            " they had: `inv recover`"
-        )
-    yield from findings(cluster_health.leader_problems(cluster.views), hint)
+    yield from findings(cluster_health.leader_problems(cluster.views), STATUS_HINT)
     for name, metrics in cluster.metrics.items():
         leaders = metrics.leader_changes
         periods = max(1.0, metrics.uptime / ELECTION_WINDOW)

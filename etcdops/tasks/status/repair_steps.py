@@ -1,0 +1,198 @@
+"""The steps of a repair plan, worded for the runtime of the members concerned.
+
+repair_plan.py decides which steps are needed, and in which order. Where a task does not
+support the runtime, the step names the manual procedure instead.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import Any
+
+from etcdops import paths
+from etcdops.errors import Reason
+from etcdops.formats.etcd.runtime import MANUAL_REJOIN, Container, KubeadmPods, Runtime
+from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
+from etcdops.output.markup import clauses, recommended_tasks
+from etcdops.remote.firewall.closed_ports import ClosedPort
+from etcdops.tasks.status.cluster_state import RestoreSource
+
+BEFORE_ADOPTION = "docs/adopt.md#repair-a-cluster-before-adopting-it"
+KUBEADM_REJOIN = "docs/kubernetes.md#repair-a-member-that-is-down"
+# The command that lists etcd's container, for each tool that can run it.
+LIST_CONTAINERS = {
+    "kubeadm": "crictl ps --all --name etcd",
+    "Docker": "docker ps --all",
+    "Podman": "podman ps --all",
+}
+
+
+@dataclass(frozen=True)
+class RepairStep:
+    """One thing for the operator to do.
+
+    Attributes:
+        text: Manual work, or the label of ``command``.
+        command: A task, or a shell command if there are ``hosts``.
+        hosts: The members on whose hosts to do it.
+    """
+
+    text: str = ""
+    command: str = ""
+    hosts: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        where = f"on {join_names(self.hosts)}" if self.hosts else ""
+        label = ", ".join(filter(None, [where, self.text]))
+        return ": ".join(filter(None, [label, self.command and f"`{self.command}`"]))
+
+    @property
+    def document(self) -> dict[str, Any]:
+        return {"text": str(self), "command": self.command or None, "hosts": self.hosts}
+
+
+def join_names(names: Iterable[str]) -> str:
+    """Return a list in prose, such as "a, b and c"."""
+    *others, last = names
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def task(*words: str, label: str = "", without: Sequence[str] = ()) -> RepairStep:
+    flags = [f"--without={','.join(without)}"] if without else []
+    return RepairStep(label, shlex.join(["inv", *words, *flags]))
+
+
+def from_hints(reasons: Iterable[Reason]) -> Iterator[RepairStep]:
+    """Yield a step for each distinct hint. One that offers a choice has no command."""
+    hosts: dict[str, dict[str, None]] = {}
+    for reason in reasons:
+        hosts.setdefault(reason.hint, {})[reason.host] = None
+    for hint, names in hosts.items():
+        first, *others = clauses(hint)
+        if not others and first.command.startswith("inv "):
+            yield RepairStep(first.text.rstrip(": "), first.command)
+        else:
+            yield RepairStep(str(Reason(hint, host=", ".join(filter(None, names)))))
+
+
+def merged(steps: Iterable[RepairStep]) -> list[RepairStep]:
+    """Combine the steps that differ only in their hosts."""
+    hosts: dict[RepairStep, tuple[str, ...]] = {}
+    for step in steps:
+        key = replace(step, hosts=())
+        hosts[key] = (*hosts.get(key, ()), *step.hosts)
+    return [replace(step, hosts=names) for step, names in hosts.items()]
+
+
+def fix_host(name: str, cause: Cause, runtime: Runtime) -> Iterator[RepairStep]:
+    """Yield the manual work that removes ``cause``."""
+    if cause.fault is Fault.MISCONFIGURED:
+        if runtime.is_adopted:  # a deploy would also take the member over
+            yield RepairStep(CORRECT_ERROR, hosts=(name,))
+        elif cause.fix:
+            yield RepairStep(cause.fix)
+    elif cause.fix:
+        yield RepairStep(cause.fix, hosts=(name,))
+    if cause.command:
+        yield RepairStep(command=cause.command, hosts=(name,))
+
+
+def stop_unit(name: str, runtime: Runtime) -> RepairStep:
+    unit = shlex.quote(runtime.unit.removesuffix(".service"))
+    return RepairStep(command=f"systemctl stop {unit}", hosts=(name,))
+
+
+def restart_container(name: str, runtime: Runtime) -> RepairStep:
+    text = "restart etcd's container"
+    if isinstance(runtime, KubeadmPods):
+        text = f"check the kubelet and etcd's manifest, and {text}"
+    if command := LIST_CONTAINERS.get(runtime.manager):
+        text += f"; to find it: `{command}`"
+    return RepairStep(text, hosts=(name,))
+
+
+def bring_back(names: Sequence[str]) -> RepairStep:
+    hosts = "hosts" if names[1:] else "host"
+    return RepairStep(f"bring the {hosts} of {join_names(names)} back online")
+
+
+def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:
+    """Yield the steps that open these ports.
+
+    Unless a firewall rule is known to be missing, either end of a connection may be at
+    fault. The connections are then grouped by the hosts that have the most.
+    """
+    yield from from_hints(
+        Reason("", port.rule_hint) for port in closed if port.rule_hint
+    )
+    unexplained = [port for port in closed if not port.rule_hint]
+    numbers = sorted({str(port.target[1]) for port in unexplained})
+    ports = "ports" if numbers[1:] else "port"
+    links = [
+        (port.target[0], source) for port in unexplained for source in port.sources
+    ]
+    while links:
+        [(name, _)] = Counter(chain(*links)).most_common(1)
+        others = {end for link in links if name in link for end in link} - {name}
+        links = [link for link in links if name not in link]
+        yield RepairStep(
+            f"reconnect {name} to {join_names(sorted(others))}: check the routes, and"
+            f" the firewalls for {ports} {join_names(numbers)}"
+        )
+
+
+def renew(
+    expired: Sequence[Reason], runtime: Runtime, without: Sequence[str]
+) -> list[RepairStep]:
+    """Return the steps that renew certificates, except on the hosts ``without``."""
+    if not expired:
+        return []
+    if runtime.is_adopted and not runtime.in_container:
+        return [RepairStep(f"renew the certificates manually: {BEFORE_ADOPTION}")]
+    if all(recommended_tasks(reason.hint) == ["distribute"] for reason in expired):
+        return [task("distribute", without=without)]
+    return [*from_hints(expired)]
+
+
+def rejoin_manually(names: Sequence[str], runtime: Runtime) -> RepairStep:
+    page = KUBEADM_REJOIN if isinstance(runtime, KubeadmPods) else MANUAL_REJOIN
+    return RepairStep(f"remove and rejoin {join_names(names)}: {page}")
+
+
+def rebuild_manually(runtimes: Mapping[str, Runtime]) -> Iterator[RepairStep]:
+    """Yield the steps for a lost majority if neither recover nor restore applies."""
+    if any(runtime.in_container for runtime in runtimes.values()):
+        yield RepairStep("rebuild a snapshot from the newest data: docs/rebuild.md")
+        yield RepairStep(
+            "stop the containers, and restore that snapshot or a backup on every host"
+            " with etcdutl snapshot restore"
+        )
+        return
+    yield RepairStep(
+        "undo the adoption",
+        f"mv {paths.ADOPTED} {paths.ADOPTED}.old",
+        tuple(name for name, runtime in runtimes.items() if runtime.is_adopted),
+    )
+    yield RepairStep(f"follow the steps for a dead cluster: {BEFORE_ADOPTION}")
+
+
+def read_log(runtime: Runtime) -> str:
+    """Return the hint for a member that is unhealthy without a known cause."""
+    start = "wait a minute, and if nothing changes, find the cause"
+    if isinstance(runtime, Container):
+        return f"{start} in its container's log"
+    return f"{start}: `inv logs --errors`"
+
+
+def restore(backup: RestoreSource) -> Iterator[RepairStep]:
+    if backup.obstacle:
+        yield RepairStep(backup.obstacle.text)
+    if backup.name:
+        yield task("restore", backup.name)
+    else:
+        label = "the store has no backup, so find a snapshot file"
+        yield task("restore", "FILE", label=label)

@@ -1,0 +1,239 @@
+"""The steps from a single status end in a healthy cluster that has every write."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations_with_replacement, product
+
+import pytest
+
+from tests.lab.conftest import NewProject
+from tests.support.cluster import alarms
+from tests.support.cluster.advice import printed_routes
+from tests.support.cluster.certificates import end, old_authorities
+from tests.support.cluster.members import FIVE, address
+from tests.support.cluster.repair import FAULTS, Outage, screen
+from tests.support.hosts import BARE, NAMES, VERSION, Project, members
+from tests.support.phrases import phrase
+
+LOSSLESS = phrase("no writes are lost")
+UNMOUNTED = phrase("is only unmounted")
+SCREEN_LINES = 24
+
+
+@pytest.fixture
+def outage(project: NewProject) -> Iterator[Outage]:
+    outage = Outage(project())
+    yield outage
+    outage.reconnect(outage.names)
+
+
+def deploy(project: Project, **sections) -> None:
+    for name, section in sections.items():
+        is_list = isinstance(section, list)
+        project.config[name] = section if is_list else project.config[name] | section
+    project.write()
+    project.inv("deploy").ok()
+    write(project)
+
+
+def write(project: Project) -> None:
+    project.inv("put", "/backed-up", "1").ok()
+    project.inv("backup").ok()
+    project.inv("put", "/later", "2").ok()
+
+
+def expected_route(plan: dict[str, list[str]]) -> tuple[str, list[str]]:
+    """Return the route for hosts that come back, and empty disks that stay empty."""
+    return next(route for route in plan.items() if UNMOUNTED not in route[0])
+
+
+def assert_repaired(project: Project, keys=("/backed-up", "/later")) -> None:
+    project.hosts.eventually(lambda: project.inv("status").code == 0)
+    assert project.inv("keys", "/").ok().lines == [*keys]
+
+
+def test_one_status_is_enough_after_an_outage_and_after_a_total_loss(outage):
+    project = outage.project
+    deploy(project)
+    outage.cause("damaged", "unreachable")
+    (lossless, steps), (lossy, _) = outage.plan().items()
+    assert LOSSLESS in lossless
+    assert lossy.startswith(phrase("Only if") + " etcd02")
+    assert outage.follow(steps) == ["replace-member"]
+    assert_repaired(project)
+
+    outage.cause("empty", "empty", "empty")
+    heading, steps = expected_route(outage.plan())
+    assert phrase("writes after ") in heading
+    assert outage.follow(steps) == ["restore"]
+    assert_repaired(project, ["/backed-up"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "faults", [*combinations_with_replacement(FAULTS, 2)], ids=", ".join
+)
+def test_plan_repairs_every_pair_of_faults(outage, faults):
+    project = outage.project
+    deploy(project)
+    outage.cause(*faults)
+    plan = outage.plan()
+    for task in ("health", "doctor"):
+        assert printed_routes(project.inv(task).stderr) == plan
+    lines = screen(project, "status")
+    print(len(lines), *lines, sep="\n")
+    assert len(lines) <= SCREEN_LINES
+    heading, steps = expected_route(plan)
+    has_quorum_of_data = not {*faults} <= {"empty", "damaged"}
+    assert (LOSSLESS in heading) == has_quorum_of_data
+    process = project.hosts.sh("etcd03", "pgrep -x etcd")
+    outage.follow(steps)
+    assert_repaired(project)
+    if has_quorum_of_data:
+        assert project.hosts.sh("etcd03", "pgrep -x etcd") == process
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "faults",
+    [
+        ("disabled", "empty"),
+        ("damaged while stopped", "unreachable"),
+        ("full while running", "damaged"),
+        ("reinstalled", "reinstalled"),
+        ("reinstalled", "stopped"),
+        ("without certificates", "damaged"),
+        ("damaged", "unreachable", "restarted"),
+        ("damaged", "empty", "unreachable"),
+        ("damaged", "empty", "frozen"),
+        ("damaged", "empty", "full"),
+        ("stopped", "frozen", "cut off"),
+        ("unreachable", "unreachable", "unreachable"),
+    ],
+    ids=", ".join,
+)
+def test_plan_repairs_other_combinations(outage, faults):
+    deploy(outage.project)
+    outage.cause(*faults)
+    outage.follow(expected_route(outage.plan())[1])
+    assert_repaired(outage.project)
+
+
+@pytest.mark.slow
+def test_unmounted_disks_need_no_recovery(outage):
+    deploy(outage.project)
+    outage.cause("unmounted", "unmounted")
+    first, _ = outage.plan().values()
+    assert outage.follow(first) == ["start"]
+    assert_repaired(outage.project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fault", "tasks"),
+    [
+        ("stopped", ["start", "replace-member"]),
+        ("damaged", ["recover", "remove-member"]),
+        ("unreachable", ["recover", "remove-member", "remove-member"]),
+    ],
+    ids=["stopped", "damaged", "unreachable"],
+)
+def test_last_route_works_without_the_unreachable_hosts(outage, five, fault, tasks):
+    project = outage.project
+    five.each(BARE, FIVE[3:])
+    deploy(project)
+    outage.cause(fault, "unreachable")
+    *_, steps = outage.plan().values()
+    assert outage.follow(steps) == tasks
+    project.inv("add-member", address("etcd05")).ok()
+    assert_repaired(project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", ["3.4.23", VERSION])
+def test_plan_replaces_two_members_of_five(project, five, version):
+    five.each(BARE, FIVE[3:])
+    outage = Outage(project(version=version))
+    deploy(outage.project, members=[{"name": n, "address": address(n)} for n in FIVE])
+    outage.cause("damaged", "empty", "stopped")
+    outage.follow(expected_route(outage.plan())[1])
+    assert_repaired(outage.project)
+    assert len(outage.project.inv("members", "--json").ok().json()) == len(FIVE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 2])
+def test_plan_recovers_a_small_cluster(outage, size):
+    deploy(outage.project, members=members(*NAMES[:size]))
+    outage.cause("damaged")
+    assert outage.follow(expected_route(outage.plan())[1]) == ["recover"]
+    assert_repaired(outage.project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["stopped", "damaged"])
+def test_plan_frees_a_full_database_last(outage, hosts, fault):
+    deploy(outage.project, cluster={"settings": {"quota-backend-bytes": alarms.QUOTA}})
+    alarms.fill(hosts, "filler", size=1_000_000)
+    outage.cause("empty", fault)
+    assert outage.follow(expected_route(outage.plan())[1])[-1] == "space"
+    assert_repaired(outage.project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["stopped", "damaged"])
+def test_plan_renews_expired_certificates(outage, fault):
+    old_authorities(outage.project.directory / "pki")
+    deploy(outage.project)
+    for name, role in product(NAMES, ("server", "peer")):
+        end(outage.project, name, role)
+    outage.cause("empty", fault)
+    outage.follow(expected_route(outage.plan())[1])
+    assert_repaired(outage.project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("faults", [["empty"], ["empty", "stopped"]], ids=", ".join)
+def test_plan_removes_a_learner_before_a_replacement(outage, hosts, faults):
+    project = outage.project
+    deploy(project)
+    add = f"member add etcd06 --learner --peer-urls=https://{address('etcd06')}:2380"
+    hosts.eventually(lambda: project.etcdctl("etcd01", f"{add} || :"))
+    outage.cause(*faults)
+    tasks = outage.follow(expected_route(outage.plan())[1])
+    assert tasks[-2:] == ["remove-member", "replace-member"]
+    assert_repaired(project)
+
+
+@pytest.mark.slow
+def test_member_that_cannot_check_a_password_is_not_called_hung(project):
+    ours = project(tls=False, auth={"user": "root"})
+    ours.env["ETCDOPS_ETCD_PASSWORD"] = "secret"
+    deploy(ours)
+    ours.etcdctl("etcd01", "user add root:secret")
+    ours.etcdctl("etcd01", "auth enable")
+    outage = Outage(ours)
+    outage.cause("stopped", "stopped")
+    assert [*outage.plan().values()] == [["inv start"]]
+
+
+@pytest.mark.slow
+def test_every_task_gives_a_short_answer_during_an_outage(outage):
+    project = outage.project
+    deploy(project)
+    outage.cause("damaged", "unreachable")
+    for task in ("status", "health", "doctor"):
+        lines = screen(project, task)
+        print(len(lines), *lines, sep="\n")
+        assert len(lines) <= SCREEN_LINES
+        assert max(map(len, lines)) <= 80
+    for command in ("backup", "put /a 1", "compact", "replace-member etcd01 --yes"):
+        said = project.inv(*command.split()).stderr
+        print(said)
+        errors = [
+            line for line in said.splitlines() if line.startswith(("error", "ref"))
+        ]
+        assert [line.split(": ")[1] for line in errors[:-1]] == [*NAMES]
+        assert errors[-1].endswith("inv status")
+        assert "inv recover" not in said
