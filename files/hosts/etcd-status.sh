@@ -10,7 +10,7 @@ report_service() {
         fact manager "$member_manager"
         ! pods_are_stopped || fact pods_stopped yes
         [ -z "$member_pid" ] || report_process "$member_pid"
-        [ "$member_kind" != kubeadm ] || { report_pod_log && report_adopted_data && report_database; }
+        [ "$member_kind" != kubeadm ] || { report_pod_log && report_pod_data; }
         return
     fi
     read_state
@@ -67,6 +67,13 @@ report_database() {
     header=$(od -An -tx4 -N 65600 "$member_data/member/snap/db" 2>/dev/null) || return 0
     case $header in *ed0cdaed*) ;; *) fact invalid_database yes ;; esac
 }
+# A failing container may end at any moment, so use the host's path, if that is the same.
+report_pod_data() (
+    grep -qsE " (path|hostPath): $member_data_dir/?\$" "$manifests/etcd.yaml" || exit 0
+    member_data=$member_data_dir member_wal=$member_data_dir/member/wal
+    [ -n "$member_wal_dir" ] || report_adopted_data
+    report_database
+)
 report_adopted_data() {
     # An interrupted takeover may have moved the data here.
     [ -d /var/lib/etcd/default.etcd/member/wal ] || report_lost_data

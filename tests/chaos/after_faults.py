@@ -138,7 +138,10 @@ STATES = {
         (3,), (DEPLOY, ONE_RESTORED, sh(OTHER_CLUSTER)), [], 5
     ),
     "another token": AfterFault(
-        (4,), (*PREPARE, sh(OTHER_TOKEN), sh(START, *NAMES), serve(*OTHERS)), [], 5
+        (4,),
+        (*PREPARE, sh(OTHER_TOKEN), sh(START, *NAMES), serve(*OTHERS)),
+        ["logs --errors"],
+        5,
     ),
     "one is wiped": AfterFault((5,), (DEPLOY, sh(WIPE)), ["replace-member etcd02"]),
     "two are wiped": AfterFault((6,), (DEPLOY, sh(WIPE, *OTHERS)), ["recover"]),
@@ -180,7 +183,7 @@ STATES = {
     "one is restored with flags": AfterFault(
         (19,),
         (DEPLOY, restore_older_snapshot, crashes),
-        ["start", "replace-member etcd02"],
+        ["replace-member etcd02"],
     ),
     "the quota is full": AfterFault(
         (20,),

@@ -410,8 +410,8 @@ MATRIX = {
             repair_plan=(
                 "one_status_is_enough_after_an_outage_and_after_a_total_loss"
                 " plan_repairs_every_pair_of_faults"
-                " plan_repairs_an_adopted_cluster plan_repairs_a_kubeadm_cluster"
             ),
+            adopted_repair="plan_repairs_an_adopted_cluster plan_repairs_a_kubeadm_cluster",
         ),
     ),
 }

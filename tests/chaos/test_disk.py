@@ -39,9 +39,9 @@ def test_recover_is_required_after_two_of_three_members_are_wiped(
     new.inv("restart").failed(3)
     assert "unhealthy" in new.refusal_kinds()
     for task in ("replace-member", "remove-member"):
-        new.inv(task, "etcd01", "--yes").failed(3, "inv recover")
+        new.inv(task, "etcd01", "--yes").failed(3, "inv status")
         assert "no-quorum" in new.refusal_kinds()
-    new.inv("backup").failed(5, phrase("no member can commit"), "inv recover")
+    new.inv("backup").failed(5, phrase("no member can commit"), "inv status")
     new.inv("recover").failed(3, "etcd02")
     assert "no-terminal" in new.refusal_kinds()
     new.inv("recover", "--yes").ok()

@@ -25,8 +25,6 @@ def test_command_recommended_by_status_is_not_refused(
         print(status.stderr)
         assert phrase("#if-a-command-does-not-help") not in status.stderr
         command = advice(status.stderr)
-        if "inv start" in status.stderr and command != ["start"]:  # for another member
-            assert new.inv("start", "--dry-run").code != 3
         line = re.sub("[0-9a-f]{12,}", "ID", " ".join(command))
         if not command or line in typed:
             break

@@ -34,7 +34,7 @@ KILLED = "9"  # SIGKILL
 NOT_RESPONDING = "etcd is running but not responding"
 FREE_SPACE = "free some space on the data disk"
 REPAIR_DISK = "repair the disk (journalctl -k shows its errors)"
-CORRECT_ERROR = "correct that error"
+CORRECT_ERROR = "correct that error; see docs/runbook.md#if-a-command-does-not-help"
 
 
 class Fault(Enum):

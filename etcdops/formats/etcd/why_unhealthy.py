@@ -81,18 +81,20 @@ def _own_cause(view: View) -> Cause:
     """Return the cause that an unhealthy member's own host and responses show."""
     service = view.service
     responds = view.status or (service and service.responds)
-    if service and service.runs and (responds or service.manager):
+    if service and service.runs and responds:
         service = replace(service, failure="")  # it is from an earlier process
     cause = service and find_cause(service, view.restore)
     if cause and service and (not service.runs or cause.fault in ROOT_CAUSES):
         return cause
     if view.status and view.status.learner:
         return Cause(Fault.WAITING, "is a learner, and serves no requests yet")
+    if responds and not view.healthy:
+        return Cause(Fault.WAITING, f"etcd is running, but cannot commit: {view.error}")
+    if cause and cause.fault is Fault.DAMAGED:  # this process is about to fail again
+        return cause
     # A running etcd's own error is more precise, unless it is just a timeout.
     if view.error and not re.search(messages.NO_RESPONSE, view.error):
         return Cause(Fault.UNCLEAR, view.error)
-    if responds:
-        return Cause(Fault.WAITING, "etcd is running, but cannot reach a leader")
     if cause and (cause.fault is not Fault.HUNG or view.hangs):
         return cause
     return Cause(Fault.UNCLEAR, view.error or "etcd is not responding")

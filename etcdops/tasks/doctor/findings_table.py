@@ -138,9 +138,7 @@ def _show_before_plan(
 
     is_brief = plan.is_outage and not show_all
     if is_brief:
-        run.ui.result(
-            "only the repair is shown; to list every check: `inv doctor --all`"
-        )
+        run.ui.result("other findings can wait; to list them: `inv doctor --all`")
     shown = []
     for result in results:
         findings = tuple(remaining(result))

@@ -51,6 +51,7 @@ class ClusterState:
         expired: The expired certificates that the members need.
         full_disks: The members that are still running on a full disk.
         deleted_files: The members that are still running after losing their files.
+        hazards: The running members that must not restart with their settings.
         decisions: The problems that the operator must resolve before any repair, such
             as a split brain, each with its own hint.
     """
@@ -64,6 +65,7 @@ class ClusterState:
     expired: Sequence[Reason] = ()
     full_disks: Sequence[Reason] = ()
     deleted_files: Sequence[Reason] = ()
+    hazards: Sequence[Reason] = ()
     decisions: Sequence[Reason] = ()
     backup: RestoreSource = RestoreSource()
 

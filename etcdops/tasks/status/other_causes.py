@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from etcdops.config.settings import Config
 from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.formats.etcd.why_down import Cause, Fault
 from etcdops.formats.etcd.why_unhealthy import diagnose
 from etcdops.host_results import HostResults
@@ -17,7 +18,6 @@ from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.host import HAS_FOREIGN_DATA, RUNS_FOREIGN_ETCD
-from etcdops.tasks.status.repair_steps import BEFORE_ADOPTION
 
 ADOPT_HINT = "to import it without changing it: `inv adopt`"
 
@@ -58,7 +58,10 @@ def _foreign_etcd(config: Config, fact: HostFacts, facts: Facts) -> Cause | None
             return None
         cause = Cause(Fault.FOREIGN, RUNS_FOREIGN_ETCD, ADOPT_HINT)
     elif fact.other_data:
-        hint = f"start it, and run `inv adopt`; if it does not start: {BEFORE_ADOPTION}"
+        hint = (
+            "start it, and run `inv adopt`; if it does not start, see"
+            f" {REPAIR_BEFORE_ADOPTING}"
+        )
         cause = Cause(Fault.FOREIGN, HAS_FOREIGN_DATA, hint)
     else:
         return None

@@ -92,6 +92,7 @@ def plan_repair(state: ClusterState) -> RepairPlan:
 
 
 def _problems(state: ClusterState) -> Iterator[Reason]:
+    yield from state.hazards
     for reason in (
         *state.decisions,
         *state.deleted_files,
@@ -156,7 +157,8 @@ def _routes(state: ClusterState) -> Iterator[Route]:
     worst = Scenario(state, gone=gone)
     # A quorum proves that enough members are alive, even if SSH cannot reach them.
     if gone and (worst.is_lossless or not state.has_quorum):
-        if not worst.is_lossless:
-            gone = sorted([*gone, *empty])
-        verb = {1: "is", 2: "are both"}.get(len(gone), "are all")
-        yield worst.route(f"{join_names(gone)} {verb} permanently lost")
+        names = gone if worst.is_lossless else sorted([*gone, *empty])
+        verb = {1: "is", 2: "are both"}.get(len(names), "are all")
+        is_reachable = all(name in state.views for name in gone)
+        fate = "beyond repair" if is_reachable else "permanently lost"
+        yield worst.route(f"{join_names(names)} {verb} {fate}")

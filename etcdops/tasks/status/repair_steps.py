@@ -15,13 +15,18 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.errors import Reason
-from etcdops.formats.etcd.runtime import MANUAL_REJOIN, Container, KubeadmPods, Runtime
+from etcdops.formats.etcd.runtime import (
+    MANUAL_REJOIN,
+    REPAIR_BEFORE_ADOPTING,
+    Container,
+    KubeadmPods,
+    Runtime,
+)
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
 from etcdops.output.markup import clauses, recommended_tasks
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.tasks.status.cluster_state import RestoreSource
 
-BEFORE_ADOPTION = "docs/adopt.md#repair-a-cluster-before-adopting-it"
 KUBEADM_REJOIN = "docs/kubernetes.md#repair-a-member-that-is-down"
 # The command that lists etcd's container, for each tool that can run it.
 LIST_CONTAINERS = {
@@ -152,7 +157,9 @@ def renew(
     if not expired:
         return []
     if runtime.is_adopted and not runtime.in_container:
-        return [RepairStep(f"renew the certificates manually: {BEFORE_ADOPTION}")]
+        return [
+            RepairStep(f"renew the certificates manually: {REPAIR_BEFORE_ADOPTING}")
+        ]
     if all(recommended_tasks(reason.hint) == ["distribute"] for reason in expired):
         return [task("distribute", without=without)]
     return [*from_hints(expired)]
@@ -177,7 +184,10 @@ def rebuild_manually(runtimes: Mapping[str, Runtime]) -> Iterator[RepairStep]:
         f"mv {paths.ADOPTED} {paths.ADOPTED}.old",
         tuple(name for name, runtime in runtimes.items() if runtime.is_adopted),
     )
-    yield RepairStep(f"follow the steps for a dead cluster: {BEFORE_ADOPTION}")
+    yield RepairStep(
+        "follow the steps for a dead cluster, but keep this project directory:"
+        f" {REPAIR_BEFORE_ADOPTING}"
+    )
 
 
 def read_log(runtime: Runtime) -> str:

@@ -20,6 +20,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     has_lost_quorum,
+    has_quorum,
     statuses_of,
 )
 from etcdops.formats.etcd.releases import unsupported_release_reason
@@ -137,13 +138,15 @@ def cluster_state(situation: Situation) -> ClusterState:
     starts = views.map(NEXT_START.of)
     risks = [risk for risk in _risks(views) if risk.endangers_data]
     deleted = [risk for risk in risks if risk.refusal.kind == "files-lost"]
-    down = [name for name, view in views.items() if not view.status]
+    unsafe = [risk.reason for risk in risks if risk not in deleted]
+    # Restoring the quorum cannot wait for a member that it does not restart.
+    hazards = [
+        reason
+        for reason in unsafe
+        if views[reason.host].status and not has_quorum(views)
+    ]
     decisions = [
-        *(
-            risk.reason
-            for risk in risks
-            if risk not in deleted and risk.reason.host in down
-        ),
+        *(reason for reason in unsafe if reason not in hazards),
         *situation.lost_writes,
         *_unfinished_restores(views),
     ]
@@ -167,6 +170,7 @@ def cluster_state(situation: Situation) -> ClusterState:
             for name, start in starts.items()
             if (problem := lack_of_space(start))
         ],
+        hazards=hazards,
         deleted_files=[risk.reason for risk in deleted],
         decisions=[
             _for_runtime(reason, views) for reason in situation.split or decisions

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import random
-import re
 from typing import NamedTuple
 
 import pytest
@@ -49,7 +48,7 @@ MORE = {
     "etcd is stopped": Situation(("etcd02",), "true", ["start"], starts=False),
     "two of three are damaged": Situation(("etcd01", "etcd02"), DAMAGE, ["recover"]),
     "two are damaged, and nobody has started them": Situation(
-        ("etcd01", "etcd02"), DAMAGE, ["start", "recover"], starts=False
+        ("etcd01", "etcd02"), DAMAGE, ["recover"], starts=False
     ),
     "the data of one is gone": Situation(
         ("etcd03",), f"rm -r {DATA}", ["replace-member etcd03"]
@@ -215,26 +214,11 @@ def test_start_restarts_two_hung_members_of_five(
 def test_hung_majority_needs_stop_then_start(cluster: Project, hosts: Hosts) -> None:
     hosts.each("kill -STOP $(pgrep -x etcd)", ["etcd02", "etcd03"])
     done = cluster.inv("start").failed(5)
-    assert re.search("inv stop.*inv start", done.stderr)
+    assert "inv status" in done.stderr
     assert phrase("waiting: ") not in done.stderr
     cluster.inv("stop", "--yes").ok()
     cluster.inv("start").ok()
     cluster.adopt()
-
-
-@pytest.mark.slow
-def test_hung_member_is_stopped_by_hand_if_a_host_is_off(
-    cluster: Project, hosts: Hosts
-) -> None:
-    """There is no quorum, and `inv stop` cannot help because it needs all hosts."""
-    hosts.lab.off("etcd03")
-    hosts.sh("etcd02", "kill -STOP $(pgrep -x etcd)")
-    assert re.search("systemctl stop etcd.*inv start", cluster.inv("status").stderr)
-    hosts.sh("etcd02", "systemctl stop etcd")
-    cluster.inv("start").failed(4, "etcd03")
-    cluster.inv("put", "/served", "again").ok()
-    hosts.lab.on("etcd03")
-    hosts.eventually(lambda: cluster.inv("health").code == 0)
 
 
 # Each of these faults leaves etcd down on one member.

@@ -81,7 +81,7 @@ def test_stopped_member_is_reported_and_blocks_restart(
 ) -> None:
     hosts.sh("etcd02", "systemctl stop etcd")
     health = cluster.inv("health", "--json").failed(5, "etcd02: ")
-    assert "inv start" in health.json()[1]["error"]
+    assert "inv start" in health.stderr
     assert [row["healthy"] for row in health.json()] == [True, False, True]
     status = cluster.inv("status", "--json").failed(5, "etcd02: ").json()
     assert not status["healthy"]
@@ -125,8 +125,8 @@ def test_stop_needs_confirmation_and_start_keeps_the_data(
     assert stopped(hosts) == list(NAMES)
     cluster.inv("stop", "--yes").ok()
     rows = cluster.inv("health", "--json").failed(5).json()
-    assert ["inv start" in row["error"] for row in rows] == [True] * 3
-    all_down = f"{', '.join(NAMES)}: ", "inv start"
+    assert [phrase("not running") in row["error"] for row in rows] == [True] * 3
+    all_down = f"{', '.join(NAMES)}: ", "inv status"
     for task in ("members", "alarms"):
         cluster.inv(task).failed(5, *all_down)
     for task in (("put", "/kept", "now"), ("get", "/kept")):

@@ -92,7 +92,7 @@ def test_tables_and_recovery_window_fit_after_a_gap_and_a_restore(
 def test_long_cause_is_printed_once_and_outside_the_table(project: NewProject) -> None:
     cluster = project().deployed()
     cluster.hosts.sh("etcd03", "systemctl stop etcd; rm -r /var/lib/etcd/*/member")
-    cause = phrase("its data directory is empty or not mounted, so etcd cannot start")
+    cause = phrase("its data directory is empty or not mounted")
     for task in ("status", "health", "doctor"):
         lines = screen(cluster, task, code=5)
         text = " ".join(" ".join(lines).split())

@@ -11,7 +11,7 @@ from tests.support.hosts import Hosts, Project
 from tests.support.terminal import visible_lines
 
 SCREEN_LINES = 24
-COMMAND = re.compile(r" +\S*\binv (?!help )(.+)")
+COMMAND = re.compile(r" +(?:\d\. )?\S*\binv (?!help )(.+)")
 
 
 def shown(project: Project, task: str, code: int) -> list[str]:
@@ -50,4 +50,4 @@ def test_advice_for_all_hosts_is_printed_once_and_last(
     advised = commands(lines)
     assert len(advised) == len(set(advised))
     assert advised[-1] == "start"
-    assert any(line.startswith("error: service: ") for line in lines[-SCREEN_LINES:])
+    assert len(lines) <= SCREEN_LINES

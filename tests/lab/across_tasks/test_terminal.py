@@ -44,7 +44,7 @@ def test_names_and_commands_can_be_copied_from_a_narrow_terminal(
         " etcd03"
     )
     command = next(line for line in lines if line.endswith("inv start"))
-    cluster.inv(*shlex.split(command)[1:]).ok()
+    cluster.inv(*shlex.split(command)[2:]).ok()
     cluster.inv("health").ok()
 
 

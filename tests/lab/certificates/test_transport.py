@@ -168,7 +168,7 @@ def test_unsafe_tasks_are_refused_before_and_during_a_tls_switch(
     with plain.changed("cluster", settings={"snapshot-count": 9000}):
         plain.refuses(3, "snapshot-count", task=("enable-tls",), kind="other-changes")
     hosts.sh("etcd02", "systemctl stop etcd")
-    plain.refuses(3, "etcd02: ", "inv start", task=("enable-tls",), kind="unhealthy")
+    plain.refuses(3, "etcd02: ", "inv status", task=("enable-tls",), kind="unhealthy")
     plain.inv("start").ok()
     (rest,) = {plain.inv("enable-tls", "--json", "--no-canary").ok().json()["restarts"]}
     assert rest == 2 * len(NAMES)

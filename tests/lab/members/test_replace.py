@@ -41,7 +41,7 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
     five.sh("etcd02", "systemctl reset-failed etcd; systemctl start etcd; true")
     # The unit's guard keeps the member from starting without its data.
     assert five.sh("etcd02", "systemctl is-active etcd; true") == "inactive"
-    ours.inv("deploy").failed(3, "inv replace-member etcd02")
+    ours.inv("deploy").failed(3, "etcd02: ", "inv status")
     assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
     with Writer(ours) as writer:
         five.eventually(lambda: writer.acknowledged)
@@ -67,7 +67,7 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
     )
     ours.inv("snapshot.schedule").ok()
     five.each(BARE, ("etcd02",))  # simulates a new host
-    ours.inv("deploy").failed(3, "inv replace-member etcd02")
+    ours.inv("deploy").failed(3, "etcd02: ", "inv status")
     assert ours.refusal_kinds()["data-lost"] == ["etcd02"]
     led = next(
         name
@@ -121,7 +121,8 @@ def test_manually_restored_member_is_detected_and_replaced(
         ours.inv("restart").failed(3)
         assert ours.refusal_kinds()["data-gone"] == ["etcd02"]
         wait_for_next_crash(five, "etcd02")
-        ours.inv("start").failed(3, "inv replace-member etcd02")
+        ours.inv("start").failed(3, "etcd02: ", "inv status")
+        ours.inv("status").failed(5, "inv replace-member etcd02")
         assert ours.inv("backup", "--json").ok().json()["member"] != "etcd02"
         five.sh("etcd02", "systemctl stop etcd")
         ours.inv("replace-member", "etcd02", "--yes").ok()

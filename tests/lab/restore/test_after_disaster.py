@@ -40,7 +40,7 @@ def test_old_wal_files_are_deleted_when_the_disk_is_full(
 
         hosts.sh(name, FILL)
         (hint,) = cluster.inv("status", "--json").failed(5).json()["reasons"]
-        assert phrase("old WAL files") in hint and "inv start" in hint
+        assert phrase("old WAL files") in hint
         cluster.inv("start").ok()
         assert "ff-0.wal" not in hosts.sh(name, f"ls {OLD_WAL}")
     finally:

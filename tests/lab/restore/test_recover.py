@@ -364,7 +364,9 @@ def test_refused_while_enough_hosts_have_their_data(
     cluster: Project, hosts: Hosts
 ) -> None:
     hosts.each("systemctl stop etcd", LOST)
-    refuses(cluster, "nothing-lost", "etcd01, etcd02, etcd03", "inv start", names=NAMES)
+    refuses(
+        cluster, "nothing-lost", "etcd01, etcd02, etcd03", "inv status", names=NAMES
+    )
     hosts.lab.off("etcd03")
     with cluster.changed("ssh", connect_timeout=1):
         refuses(cluster, "nothing-lost", names=("etcd01", "etcd02"))

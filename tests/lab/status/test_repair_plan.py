@@ -7,9 +7,10 @@ from itertools import combinations_with_replacement, product
 
 import pytest
 
+from etcdops.paths import ROOT
 from tests.lab.conftest import NewProject
 from tests.support.cluster import alarms
-from tests.support.cluster.advice import printed_routes
+from tests.support.cluster.advice import expected_route, printed_routes
 from tests.support.cluster.certificates import end, old_authorities
 from tests.support.cluster.members import FIVE, address
 from tests.support.cluster.repair import FAULTS, Outage, screen
@@ -17,7 +18,6 @@ from tests.support.hosts import BARE, NAMES, VERSION, Project, members
 from tests.support.phrases import phrase
 
 LOSSLESS = phrase("no writes are lost")
-UNMOUNTED = phrase("is only unmounted")
 SCREEN_LINES = 24
 
 
@@ -43,11 +43,6 @@ def write(project: Project) -> None:
     project.inv("put", "/later", "2").ok()
 
 
-def expected_route(plan: dict[str, list[str]]) -> tuple[str, list[str]]:
-    """Return the route for hosts that come back, and empty disks that stay empty."""
-    return next(route for route in plan.items() if UNMOUNTED not in route[0])
-
-
 def assert_repaired(project: Project, keys=("/backed-up", "/later")) -> None:
     project.hosts.eventually(lambda: project.inv("status").code == 0)
     assert project.inv("keys", "/").ok().lines == [*keys]
@@ -57,9 +52,10 @@ def test_one_status_is_enough_after_an_outage_and_after_a_total_loss(outage):
     project = outage.project
     deploy(project)
     outage.cause("damaged", "unreachable")
-    (lossless, steps), (lossy, _) = outage.plan().items()
-    assert LOSSLESS in lossless
-    assert lossy.startswith(phrase("Only if") + " etcd02")
+    plan = outage.plan()
+    readme = (ROOT / "README.md").read_text().replace("./inv", "inv")
+    assert plan == printed_routes(readme)
+    _, steps = expected_route(plan)
     assert outage.follow(steps) == ["replace-member"]
     assert_repaired(project)
 
@@ -116,7 +112,7 @@ def test_plan_repairs_every_pair_of_faults(outage, faults):
 def test_plan_repairs_other_combinations(outage, faults):
     deploy(outage.project)
     outage.cause(*faults)
-    outage.follow(expected_route(outage.plan())[1])
+    assert "logs" not in outage.follow(expected_route(outage.plan())[1])
     assert_repaired(outage.project)
 
 
@@ -194,15 +190,14 @@ def test_plan_renews_expired_certificates(outage, fault):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("faults", [["empty"], ["empty", "stopped"]], ids=", ".join)
-def test_plan_removes_a_learner_before_a_replacement(outage, hosts, faults):
+def test_plan_removes_a_learner_before_a_replacement(outage, hosts):
     project = outage.project
     deploy(project)
-    add = f"member add etcd06 --learner --peer-urls=https://{address('etcd06')}:2380"
+    add = f"member add etcd04 --learner --peer-urls=https://{address('etcd04')}:2380"
     hosts.eventually(lambda: project.etcdctl("etcd01", f"{add} || :"))
-    outage.cause(*faults)
+    outage.cause("empty")
     tasks = outage.follow(expected_route(outage.plan())[1])
-    assert tasks[-2:] == ["remove-member", "replace-member"]
+    assert tasks == ["remove-member", "replace-member"]
     assert_repaired(project)
 
 

@@ -253,7 +253,8 @@ def test_upgrade_resumes_after_a_lost_member_is_replaced(
             "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
             " /var/lib/etcd/default.etcd",
         )
-        new.inv("upgrade", f"--to={VERSION}").failed(3, f"inv replace-member {lost}")
+        new.inv("upgrade", f"--to={VERSION}").failed(3, "inv status")
+        new.inv("status").failed(5, f"inv replace-member {lost}")
         new.inv("replace-member", lost, "--yes").ok()
         assert OLD in hosts.sh(lost, RUNS)
     goes(new, hosts, "upgrade", VERSION)

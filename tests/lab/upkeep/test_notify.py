@@ -151,7 +151,7 @@ def test_upkeep_reports_success_and_failure(
     notifying.inv("upkeep").failed(5)
     call, text = listener.calls[-1]
     assert call == f"/{KEY}/upkeep/fail?create=1"
-    assert phrase("the cluster is not healthy: ") + "etcd02" in text
+    assert phrase("the cluster is not healthy") in text and "etcd02: " in text
     assert (notifying.directory / "mail").read_text() == text
 
     hosts.sh("etcd02", "systemctl start etcd")

@@ -13,9 +13,11 @@ from tests.support.process import Done
 MOST = 4  # maximum number of commands until the cluster is healthy
 # Matches a hint to run a command on a host and then a task.
 ON_HOST = re.compile(
-    rf"(?m)^(?:error|refused): (\w+): .*?; {phrase('on the host:')} (.+?)"
+    rf"(?m)^(?:(?:error|refused): )?(\w+): (?:.*?; )?{phrase('on the host:')} (.+?)"
     rf"{phrase('; then')} inv (\w+)"
 )
+# Matches the same in the steps of a plan.
+HOST_STEP = re.compile(r"(?m)^on (\w+): (.+)(?=(?:\n.*)*?\ninv (\w+))")
 LOOK = "status"  # gives advice, and may be repeated after any other command
 
 
@@ -25,17 +27,30 @@ def printed_routes(text: str) -> dict[str, list[str]]:
     return {heading: re.findall(r"  \d+\. (.*)", steps) for heading, steps in routes}
 
 
+def expected_route(plan: dict[str, list[str]]) -> tuple[str, list[str]]:
+    """Return the route for hosts that come back, and empty disks that stay empty."""
+    unmounted = phrase("is only unmounted")
+    return next(route for route in plan.items() if unmounted not in route[0])
+
+
+def expected_steps(text: str) -> str:
+    """Return the steps of the expected route, or all of ``text`` if it has no plan."""
+    plan = printed_routes(text)
+    return "\n".join(expected_route(plan)[1]) if plan else text
+
+
 def advice(text: str, done: Collection[str] = ()) -> list[str]:
     """Return the first command other than status that ``text`` recommends.
 
     Tasks in ``done`` are skipped. Positional arguments beyond the task's own are
     dropped.
     """
+    text = expected_steps(text)
     for match in re.finditer(r"\binv ([a-z][a-z.-]*[a-z])((?: [\w.=-]+)*)", text):
         name, words = match[1], match[2].split()
         if name in {LOOK, *done} or name not in tasks.ns.task_names:
             continue
-        count = len(tasks.ns[name].positional)
+        count = len(words if name == "start" else tasks.ns[name].positional)
         return [
             name,
             *words[:count],
@@ -53,9 +68,13 @@ def follow(project: Project, *first: str) -> list[str]:
     typed: list[str] = []
     said = project.inv(*(first or (LOOK,)))
     require_no_own_advice(said, first or (LOOK,))
+    if first and not (advice(said.stderr) or ON_HOST.search(said.stderr)):
+        assert f"inv {LOOK}" in said.stderr
+        said = project.inv(LOOK)
     while first or said.code != 0:
         first = ()
-        on_hosts = ON_HOST.findall(said.stderr)
+        steps = expected_steps(said.stderr)
+        on_hosts = ON_HOST.findall(steps) + HOST_STEP.findall(steps)
         only_there = bool(on_hosts) and on_hosts[0][2] == LOOK
         command = [] if only_there else advice(said.stderr, {"backup"} & {*typed})
         line = " ".join(command)
