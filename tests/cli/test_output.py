@@ -90,6 +90,13 @@ def test_version_flag_prints_name_and_version(inv: Inv) -> None:
     assert inv("--version").stdout == f"etcdops {__version__}\n"
 
 
+def lines_before_plan(done: Done, words: str) -> list[str]:
+    """Return the error lines, and check that only health and status add a plan."""
+    errors, _, plan = done.stderr.partition("To repair the cluster")
+    assert bool(plan) == (words in {"health", "status"})
+    return [line for line in errors.splitlines() if not line.startswith("==> ")]
+
+
 @pytest.mark.parametrize("words", HOSTS)
 @pytest.mark.exhaustive
 def test_unreachable_hosts_exit_with_4_and_share_one_hint(
@@ -97,11 +104,10 @@ def test_unreachable_hosts_exit_with_4_and_share_one_hint(
 ) -> None:
     done = inv(*words.split(), config=config)
     assert done.returncode == 4
-    errors, last = [
-        line for line in done.stderr.splitlines() if not line.startswith("==> ")
-    ]
+    *errors, last = lines_before_plan(done, words)
     assert last == f"error: 3 hosts failed; the addresses are in {config}"
-    *messages, hint = errors.removeprefix("error: ").split("; ")
+    errors[-1], hint = errors[-1].split("; ")
+    messages = [line.removeprefix("error: ") for line in errors]
     assert hint.startswith("check that sshd is running")
     assert messages == [
         f"m{n}: 127.0.0.{n + 1}:{port(config)}: connection refused" for n in (1, 2, 3)
@@ -112,7 +118,7 @@ def test_unreachable_hosts_exit_with_4_and_share_one_hint(
 def test_json_is_one_document_or_nothing(inv: Inv, config: Path, words: str) -> None:
     done = inv(*words.split(), "--json", config=config)
     assert done.returncode == 4
-    assert len(done.stderr.splitlines()) == 2
+    assert len(lines_before_plan(done, words)) == 3 + 1  # the hosts and a summary
     if done.stdout:
         assert "m3" in str(json.loads(done.stdout))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops import program_name
-from etcdops.output.message import lay_out
+from etcdops.output.message import lay_out, lay_out_step
 from etcdops.output.terminal import TerminalInfo
 
 LONG = "inv restore-keys /registry/ --snapshot=prod-20261122T200000Z-r3051-4969"
@@ -45,14 +45,7 @@ LAID_OUT = {
         "    inv get 'a; `b`' --revision=7",
     ],
     f"lost; `{LONG}`": ["lost", "  run:", LONG],
-    "a, b: down; c: hung; wait; or not; `inv start`": [
-        "a, b: down",
-        "  c: hung",
-        "  wait; or not",
-        "  run:",
-        "    inv start",
-    ],
-    "a: down; b: hung": ["a: down", "  b: hung"],
+    "a: down; b: hung": ["a: down; b: hung"],
     "down; otherwise: wait": ["down; otherwise: wait"],
     "`mkdir a`": ["mkdir a"],
     # Records of 0.2.0 have no markup.
@@ -96,3 +89,19 @@ def test_typed_key_is_not_treated_as_a_command(monkeypatch: pytest.MonkeyPatch) 
 def test_command_without_a_statement_keeps_the_start_of_its_line() -> None:
     lines = lay_out("`inv space`", TerminalInfo(60), " NOSPACE  ", 10)
     assert lines == [" NOSPACE  run:", "            inv space"]
+
+
+STEPS = {
+    "`inv start`": ["  2. inv start"],
+    "on a: `mount -a`": ["  2. on a: mount -a"],
+    f"`{LONG}`": [f"  2. {LONG}"],
+    f"{50 * 'x'} online": [f"  2. {50 * 'x'}", "     online"],
+    f"{50 * 'x'}: `inv start`": [f"  2. {50 * 'x'}:", "       inv start"],
+    "wait; then `inv start`": ["  2. wait", "     then:", "       inv start"],
+}
+
+
+@pytest.mark.parametrize(("text", "lines"), STEPS.items())
+def test_step_is_wrapped_only_on_a_terminal(text: str, lines: list[str]) -> None:
+    assert lay_out_step(2, text, TerminalInfo(60)) == lines
+    assert lay_out_step(2, text, TerminalInfo(0)) == ["  2. " + text.replace("`", "")]

@@ -9,9 +9,9 @@ import pytest
 from etcdops.formats.etcd.messages import (
     explain_failure,
     explain_journal,
-    find_hint,
     is_damage,
 )
+from etcdops.formats.etcd.why_down import Fault, ServiceFacts, find_cause
 
 
 def log(level: str, msg: str, **more: str) -> str:
@@ -138,29 +138,34 @@ def test_older_error_is_not_blamed_for_a_pre_start_failure() -> None:
     assert "a pre-start command" in explain_journal("\n".join(journal))
 
 
-WAYS: dict[str, tuple[str, str]] = {
+WAYS: dict[str, tuple[str, Fault, str]] = {
     "a part of the log is lost": (
         (
             "tocommit(81) is out of range [lastIndex(3)]. Was the raft log corrupted,"
             " truncated, or lost?"
         ),
-        "this member has lost part of its WAL: `inv replace-member etcd02`",
+        Fault.DAMAGED,
+        "",
     ),
     "damaged database": (
         "failed to open database: invalid database",
-        "its data is damaged: `inv replace-member etcd02`",
+        Fault.DAMAGED,
+        "",
     ),
     "other members in config.yaml": (
         "PeerURLs: no match found for existing member (8e9e05c52164694d, [x])",
+        Fault.UNCLEAR,
         "the members in config.yaml differ from the cluster's; to list the cluster's"
         " members: `inv members`",
     ),
     "wiped": (
         "member 8e9e05c52164694d has already been bootstrapped",
-        "inv replace-member etcd02",
+        Fault.DAMAGED,
+        "",
     ),
     "other data": (
         "checkInitialHashKV failed: etcd02 found data inconsistency with peers",
+        Fault.UNCLEAR,
         "inv check-data",
     ),
     "data of the API v2": (
@@ -168,44 +173,53 @@ WAYS: dict[str, tuple[str, str]] = {
             "execute job failed: detected disallowed v2 WAL for stage"
             " --v2-deprecation=write-only"
         ),
+        Fault.UNCLEAR,
         "write a Raft snapshot and retry: `inv upgrade",
     ),
     "full disk": (
         "failed to commit tx: write db: no space left on device",
-        "free up space or inodes",
+        Fault.STOPPED,
+        "space on the data disk, or some inodes",
     ),
     "older release": (
         "invalid downgrade; server version is lower than determined cluster version",
+        Fault.UNCLEAR,
         "set cluster.version back to that",
     ),
     "other members": (
         "error validating peerURLs: member count is unequal",
+        Fault.UNCLEAR,
         "inv members",
     ),
     "a wrong setting": (
         "failed to verify flags: --election-timeout[10ms] should be",
+        Fault.MISCONFIGURED,
         "cluster.settings in config.yaml",
     ),
     "a certificate is gone": (
         "open /etc/etcd/ssl/peer.pem: no such file or directory",
-        "to reinstall it: `inv deploy`",
+        Fault.MISCONFIGURED,
+        "",
     ),
     "a panic that we do not know": (
         "panic: no such thing",
-        "if its data is damaged: `inv replace-member etcd02`",
+        Fault.FAILING,
+        "correct that error",
     ),
     "anything else": (
         "listen tcp 192.0.2.1:2380: bind: address already in use",
-        "",
+        Fault.FAILING,
+        "correct that error",
     ),
 }
 
 
-@pytest.mark.parametrize(("why", "words"), WAYS.values(), ids=WAYS.keys())
-def test_hint_matches_the_failure(why: str, words: str) -> None:
-    hint = find_hint(why, "etcd02")
-    assert words in hint
-    assert bool(words) == bool(hint)
+@pytest.mark.parametrize(("why", "fault", "words"), WAYS.values(), ids=WAYS.keys())
+def test_hint_matches_the_failure(why: str, fault: Fault, words: str) -> None:
+    cause = find_cause(ServiceFacts(failure=why))
+    assert cause.fault is fault
+    assert words in cause.fix
+    assert bool(words) == bool(cause.fix)
 
 
 @pytest.mark.parametrize(

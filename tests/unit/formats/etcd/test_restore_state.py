@@ -59,7 +59,7 @@ def test_restore_is_unfinished_once_it_has_changed_something(
 def test_restore_is_the_cause_unless_pods_were_restarted(
     service: ServiceFacts, cause: str
 ) -> None:
-    assert find_cause(service, "etcd01", parse("swapped A")).message.startswith(cause)
+    assert find_cause(service, parse("swapped A")).message.startswith(cause)
 
 
 @pytest.mark.parametrize(

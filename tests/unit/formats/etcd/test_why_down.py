@@ -8,14 +8,15 @@ import os
 import re
 import socket
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from etcdops import host_scripts
+from etcdops import host_scripts, paths
 from etcdops.formats.etcd.messages import is_damage
-from etcdops.formats.etcd.why_down import ServiceFacts, find_cause, parse
+from etcdops.formats.etcd.why_down import Cause, Fault, ServiceFacts, find_cause, parse
 from etcdops.remote.hosts.script_report import Report
 from tests.unit.fake_host import FakeHosts
 
@@ -25,13 +26,15 @@ DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
 FORBIDDEN = "Failed at step EXEC spawning /usr/local/bin/etcd: Operation not permitted"
 SHADOWED = "environment variable is shadowed by corresponding command-line flag"
 
-CAUSES: dict[str, tuple[dict[str, Any], str]] = {
-    "stopped": ({}, "etcd is not running; `inv start`"),
-    "new": ({"is_new": True}, "nothing is deployed here; `inv deploy`"),
+# The facts, the fault, and the message followed by the manual work.
+CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
+    "stopped": ({}, Fault.STOPPED, "etcd is not running"),
+    "new": ({"is_new": True}, Fault.NEW, "nothing is deployed here"),
     "an assertion has failed": (
         {"assertion": "AssertPathExists=/mnt/disk"},
+        Fault.STOPPED,
         "etcd is not running, because an assertion in its unit failed at the last"
-        " start (AssertPathExists=/mnt/disk); once the assertion holds: `inv start`",
+        " start (AssertPathExists=/mnt/disk); make sure that the assertion holds",
     ),
     "SELinux keeps systemd from the link to the log": (
         {
@@ -39,134 +42,167 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
             "denial": 'avc:  denied  { read } for  pid=1 comm="systemd" name="wal"'
             " tcontext=system_u:object_r:default_t:s0 tclass=lnk_file permissive=0",
         },
+        Fault.MISCONFIGURED,
         "etcd cannot start: SELinux denied systemd 'read' access to wal, which has"
-        " the label system_u:object_r:default_t:s0; to install a unit that does not"
-        " make systemd follow a symlink: `inv deploy`",
+        " the label system_u:object_r:default_t:s0",
     ),
     "a file is gone": (
         {"missing": ("/etc/etcd/etcd.conf",)},
-        "etcd is not running, and /etc/etcd/etcd.conf is missing; `inv deploy`",
+        Fault.MISCONFIGURED,
+        "etcd is not running, and /etc/etcd/etcd.conf is missing",
     ),
     "etcdctl is gone": (
         {"missing": ("/usr/local/bin/etcdctl",), "runs": True},
-        "etcd is running, but /usr/local/bin/etcdctl is missing; `inv deploy`",
+        Fault.MISCONFIGURED,
+        "etcd is running, but /usr/local/bin/etcdctl is missing",
     ),
     "hangs": (
         {"runs": True, "active": "active"},
-        "etcd is running but not responding; to restart it: `inv start`",
+        Fault.HUNG,
+        "etcd is running but not responding",
     ),
     "too many connections": (
         {"runs": True, "active": "active", "files": "905 of 1024"},
+        Fault.HUNG,
         "etcd is running but not responding: it has 905 of 1024 files open and"
-        " accepts no more connections; to restart it: `inv start`; if clients need"
-        " that many connections, raise LimitNOFILE in cluster.unit",
+        " accepts no more connections; if clients need that many, raise LimitNOFILE"
+        " in cluster.unit",
     ),
     "waits for its peers": (
         {"runs": True, "active": "activating", "failure": "prober failed"},
-        "etcd has started but is not ready yet; its last message: prober failed; `inv"
-        " start`",
+        Fault.WAITING,
+        "etcd has started but is not ready yet; its last message: prober failed",
     ),
     "tries again with damaged data": (
         {"runs": True, "active": "activating", "failure": "crc mismatch"},
-        "etcd has started but is not ready yet; its last message: crc mismatch; its"
-        " data is damaged: `inv replace-member etcd02`",
+        Fault.DAMAGED,
+        "its data is damaged (crc mismatch)",
     ),
     "full disk": (
         {"free_bytes": 47_000_000, "failure": "no space left on device"},
+        Fault.STOPPED,
         "etcd is not running, and /var/lib/etcd has only 44.8 MiB left; free some"
-        " space, then `inv start`",
+        " space on the data disk",
     ),
     "full disk, with old files of the log": (
         {"free_bytes": 0, "has_old_wal": True},
-        "etcd is not running, and /var/lib/etcd has only 0 B left; to delete the old"
-        " WAL files that etcd does not need: `inv start`",
+        Fault.STOPPED,
+        "etcd is not running, and /var/lib/etcd has only 0 B left; the start task"
+        " deletes old WAL files that etcd does not need",
     ),
     "read-only disk": (
         {"read_only": True},
-        "etcd is not running, and /var/lib/etcd is read-only; on the host: `mount -o"
-        " remount,rw $(findmnt -n -o TARGET -T /var/lib/etcd)`; then `inv start`; if"
-        " its disk has failed, use another host: `inv replace-member etcd02 ADDRESS`",
+        Fault.BAD_DISK,
+        "etcd is not running, and /var/lib/etcd is read-only; `mount -o remount,rw"
+        " $(findmnt -n -o TARGET -T /var/lib/etcd)`",
     ),
     "disk hangs": (
         {"runs": True, "active": "active", "waits_for_disk": True},
-        "etcd is waiting for its disk, which is hung, frozen or far too slow; a"
-        " restart does not help: repair the disk, or use another host: `inv"
-        " replace-member etcd02 ADDRESS`",
+        Fault.BAD_DISK,
+        "etcd is waiting for its disk, which is hung, frozen or far too slow;"
+        " repair the disk, because a restart does not help",
     ),
     "disk has failed, so that the data seems to be gone": (
         {"disk_error": True, "lost_data": True},
-        "its disk has failed; on the host, check the disk's errors: `journalctl -k`;"
-        " repair or replace the disk, then `inv start`; or use another host:"
-        " `inv replace-member etcd02 ADDRESS`",
+        Fault.BAD_DISK,
+        "its disk has failed; repair the disk (journalctl -k shows its errors)",
     ),
     "log is gone": (
         {"lost_log": True},
-        "its WAL files are missing, so etcd must not start; `inv replace-member"
-        " etcd02`",
+        Fault.DAMAGED,
+        "its WAL files are missing, so etcd must not start",
     ),
     "noexec": (
         {"cannot_execute": True, "missing": ("the program of etcd 3.6.16",)},
+        Fault.STOPPED,
         "etcd cannot start, because /opt/etcd is mounted with noexec; remove that"
-        " option from /etc/fstab; on the host: `mount -o remount,exec $(findmnt -n -o"
-        " TARGET -T /opt/etcd)`; then `inv start`",
+        " option from /etc/fstab; `mount -o remount,exec $(findmnt -n -o TARGET -T"
+        " /opt/etcd)`",
     ),
     "security software": (
         {"failure": FORBIDDEN},
-        f"etcd fails to start: {FORBIDDEN}; security software on the host is blocking"
-        " it; for fapolicyd, after each upgrade: `fapolicyd-cli --file add /opt/etcd/"
-        " && fapolicyd-cli --update`; for SELinux: `restorecon -R /opt/etcd`; to find"
-        " the AppArmor profile: `journalctl -k`; then `inv start`",
+        Fault.STOPPED,
+        f"etcd fails to start: {FORBIDDEN}; allow etcd in the host's security"
+        " software; for fapolicyd, after each upgrade: `fapolicyd-cli --file add"
+        " /opt/etcd/ && fapolicyd-cli --update`; for SELinux: `restorecon -R"
+        " /opt/etcd`; to find the AppArmor profile: `journalctl -k`",
     ),
     "files of root": (
         {"foreign_file": "/var/lib/etcd/default.etcd/member/snap/db"},
+        Fault.STOPPED,
         "etcd is not running, and does not own"
-        " /var/lib/etcd/default.etcd/member/snap/db; to fix the ownership: `inv"
-        " start`",
+        " /var/lib/etcd/default.etcd/member/snap/db",
     ),
     "files of root, and another error": (
         {"foreign_file": "/var/lib/etcd/x", "failure": "unknown name"},
-        "etcd fails to start: unknown name; `inv start`",
+        Fault.FAILING,
+        "etcd fails to start: unknown name; correct that error",
     ),
     "its port is taken by a service": (
         {"port": "2380", "port_owner": "other.service"},
-        "port 2380, which etcd needs, is in use by other.service; on the host:"
-        " `systemctl stop other.service`; then `inv start`",
+        Fault.STOPPED,
+        "port 2380, which etcd needs, is in use by other.service; `systemctl stop"
+        " other.service`",
     ),
     "its port is taken by a program": (
         {"port": "2380", "port_owner": "nc (pid 12)"},
-        "port 2380, which etcd needs, is in use by nc (pid 12); on the host: `kill"
-        " 12`; then `inv start`",
+        Fault.STOPPED,
+        "port 2380, which etcd needs, is in use by nc (pid 12); `kill 12`",
     ),
     "a drop-in has a flag": (
         {"failure": SHADOWED, "drop_ins": (DROP_IN,), "result": "exit-code"},
-        f"etcd fails to start: {SHADOWED}; {DROP_IN} overrides its unit; on the host:"
-        f" `mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`; then `inv start`",
+        Fault.STOPPED,
+        f"etcd fails to start: {SHADOWED}; {DROP_IN} overrides its unit; `mv"
+        f" {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`",
     ),
     "a drop-in has a limit": (
         {"failure": "limit is too low", "drop_ins": (DROP_IN,), "result": "exit-code"},
-        f"etcd fails to start: limit is too low; {DROP_IN} overrides its unit; on the"
-        f" host: `mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`; then `inv"
-        " start`",
+        Fault.STOPPED,
+        f"etcd fails to start: limit is too low; {DROP_IN} overrides its unit; `mv"
+        f" {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`",
     ),
     "killed": (
         {"result": "signal", "exit_status": "9", "failure": "prober failed"},
-        "etcd was killed, probably because the host has too little memory; on the"
-        " host: `journalctl -k -g 'out of memory'`; then `inv start`",
+        Fault.STOPPED,
+        "etcd was killed, probably because the host has too little memory;"
+        " `journalctl -k -g 'out of memory'`",
     ),
     "crashed": (
         {"result": "core-dump", "exit_status": "11"},
-        "etcd was terminated by signal 11; on the host: `journalctl -u etcd -e`; then"
-        " `inv start`",
+        Fault.STOPPED,
+        "etcd was terminated by signal 11; `journalctl -u etcd -e`",
+    ),
+    "suspended while starting": (
+        {"runs": True, "active": "activating", "is_suspended": True},
+        Fault.HUNG,
+        "etcd is running but not responding",
     ),
 }
 
 
-@pytest.mark.parametrize(("known", "text"), CAUSES.values(), ids=CAUSES.keys())
+@pytest.mark.parametrize(("known", "fault", "text"), CAUSES.values(), ids=CAUSES.keys())
 def test_cause_and_hint_match_the_service_facts(
-    known: dict[str, Any], text: str
+    known: dict[str, Any], fault: Fault, text: str
 ) -> None:
-    reason = find_cause(ServiceFacts(**known), "etcd02")
-    assert (reason.text, reason.host) == (text, "etcd02")
+    cause = find_cause(ServiceFacts(**known))
+    parts = [cause.message, cause.fix, cause.command and f"`{cause.command}`"]
+    assert (cause.fault, "; ".join(filter(None, parts))) == (fault, text)
+
+
+@pytest.mark.parametrize(
+    ("cause", "hint"),
+    [
+        (Cause(Fault.DAMAGED, ""), "for the repair steps: `inv status`"),
+        (
+            Cause(Fault.STOPPED, "", "edit it", "mount -a"),
+            "edit it; on the host: `mount -a`; then `inv status`",
+        ),
+        (Cause(Fault.MISCONFIGURED, ""), "`inv deploy`"),
+        (Cause(Fault.MISCONFIGURED, "", "edit it"), "edit it; then `inv deploy`"),
+    ],
+)
+def test_hint_lists_the_manual_work_before_the_task(cause: Cause, hint: str) -> None:
+    assert cause.hint == hint
 
 
 FAILED = '{"level":"panic","msg":"failed to open database","error":"invalid database"}'
@@ -318,6 +354,13 @@ def reported(state: str, journal: str = "") -> ServiceFacts | None:
     return parse(Report(done.stdout).rows)
 
 
+def service_on(fake_hosts: FakeHosts) -> ServiceFacts:
+    script = host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
+    service = parse(Report(fake_hosts.run().fleet["etcd01"].run(script).stdout).rows)
+    assert service
+    return service
+
+
 def test_process_near_its_open_file_limit_is_reported() -> None:
     service = reported("ActiveState=active Result=success MainPID=$$")
     assert service and service.runs
@@ -370,7 +413,47 @@ def test_only_relevant_selinux_denials_are_reported(
         "case $* in *AssertTimestamp*) echo Thu 2026-01-01 00:00:00 UTC ;;"
         " *) echo ActiveState=failed Result=exit-code MainPID=0 ;; esac",
     )
-    asking = host_scripts.SERVICE_STATUS.with_variables(QUERIES="", WAIT=1)
-    service = parse(Report(fake_hosts.run().fleet["etcd01"].run(asking).stdout).rows)
-    assert service
+    service = service_on(fake_hosts)
     assert service.denial == (denial if is_named else "")
+
+
+# The size of the file, the offsets of its intact meta pages, and the failure.
+DATABASES = {
+    "intact": (20480, [0, 4096], ""),
+    "only the first meta page": (20480, [0], ""),
+    "only the second meta page": (20480, [4096], ""),
+    "only the second meta page, 64 KiB pages": (262144, [65536], ""),
+    "not initialized yet": (0, [], ""),
+    "no meta page": (20480, [], "invalid database"),
+}
+
+
+@pytest.mark.parametrize(
+    ("size", "pages", "failure"), DATABASES.values(), ids=DATABASES
+)
+def test_database_is_invalid_only_without_any_meta_page(
+    fake_hosts: FakeHosts, size: int, pages: list[int], failure: str
+) -> None:
+    content = bytearray(size)
+    for page in pages:
+        content[page + 16 : page + 20] = 0xED0CDAED.to_bytes(4, sys.byteorder)
+    database = fake_hosts["etcd01"].path(f"{paths.DATA_DIR}/member/snap/db")
+    database.parent.mkdir(parents=True)
+    database.write_bytes(content)
+    assert service_on(fake_hosts).failure == failure
+
+
+@pytest.mark.parametrize(
+    ("state", "is_suspended"),
+    [("T (stopped)", True), ("t (tracing stop)", True), ("S (sleeping)", False)],
+)
+def test_suspended_process_is_reported(
+    fake_hosts: FakeHosts, state: str, is_suspended: bool
+) -> None:
+    host = fake_hosts["etcd01"]
+    pid = host.process("/usr/local/bin/etcd", ["etcd"])
+    host.put(f"/proc/{pid}/fd/0")
+    host.put(f"/proc/{pid}/status", f"Name:\tetcd\nState:\t{state}\n")
+    host.program("systemctl", f"echo ActiveState=active Result=success MainPID={pid}")
+    service = service_on(fake_hosts)
+    assert (service.runs, service.is_suspended) == (True, is_suspended)

@@ -23,7 +23,8 @@ from etcdops.formats.etcd.cluster_health import LAG_LIMIT, check_health
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum_loss_reason
-from etcdops.formats.etcd.why_unhealthy import unhealthy_members, why_unhealthy
+from etcdops.formats.etcd.why_down import STATUS_HINT
+from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate
 from etcdops.remote.cluster.compare_data import MemberData
@@ -100,7 +101,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
                 for name in NAMES
             }
         ),
-        ["etcd01: x", "etcd02: x", "etcd03: x", "no leader"],
+        ["etcd01: x", "etcd02: x", "etcd03: x"],
     ),
     "two leaders": (
         views(etcd03=says("etcd03", leader="etcd03", term=3)),
@@ -114,7 +115,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         views(etcd03=says("etcd03", cluster_id=0xBAD)),
         [
             "the hosts are separate clusters, each with its own writes (etcd01 and"
-            " etcd02 at revision 41, etcd03 at revision 41); `inv status`"
+            " etcd02 at revision 41, etcd03 at revision 41)"
         ],
     ),
     "a little behind": (
@@ -287,11 +288,8 @@ class Fleet:
 @pytest.mark.parametrize(
     ("member", "said"),
     [
-        (
-            silent(),
-            "etcd is not running; `inv start`; ",
-        ),
-        (DOWN, "context deadline exceeded; `inv status`"),
+        (silent(), "etcd is not running"),
+        (DOWN, "context deadline exceeded"),
     ],
     ids=["nobody runs", "nobody can be asked"],
 )
@@ -300,7 +298,8 @@ def test_require_quorum_names_one_next_step(member: View, said: str) -> None:
         OpsError, match="no member can commit: etcd01, etcd02, etcd03: "
     ) as caught:
         health_gate.require_quorum(make_run(views(**dict.fromkeys(NAMES, member))))
-    assert f"{caught.value}; {caught.value.hint}".endswith(said)
+    assert caught.value.details == tuple(Reason(said, host=name) for name in NAMES)
+    assert caught.value.hint == STATUS_HINT
 
 
 def test_require_quorum_accepts_a_healthy_cluster() -> None:
@@ -400,8 +399,8 @@ def test_wait_healthy_polls_at_least_once_and_lists_every_reason() -> None:
         health_gate.wait_healthy(run)
     assert (
         str(caught.value)
-        == "etcd02: context deadline exceeded; etcd03: cannot be reached: Connection"
-        " refused"
+        == "timed out after 0 s: etcd02: context deadline exceeded; etcd03: cannot be"
+        " reached: Connection refused"
     )
     assert (caught.value.exit_code, run.fleet.asked) == (5, 1)
     assert caught.value.hint == "to see every member: `inv status`; then `inv restart`"
@@ -451,8 +450,7 @@ def test_reason_shared_by_several_members_appears_once() -> None:
         NAMES, HostResults({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
     )
     assert str(verdict) == (
-        "etcd01: context deadline exceeded; etcd02, etcd03: etcd is not running; `inv"
-        " start`"
+        "etcd01: context deadline exceeded; etcd02, etcd03: etcd is not running"
     )
     assert (
         join_reasons([Reason("no leader"), Reason("behind", host="etcd01")])
@@ -501,123 +499,49 @@ def test_quorum_counts_as_lost_only_when_that_is_certain(
     assert quorum_and_leader.has_lost_quorum(answers) == is_lost
 
 
-def test_hint_does_not_repeat_what_a_reason_says() -> None:
+def test_error_and_refusal_list_the_members_and_refer_to_status() -> None:
     verdict = check_health(NAMES, views(etcd03=silent()))
-    assert verdict.hint("`inv start`", "then the same again") == "then the same again"
-    assert (
-        check_health(NAMES, views(etcd03=DOWN)).hint("`inv start`", "then retry")
-        == "`inv start`; then retry"
-    )
-
-
-DAMAGED = silent(result="exit-code", failure="invalid database")
-NO_QUORUM = view("etcd03", healthy=False, members=None)
+    for error in (verdict.error(), verdict.refusal()):
+        assert error.details == (Reason("etcd is not running", host="etcd03"),)
+        assert error.hint == STATUS_HINT
+    assert verdict.refusal().kind == "unhealthy"
 
 
 @pytest.mark.parametrize(
-    ("others", "way"),
+    ("name", "answer", "text"),
     [
-        ({}, "`inv replace-member etcd02`"),
         (
-            {"etcd01": DAMAGED, "etcd03": NO_QUORUM},
-            "`inv recover`; any writes that only the lost members had are gone",
+            "etcd02",
+            silent(failure="invalid database"),
+            "its data is damaged (invalid database)",
         ),
         (
-            {"etcd01": DAMAGED, "etcd03": UNREACHABLE},
-            "`inv recover`; any writes that only the lost members had are gone",
+            "etcd02",
+            silent(lost_data=True),
+            "its data directory is empty or not mounted",
         ),
-        (
-            {"etcd01": silent(), "etcd03": NO_QUORUM},
-            "to start the other members: `inv start`",
-        ),
-    ],
-    ids=[
-        "the others serve",
-        "only one has good data",
-        "none has, but they have logs",
-        "another one is stopped",
+        ("etcd02", silent(is_new=True), "nothing is deployed here"),
+        ("etcd04", silent(is_new=True), "nothing is deployed here"),
+        ("etcd04", silent(), "is not a member of the cluster"),
     ],
 )
-def test_remedy_for_damaged_data_depends_on_the_other_members(
-    others: dict[str, View | OpsError], way: str
+def test_reason_leaves_the_repair_to_the_plan(
+    name: str, answer: View, text: str
 ) -> None:
-    reasons = check_health(NAMES, views(**{"etcd02": DAMAGED, **others})).reasons
-    assert f"etcd02: its data is damaged (invalid database); {way}" in map(str, reasons)
-
-
-EMPTY = "its data directory is empty or not mounted, so etcd cannot start"
-GONE = silent(lost_data=True)
-NEW = silent(is_new=True)
-
-
-def test_remedy_for_missing_data_depends_on_the_other_members() -> None:
-    disk = f"{EMPTY}; mount the disk; if the data is lost: "
-    assert why("etcd02", views(etcd02=GONE)) == f"{disk}`inv replace-member etcd02`"
-    assert (
-        why("etcd02", views(etcd02=GONE, etcd01=DAMAGED, etcd03=NO_QUORUM))
-        == f"{disk}`inv recover`; any writes that only the lost members had are gone"
-    )
-    assert (
-        why("etcd02", views(etcd02=NEW))
-        == "nothing is deployed here; `inv replace-member etcd02`"
-    )
-    assert (
-        why("etcd04", views(etcd04=NEW))
-        == "nothing is deployed here; `inv add-member etcd04`"
-    )
-    assert (
-        why("etcd01", HostResults(dict.fromkeys(NAMES, NEW)))
-        == "nothing is deployed here; `inv deploy`"
-    )
-    stopped = silent()
-    assert (
-        why("etcd04", views(etcd04=stopped))
-        == "is not a member of the cluster; `inv add-member etcd04`"
-    )
-
-
-def test_reinstalled_host_counts_as_having_lost_its_data() -> None:
-    lost = (
-        f"{EMPTY}; mount the disk; if the data is lost: `inv recover`; any writes that"
-        " only the lost members had are gone"
-    )
-    both = views(etcd01=NO_QUORUM, etcd02=GONE, etcd03=NEW)
-    assert why("etcd02", both) == lost
-    assert why("etcd03", both) == (
-        "nothing is deployed here; `inv recover`; any writes that only the lost"
-        " members had are gone"
-    )
-    assert (
-        why("etcd03", views(etcd01=NO_QUORUM, etcd02=NEW, etcd03=NEW))
-        == "nothing is deployed here; `inv deploy`"
-    )
+    assert why(name, views(**{name: answer})) == text
 
 
 def test_missing_etcdctl_is_reported_for_a_running_member() -> None:
     gone = silent(runs=True, active="active", missing=("/usr/local/bin/etcdctl",))
     assert why("etcd02", views(etcd02=gone)) == (
-        "etcd is running, but /usr/local/bin/etcdctl is missing; `inv deploy`"
+        "etcd is running, but /usr/local/bin/etcdctl is missing"
     )
-
-
-def test_stopped_members_all_get_the_same_remedy() -> None:
-    """`inv start` refuses to run while any host is missing files."""
-    stopped = silent()
-    lacks_files = silent(missing=("/usr/local/bin/etcd",))
-    assert [*map(str, unhealthy_members(views(etcd01=stopped)))] == [
-        "etcd01: etcd is not running; `inv start`"
-    ]
-    first, _ = unhealthy_members(views(etcd01=stopped, etcd02=lacks_files))
-    assert str(first) == "etcd01: etcd is not running; `inv deploy`"
 
 
 def test_failed_start_is_reported_with_its_cause() -> None:
     full = silent(result="exit-code", failure="no space left on device")
     (reason,) = check_health(NAMES, views(etcd02=full)).reasons
-    assert str(reason).startswith(
-        "etcd02: etcd fails to start: no space left on device; free up space or"
-        " inodes (df -i) for"
-    )
+    assert str(reason) == "etcd02: etcd fails to start: no space left on device"
 
 
 def test_find_leader_needs_a_response_from_the_leader() -> None:

@@ -1,19 +1,14 @@
-"""Tests for the order in which members start, and the hints for failed starts."""
+"""Tests for the order in which members start."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from etcdops.errors import HostError, HostsFailed
-from etcdops.formats.etcd.messages import find_hint
 from etcdops.output import Reporter
 from etcdops.remote.cluster import start_order
-from etcdops.remote.runs.run import Run
 from tests.unit.build import NAMES, config
 from tests.unit.fleet import FakeFleet
 
@@ -36,35 +31,6 @@ def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
     start_order.start_members(run, {"etcd02": "start"}, ["etcd02"])
     assert done[0] == "end"
     assert done[-1] == "start"
-
-
-@pytest.mark.parametrize(
-    ("damaged", "hint"),
-    [
-        (NAMES[:1], "its data is damaged: `inv replace-member etcd01`"),
-        (NAMES[:2], "its data is damaged; to see the fix: `inv status`"),
-    ],
-)
-def test_failed_start_hint_depends_on_how_many_members_are_damaged(
-    monkeypatch: pytest.MonkeyPatch, damaged: Sequence[str], hint: str
-) -> None:
-    def control(host: Any, verb: str, seconds: int) -> None:
-        if host.name in damaged and verb != "begin":
-            raise HostError(
-                "invalid database",
-                host=host.name,
-                hint=find_hint("invalid database", host.name),
-            )
-
-    monkeypatch.setattr(start_order.apply, "control_etcd", control)
-    run = Run(Path("config.yaml"))
-    run.config = config()
-    run._fleet = FakeFleet(
-        lambda name: SimpleNamespace(name=name, run=lambda *words: None)
-    )
-    with pytest.raises(HostsFailed) as caught:
-        start_order.start_members(run, dict.fromkeys(NAMES, "start"), NAMES)
-    assert [error.hint for error in caught.value.reasons] == [hint] * len(damaged)
 
 
 # Each case is the action per member, the members that have data, their addresses, and

@@ -260,8 +260,10 @@ def test_systemd_retry_does_not_hide_why_the_start_failed() -> None:
 
     with pytest.raises(HostError) as caught:
         control_etcd(cast(Any, Retrying(ended(1))), "start", seconds=30)
-    assert caught.value.message == "etcd did not start: panic: invalid database"
-    assert caught.value.hint == "its data is damaged: `inv replace-member etcd01`"
+    assert caught.value.message == (
+        "etcd did not start: its data is damaged (panic: invalid database)"
+    )
+    assert caught.value.hint == "for the repair steps: `inv status`"
 
 
 @pytest.mark.parametrize("log", [b"", b"panic: limit is too low"])

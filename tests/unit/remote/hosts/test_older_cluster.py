@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.errors import Refused
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.output.markup import clauses, remedy
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import preflight
@@ -106,7 +107,7 @@ def test_a_new_token_is_later_than_the_old_one_if_the_clock_is_behind() -> None:
     assert preflight.member_list.token_time(token) == "30000101T000000Z"
 
 
-def test_data_loss_in_a_two_member_cluster_needs_recover() -> None:
+def test_data_loss_in_a_two_member_cluster_is_refused() -> None:
     """The remaining member has no quorum, so it cannot add a replacement."""
     two = config(members=NAMES[:2])
     facts = three(stopped).without(["etcd03"])
@@ -122,7 +123,4 @@ def test_data_loss_in_a_two_member_cluster_needs_recover() -> None:
         for reason in preflight.data.data_of_other_cluster(two, facts)
         if isinstance(reason, Refused) and reason.host == "etcd02"
     )
-    assert reason.hint == (
-        "mount the disk; if the data is lost: `inv recover`; any writes that only the"
-        " lost members had are gone"
-    )
+    assert (reason.kind, reason.hint) == ("data-gone", STATUS_HINT)

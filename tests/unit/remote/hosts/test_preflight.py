@@ -60,8 +60,7 @@ SYNCHRONISE = "synchronize the clocks (chrony, systemd-timesyncd)"
 
 UNTOLD = (
     "has no data, and the cluster is down, so it is unknown whether this host was a"
-    " member like {}; mount its disk if it is not mounted; otherwise start the others"
-    " first: systemctl start etcd"
+    " member like {}; for the repair steps: inv status"
 )
 
 
@@ -618,8 +617,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                f"{name}: its data is damaged (invalid database); inv recover; any"
-                " writes that only the lost members had are gone"
+                f"{name}: its data is damaged (invalid database);"
+                " for the repair steps: inv status"
             )
             for name in NAMES[:2]
         ],
@@ -629,8 +628,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(serving, fresh("etcd03")),
         [
             "etcd03: is a member of the running cluster, but has no data: it was"
-            " probably lost with the disk or the host; do not start it without its"
-            " data: inv replace-member etcd03"
+            " probably lost with the disk or the host;"
+            " for the repair steps: inv status"
         ],
     ),
     "emptied, the others are down": (
@@ -641,11 +640,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
     "two emptied, the third is down": (
         config(),
         three(fresh, down("etcd02")),
-        [
-            f"{name}: {UNTOLD.partition('otherwise')[0].format('etcd02')}if most"
-            " members are lost, along with any writes that only they had: inv recover"
-            for name in ("etcd01", "etcd03")
-        ],
+        [f"{name}: {UNTOLD.format('etcd02')}" for name in ("etcd01", "etcd03")],
     ),
     "another minor, the cluster is down": (
         config("3.7.3"),
@@ -792,8 +787,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         config(),
         three(serving, prepared("etcd02", identity=identity("etcd02"))),
         [
-            f"etcd02: was a member, but {DATA} is empty or not mounted; mount the"
-            " disk; if the data is lost: inv replace-member etcd02"
+            f"etcd02: was a member, but {DATA} is empty or not mounted;"
+            " for the repair steps: inv status"
         ],
     ),
     **{
@@ -806,8 +801,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 ),
             ),
             [
-                "etcd02: its write-ahead log in /wal is missing; mount the disk; "
-                "if the WAL is lost: inv replace-member etcd02"
+                "etcd02: its write-ahead log in /wal is missing;"
+                " for the repair steps: inv status"
             ],
         )
         for data in ("files", "unfinished")
@@ -822,8 +817,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             "etcd03: is a member of the running cluster, but has no data: it was"
-            " probably lost with the disk or the host; do not start it without its"
-            " data: inv replace-member etcd03"
+            " probably lost with the disk or the host;"
+            " for the repair steps: inv status"
         ],
     ),
     "emptied data directory, and a start in it that was interrupted": (
@@ -832,8 +827,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving, prepared("etcd02", identity=identity("etcd02"), data="unfinished")
         ),
         [
-            f"etcd02: was a member, but {DATA} is empty or not mounted; mount the"
-            " disk; if the data is lost: inv replace-member etcd02"
+            f"etcd02: was a member, but {DATA} is empty or not mounted;"
+            " for the repair steps: inv status"
         ],
     ),
     "lost disk, and a start on a new one that was interrupted": (
@@ -841,8 +836,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         three(serving, fresh("etcd02", data="unfinished")),
         [
             "etcd02: is a member of the running cluster, but has no data: it was"
-            " probably lost with the disk or the host; do not start it without its"
-            " data: inv replace-member etcd02"
+            " probably lost with the disk or the host;"
+            " for the repair steps: inv status"
         ],
     ),
     "data directory without a log": (

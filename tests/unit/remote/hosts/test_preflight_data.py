@@ -9,6 +9,7 @@ import pytest
 
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight import data
 from tests.unit.build import (
@@ -32,7 +33,6 @@ NEWER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2027")}
 OLDER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2025")}
 MOVED = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"}
 FIVE = {"ETCD_INITIAL_CLUSTER": ",".join(f"m{n}=https://m{n}:2380" for n in range(5))}
-REPLACE, RECOVER = "`inv replace-member etcd01`", "`inv recover`"
 STOP, START = "`systemctl stop etcd`", "`systemctl start etcd`"
 
 # The host, the kind and a part of the hint of each refusal.
@@ -98,17 +98,17 @@ MISSING = {
 
 @pytest.mark.parametrize(("fact", "kind"), MISSING.values(), ids=MISSING)
 def test_member_with_missing_data_is_refused(fact: HostFacts, kind: str | None) -> None:
-    refusals = data.data_missing(fact, three(serving, fact))
-    check(refusals, [("etcd01", kind, REPLACE)] if kind else [])
+    refusals = data.data_missing(fact)
+    check(refusals, [("etcd01", kind, STATUS_HINT)] if kind else [])
 
 
 @pytest.mark.parametrize(
     ("conf", "advice"),
-    [({}, "mount the disk"), ({"ETCD_DATA_DIR": "/a"}, "set data_dir in")],
+    [({}, STATUS_HINT), ({"ETCD_DATA_DIR": "/a"}, "set data_dir in")],
 )
 def test_hint_for_an_empty_data_directory_names_the_likely_cause(conf, advice) -> None:
     fact = down(data="", conf=conf)
-    check(data.data_missing(fact, three(down, fact)), [("etcd01", "data-gone", advice)])
+    check(data.data_missing(fact), [("etcd01", "data-gone", advice)])
 
 
 DIFFERENT = "data-of-different-clusters"
@@ -126,7 +126,7 @@ DIFFERENT = "data-of-different-clusters"
             three(
                 lambda name: down(name, data="", view=silent(lost_data=True)), down()
             ),
-            [(name, "data-gone", RECOVER) for name in NAMES[1:]],
+            [(name, "data-gone", STATUS_HINT) for name in NAMES[1:]],
         ),
         "unidentified data": (
             three(serving, fresh(data="wal")),
@@ -185,7 +185,7 @@ def test_members_in_different_clusters_are_refused(facts, expected: Expected) ->
         "stopped": (down(), []),
         "hung disk": (
             down(view=silent(waits_for_disk=True)),
-            [("etcd01", "disk-failed", "etcd01")],
+            [("etcd01", "disk-failed", STATUS_HINT)],
         ),
     }
 )
@@ -193,7 +193,7 @@ def test_failed_disk_is_refused(facts: HostFacts, expected: Expected) -> None:
     check(data.disk_failure(facts), expected)
 
 
-LOST = [("etcd01", "data-lost", REPLACE)]
+LOST = [("etcd01", "data-lost", STATUS_HINT)]
 
 
 @cases(
@@ -209,11 +209,11 @@ LOST = [("etcd01", "data-lost", REPLACE)]
         "not listed": (listing(member("etcd09")), []),
         "quorum has data": (
             three(down, fresh("etcd03")),
-            [("etcd03", "data-maybe-lost", START)],
+            [("etcd03", "data-maybe-lost", STATUS_HINT)],
         ),
         "minority has data": (
             three(fresh, down()),
-            [(name, "data-maybe-lost", RECOVER) for name in NAMES[1:]],
+            [(name, "data-maybe-lost", STATUS_HINT) for name in NAMES[1:]],
         ),
     }
 )
@@ -228,7 +228,7 @@ def test_empty_host_is_refused_if_it_may_have_voted(facts, expected: Expected) -
         "quorum responds": (three(damaged, serving()), []),
         "majority": (
             three(damaged, down()),
-            [(name, "data-damaged", RECOVER) for name in NAMES[1:]],
+            [(name, "data-damaged", STATUS_HINT) for name in NAMES[1:]],
         ),
     }
 )

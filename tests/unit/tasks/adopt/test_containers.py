@@ -101,6 +101,6 @@ def test_adopted_conf_has_the_paths_inside_the_container() -> None:
 
 def test_stopped_static_pod_is_diagnosed() -> None:
     down = ServiceFacts(manager="kubeadm")
-    assert "crictl ps" in find_cause(down, "etcd01").hint
+    assert find_cause(down).message == "etcd (run by kubeadm) is not running"
     stopped = replace(down, pods_stopped=True)
-    assert "a restore was interrupted" in find_cause(stopped, "etcd01").message
+    assert "a restore was interrupted" in find_cause(stopped).message

@@ -15,6 +15,7 @@ from etcdops.config.settings import PkiSection
 from etcdops.errors import HostsFailed, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster import host_changes, start_order
@@ -239,7 +240,7 @@ def test_hosts_without_data_are_handled_last(
     )
     with pytest.raises(
         Unhealthy,
-        match=r"^etcd02: nothing is deployed here; `inv replace-member etcd02`$",
+        match=r"^the cluster is not healthy: etcd02: nothing is deployed here$",
     ):
         deploy.deploy(run)
     assert [[*value] for what, value in log if what == "push"] == [["etcd03"]]
@@ -273,7 +274,8 @@ def test_start_skips_a_member_that_has_lost_its_data(
     with pytest.raises(HostsFailed) as caught:
         start_stop_restart.start(run_with(facts))
     assert log == [("start all but", {"etcd03"})]
-    assert "inv replace-member etcd03" in caught.value.reasons[0].hint
+    (reason,) = caught.value.reasons
+    assert (reason.kind, reason.hint) == ("data-gone", STATUS_HINT)
 
 
 def test_only_sending_certificates_needs_a_current_pki_dir(tmp_path: Path) -> None:

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostsFailed, Refused
+from etcdops.errors import HostError, HostsFailed, Refused, Unreachable
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import start_stop_restart
@@ -102,6 +103,41 @@ def test_member_that_would_not_start_at_boot_stays_down(start: Start) -> None:
     )
 
 
+AWAY = Unreachable("no answer")
+DISABLED = serving("etcd02", unit=UnitFact("inactive", "disabled"))
+
+
+def start_etcd02(*hosts: HostFacts | HostError) -> None:
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config()
+    run._fleet = Answering(dict(zip(NAMES, hosts, strict=True)))
+    start_stop_restart.start(run, ["etcd02"])
+
+
+@pytest.mark.parametrize(
+    "selected", [stopped("etcd02"), DISABLED], ids=["enabled", "disabled"]
+)
+def test_selected_member_starts_while_another_host_is_down(selected, capsys) -> None:
+    start_etcd02(serving(), selected, AWAY)
+    assert capsys.readouterr().out == "etcd02  systemctl start etcd\n"
+
+
+def test_selected_member_stays_disabled_next_to_a_newer_cluster(capsys) -> None:
+    recovered = serving(conf={"ETCD_INITIAL_CLUSTER_TOKEN": "newer"})
+    start_etcd02(recovered, DISABLED, AWAY)
+    assert "systemctl start" not in capsys.readouterr().out
+
+
+def test_start_fails_if_the_selected_host_is_down() -> None:
+    with pytest.raises(HostsFailed):
+        start_etcd02(serving(), AWAY, serving("etcd03"))
+
+
+def test_start_of_one_member_fails_if_another_host_rejects_the_login() -> None:
+    with pytest.raises(HostsFailed):
+        start_etcd02(serving(), stopped("etcd02"), HostError("login failed"))
+
+
 def test_a_new_member_waits_for_the_others(start: Start) -> None:
     assert start(fresh("etcd01"), fresh("etcd02")) == []
 
@@ -130,9 +166,10 @@ def test_restart_is_refused_while_the_data_of_a_member_is_gone() -> None:
     with pytest.raises(Refused) as caught:
         start_stop_restart.restart(run)
     (reason,) = caught.value.reasons
-    assert (reason.host, reason.hint) == (
+    assert (reason.host, reason.kind, reason.hint) == (
         "etcd03",
-        "mount the disk; if the data is lost: `inv replace-member etcd03`",
+        "data-gone",
+        STATUS_HINT,
     )
 
 
@@ -151,7 +188,9 @@ def test_restart_of_one_member_is_refused_if_another_hangs() -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
     run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
-    with pytest.raises(Refused, match=r"nothing was restarted: etcd03: .* `inv start`"):
+    with pytest.raises(
+        Refused, match=r"nothing was restarted: etcd03: .* not responding"
+    ):
         start_stop_restart.restart(run, "etcd02")
 
 
@@ -166,19 +205,20 @@ def test_member_with_a_truncated_wal_is_not_started(
     with pytest.raises((Refused, HostsFailed)) as caught:
         task(run)
     reasons = caught.value.reasons
-    assert "`inv replace-member etcd03`" in {reason.hint for reason in reasons}
+    assert ("etcd03", "data-gone") in {(reason.host, reason.kind) for reason in reasons}
 
 
-def test_restart_suggests_recover_if_most_members_lost_data() -> None:
-    """Without a quorum, no member can be replaced."""
+def test_restart_is_refused_if_most_members_lost_data() -> None:
     gone = silent(lost_data=True)
     lost = [serving(name, data="", unit=UnitFact(), view=gone) for name in NAMES[:2]]
     alone = serving("etcd03", view=view("etcd03", healthy=False, members=None))
     run = Run(Path("config.yaml"))
     run.config = config()
     run._fleet = Answering({host.name: host for host in (*lost, alone)})
-    with pytest.raises(Refused, match=r"nothing was restarted: .* `inv recover`"):
+    with pytest.raises(Refused) as caught:
         start_stop_restart.restart(run)
+    refused = {reason.host: reason.kind for reason in caught.value.reasons}
+    assert refused == dict.fromkeys(NAMES[:2], "data-gone")
 
 
 def test_restart_accepts_a_cluster_set_up_by_another_tool() -> None:

@@ -24,6 +24,7 @@ from etcdops.tasks.doctor.inspection import (
     parse,
 )
 from etcdops.tasks.doctor.rules.rule import Finding
+from etcdops.tasks.status.repair_plan import RepairPlan
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
 from tests.support.releases import UNSUPPORTED
 from tests.unit.build import NAMES, config, examined, fresh, serving
@@ -248,6 +249,7 @@ def test_every_json_field_is_documented(
         fleet=Answering(exams),
         emit=lambda value, show: seen.append(value),
     )
+    monkeypatch.setattr(doctor, "_repair_plan", lambda run, cluster: RepairPlan())
     monkeypatch.setattr(inspection, "with_newest_backup", lambda run, cluster: cluster)
     monkeypatch.setattr(inspection, "with_applications", lambda run, cluster: cluster)
     monkeypatch.setattr(inspection, "with_release_errors", lambda run, cluster: cluster)
@@ -276,6 +278,7 @@ def test_error_count_matches_the_table_rows(
         fleet=fleet,
         emit=lambda value, show: None,
     )
+    monkeypatch.setattr(doctor, "_repair_plan", lambda run, cluster: RepairPlan())
     monkeypatch.setattr(inspection, "with_newest_backup", lambda run, cluster: cluster)
     with pytest.raises(Unhealthy, match=r"^1 error: service$") as raised:
         doctor.doctor(run)

@@ -399,7 +399,6 @@ HEARTBEAT = (
     "raise heartbeat-interval and election-timeout in cluster.settings, then inv deploy"
     + RESET
 )
-JOURNAL = "for the cause, on the host: journalctl -u etcd; then inv start"
 SPACE = (
     "free some space, or set quota-backend-bytes in cluster.settings, then inv deploy"
 )
@@ -658,8 +657,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(stopped("etcd02", data="")),
         [
             "error etcd02: was a member, but /var/lib/etcd/default.etcd is empty or"
-            " not mounted; mount the disk; if the data is lost: inv replace-member"
-            " etcd02"
+            " not mounted; for the repair steps: inv status"
         ],
     ),
     "a bad release is reported once": ("data", hosts(config=config("3.5.1")), []),
@@ -725,12 +723,12 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
     "etcd stopped": (
         "service",
         cluster(stopped("etcd02")),
-        ["error etcd02: etcd is not running; inv start"],
+        ["error etcd02: etcd is not running; for the repair steps: inv status"],
     ),
     "etcd without quorum": (
         "service",
         cluster(healthy("etcd02", view=View(False, error="context deadline exceeded"))),
-        [f"error etcd02: context deadline exceeded; {JOURNAL}"],
+        ["error etcd02: context deadline exceeded; for the repair steps: inv status"],
     ),
     "an alarm is not a service failure": (
         "service",
@@ -772,7 +770,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "error etcd02: do not stop or restart it, or reboot its host: a start would"
             f" not find its write-ahead log in {DATA}, and only the running etcd has all"
-            " its data; inv replace-member etcd02"
+            " its data; for the repair steps: inv status"
         ],
     ),
     "a leader that has missed the election": (
@@ -868,10 +866,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
                 )
             )
         ),
-        [
-            "error -: no leader; inv status; if most members are permanently lost,"
-            " along with any writes that only they had: inv recover"
-        ],
+        ["error -: no leader; for the repair steps: inv status"],
     ),
     "another leader every minute": (
         "leader",

@@ -652,7 +652,9 @@ def test_survivor_waiting_for_its_peers_is_reported_as_no_quorum(
     fake_hosts["etcd01"].program("etcdctl", etcdctl)
     fake_hosts["etcd01"].put("/etc/systemd/system/etcd.service")
     fake_hosts["etcd02"].is_reachable = fake_hosts["etcd03"].is_reachable = False
-    with pytest.raises(OpsError, match=r"no quorum: .* etcd02, etcd03 could not be"):
+    with pytest.raises(
+        OpsError, match=r"no quorum: .* etcd02: no .* etcd03: no answer"
+    ):
         key_tasks.get(fake_hosts.run(), "/a")
 
 

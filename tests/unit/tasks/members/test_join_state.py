@@ -160,10 +160,7 @@ WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
     "a voter that does not run": (
         (member("etcd04"),),
         "etcd04: is a voter, but its etcd is not running on this host",
-        (
-            "on the host: `systemctl start etcd`; if its data is lost:"
-            " `inv replace-member etcd04`"
-        ),
+        "for the repair steps: `inv status`",
     ),
     "its name at one place, its address at another": (
         (

@@ -12,8 +12,9 @@ from etcdops.formats.etcd.running_restore import refuse_during_restore
 from etcdops.host_results import HostResults
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
-from etcdops.tasks.status.health import with_applicable_hint
-from tests.unit.build import view
+from etcdops.tasks.status.cluster_state import ClusterState
+from etcdops.tasks.status.repair_plan import plan_repair
+from tests.unit.build import config, silent
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, base, health, record
 
@@ -22,28 +23,25 @@ RESTORED = health([], [base(1, 30)], [record(ID, "restore", NOW - HOUR)])
 
 
 def views(*rows):
-    member = replace(view("etcd01"), restore=restore_state.parse(rows))
+    member = replace(silent(), restore=restore_state.parse(rows))
     return HostResults({"etcd01": member})
 
 
 def test_running_restore_replaces_advice():
-    running = views(["restore", "running", "restore by ann@laptop"])
-    reason = Reason(
-        "a restore was interrupted", restore_state.UNFINISHED_RESTORE_HINT, "etcd01"
+    running = views(
+        ["restore", "swapped", "r1"], ["restore", "running", "restore by ann@laptop"]
     )
-    assert str(with_applicable_hint(reason, running)) == (
-        "etcd01: restore by ann@laptop is in progress; wait until it has finished"
-    )
+    plan = plan_repair(ClusterState(config(), running))
+    assert plan.problems == [Reason("restore by ann@laptop is in progress")]
+    assert [*plan.procedures.values()] == [["wait until it has finished"]]
     with pytest.raises(Locked, match="in progress"):
         refuse_during_restore(running)
 
 
 def test_interrupted_restore_keeps_its_advice():
     interrupted = views(["restore", "swapped", "r1"])
-    reason = Reason(
-        "a restore was interrupted", restore_state.UNFINISHED_RESTORE_HINT, "etcd01"
-    )
-    assert with_applicable_hint(reason, interrupted) == reason
+    plan = plan_repair(ClusterState(config(), interrupted))
+    assert restore_state.UNFINISHED_RESTORE_HINT in str(plan)
 
 
 @pytest.mark.parametrize(("hours_ago", "is_shown"), [(2, False), (0.5, True)])

@@ -16,6 +16,9 @@ from etcdops.remote.ssh import Host
 from etcdops.tasks.members.clean_host import remove_member
 from etcdops.tasks.restore import set_aside
 from etcdops.tasks.restore.host_steps import step
+from etcdops.tasks.status.cluster_state import ClusterState
+from etcdops.tasks.status.repair_plan import plan_repair
+from tests.unit.build import config
 from tests.unit.fake_host import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
@@ -237,8 +240,9 @@ def test_blocked_etcd_error_suggests_the_next_task(
     host: FakeHost, ssh: Host, id_: str, message: str, hints: list[str]
 ) -> None:
     host.put("/var/lib/etcd/restoring", f"{id_}\n")
-    text = why_unhealthy("etcd01", HostResults({"etcd01": query_member(ssh)})).text
-    assert text.startswith(message)
+    views = HostResults({"etcd01": query_member(ssh)})
+    assert why_unhealthy("etcd01", views).message.startswith(message)
+    text = str(plan_repair(ClusterState(config(), views)))
     assert all(hint in text for hint in hints)
     assert ("restore-undo" in text) == (id_ != "recover")
 

@@ -14,6 +14,7 @@ from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import etcdctl_output, messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.recovery.lost_writes.rollback import PROBES
 from etcdops.recovery.repository import new_backup
@@ -332,10 +333,9 @@ def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
         return ""
 
     assert said(full) == ""
-    assert said(corrupt) == "`inv status`"
-    assert (
-        said(lambda name: full(name) if name != "etcd03" else AWAY)
-        == "`inv start`; if etcd03 is lost: `inv replace-member etcd03`"
+    assert said(corrupt) == STATUS_HINT
+    assert said(lambda name: full(name) if name != "etcd03" else AWAY) == (
+        f"{STATUS_HINT}; if etcd03 is lost: `inv replace-member etcd03`"
     )
 
 
@@ -348,19 +348,15 @@ def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
             defrag.read_databases(run_of(facts))
         return str(refused.value.hint)
 
-    lost = (
-        "`inv start`; if etcd03 is lost, first `inv replace-member etcd03`; or, to"
-        " continue with one less copy of the data: `inv remove-member etcd03`"
-    )
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": serving("etcd02"), "etcd03": AWAY})
-        == lost
+        == STATUS_HINT
     )
     without_quorum = serving("etcd02", view=DOWN)
     assert (
         hint({"etcd01": serving("etcd01"), "etcd02": without_quorum, "etcd03": AWAY})
-        == "`inv status`"
-    )  # without a quorum, this is a case for recover
+        == STATUS_HINT
+    )
 
 
 # backup

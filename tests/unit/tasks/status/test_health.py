@@ -1,72 +1,180 @@
+"""What health, status and doctor print about a repair, and what it costs them."""
+
 from __future__ import annotations
 
-from pathlib import Path
+import json
 
 import pytest
 
-from etcdops.errors import HostError, OpsError, Reason
+from etcdops.errors import HostError, OpsError, Unhealthy, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
-from etcdops.host_results import HostResults
 from etcdops.output.terminal import TerminalInfo
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.status import health
-from tests.unit.build import config, view
+from etcdops.tasks.doctor import doctor, inspection
+from etcdops.tasks.doctor.rules.rule import Finding
+from etcdops.tasks.status import collect, health, status
+from tests.unit import snapshots
+from tests.unit.build import NAMES, config, examined, serving, silent, view
+from tests.unit.fleet import Answering
+from tests.unit.probes import asked
+
+AWAY = Unreachable("no answer", host="etcd03")
+WAITING = view(healthy=False, members=None)
+OUTAGE = (WAITING, silent(failure="invalid database"), AWAY)
+OLD = View(healthy=False, error=IN_OLD_CLUSTER)
 
 
-def test_unreachable_host_does_not_hide_the_advice_for_another_member(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    views = HostResults(
-        {
-            "etcd01": view(),
-            "etcd02": View(healthy=False, error=IN_OLD_CLUSTER),
-            "etcd03": HostError("no route to host", host="etcd03"),
-        }
-    )
-    monkeypatch.setattr(health, "query_members", lambda *_, **__: views)
-    run = Run(Path("config.yaml"))
-    run.config = config()
+class Members(Answering):
+    """A fleet that records the hosts of each round trip."""
+
+    def __init__(self, answers) -> None:
+        super().__init__(
+            {
+                name: asked(answer, *collect.PROBES)
+                if isinstance(answer, View)
+                else answer
+                for name, answer in zip(NAMES, answers, strict=True)
+            }
+        )
+        self.round_trips = []
+
+    def try_all(self, work, names=None, *_, **__):
+        results = super().try_all(work, names)
+        self.round_trips.append([*results.names])
+        if work.__module__ == inspection.__name__:
+            for name, answer in [*results.items()]:
+                results[name] = examined(serving(name, view=answer))
+        return results
+
+
+@pytest.fixture
+def run_with(tmp_path, monkeypatch):
+    """A function that returns a run whose members have the given views."""
+
+    def find_closed(run, names):
+        run.fleet.round_trips.append(names)
+        return []
+
+    def create(*answers, **options) -> Run:
+        run = Run(tmp_path / "config.yaml", **options)
+        cluster = config(tls=False)
+        run.config = snapshots.config(tmp_path).model_copy(
+            update={"cluster": cluster.cluster, "members": cluster.members}
+        )
+        run._fleet = Members(answers)
+        return run
+
+    monkeypatch.setattr(collect.ports, "find_closed", find_closed)
+    monkeypatch.setattr(doctor, "DOCTOR_RULES", {"service": doctor.members.service})
+    monkeypatch.setattr(inspection, "with_applications", lambda run, cluster: cluster)
+    monkeypatch.setattr(collect.rollback, "find", lambda *_: None)
+    return create
+
+
+def fail(task, run: Run, **options) -> OpsError:
+    """Run a task that must fail, and print and return its error."""
     with pytest.raises(OpsError) as raised:
-        health.health(run)
-    assert raised.value.exit_code == HostError.exit_code
-    table, warnings = capsys.readouterr()
+        task(run, **options)
+    run.ui.error(raised.value)
+    return raised.value
+
+
+@pytest.mark.parametrize(
+    ("task", "count"), [(health.health, 1), (status.status, 2), (doctor.doctor, 1)]
+)
+def test_healthy_cluster_costs_no_round_trip_for_a_plan(run_with, task, count):
+    """The second round trip of status tests the ports."""
+    run = run_with(*map(view, NAMES))
+    task(run)
+    assert len([*filter(None, run.fleet.round_trips)]) == count
+
+
+@pytest.mark.parametrize("task", [health.health, status.status, doctor.doctor])
+def test_every_task_ends_with_the_same_plan(run_with, capsys, task):
+    run = run_with(*OUTAGE)
+    assert fail(task, run).exit_code == HostError.exit_code
+    assert capsys.readouterr().err.splitlines()[-10:] == [
+        "error: etcd01: waiting for a quorum; leave it running",
+        "error: etcd02: its data is damaged (invalid database)",
+        "error: etcd03: no answer",
+        "To repair the cluster (no writes are lost):",
+        "  1. bring the host of etcd03 back online",
+        "  2. inv replace-member etcd02",
+        "Only if etcd03 is permanently lost (the newest writes may be lost):",
+        "  1. keep etcd03 powered off, and run: inv recover",
+        "  2. inv remove-member etcd03",
+        "  3. later, for each new host: inv add-member ADDRESS",
+    ]
+    assert sum("etcd03" in names for names in run.fleet.round_trips) == 1
+
+
+def test_status_json_has_no_plan_for_a_healthy_cluster(run_with, capsys):
+    status.status(run_with(*map(view, NAMES), json=True))
+    assert json.loads(capsys.readouterr().out)["plan"] is None
+
+
+def test_status_json_has_the_plan_without_markup(run_with, capsys):
+    run = run_with(view(), view("etcd02"), silent(free_bytes=0), json=True)
+    assert fail(status.status, run).exit_code == Unhealthy.exit_code
+    problem = "etcd is not running, and /var/lib/etcd has only 0 B left"
+    fix = "on etcd03, free some space on the data disk"
+    assert json.loads(capsys.readouterr().out)["plan"] == {
+        "problems": [{"member": "etcd03", "problem": problem}],
+        "routes": [
+            {
+                "heading": "To repair the cluster (no writes are lost)",
+                "condition": None,
+                "may_lose_writes": False,
+                "complete": True,
+                "steps": [
+                    {"text": fix, "command": None, "hosts": ["etcd03"]},
+                    {"text": "inv start", "command": "inv start", "hosts": []},
+                ],
+            }
+        ],
+    }
+
+
+@pytest.mark.parametrize(
+    ("answers", "show_all", "expected"),
+    [
+        ([silent()] * 3, False, []),
+        ([silent()] * 3, True, ["skewed", "sluggish", "not running"]),
+        ([WAITING, WAITING, silent()], False, ["skewed"]),
+        ([view(), view("etcd02"), silent()], False, ["skewed", "sluggish"]),
+    ],
+    ids=["outage", "outage with --all", "unexplained outage", "quorum"],
+)
+def test_doctor_omits_findings_that_distract_from_the_plan(
+    run_with, capsys, answers, show_all, expected
+):
+    findings = [Finding("error", "skewed"), Finding("warning", "sluggish")]
+    doctor.DOCTOR_RULES["clock"] = lambda cluster: iter(findings)
+    assert fail(doctor.doctor, run_with(*answers), show_all=show_all).procedures
+    table = capsys.readouterr().out
+    texts = ("skewed", "sluggish", "not running", "inv status")
+    assert [text for text in texts if text in table] == expected
+
+
+def test_unreachable_host_does_not_hide_the_advice_for_another_member(run_with, capsys):
+    members = view().members[::2]
+    error = fail(health.health, run_with(view(members=members), OLD, AWAY))
+    assert error.exit_code == HostError.exit_code
+    table, errors = capsys.readouterr()
     assert IN_OLD_CLUSTER in table
     assert "inv " not in table
-    assert warnings == f"warning: etcd02: {IN_OLD_CLUSTER}; inv add-member etcd02\n"
-
-
-def test_unreachable_host_does_not_hide_the_advice_for_the_cluster(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    views = HostResults({"etcd01": view(), "etcd02": HostError("down", host="etcd02")})
-    reasons = [
-        Reason("these hosts are empty", "`inv restore latest`"),
-        Reason("it is down", "check its address", host="etcd02"),
-    ]
-    health.warn_about_other_members(Run(Path("config.yaml")), views, reasons)
-    warnings = capsys.readouterr().err
-    assert warnings == "warning: these hosts are empty; inv restore latest\n"
+    assert "inv add-member etcd02" in errors
 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
-def test_terminal_shows_each_long_cause_once(monkeypatch, capsys, is_reachable):
-    """With an unreachable host, the final error omits causes that have no hint."""
-    without_hint, ssh_error = 70 * "x", 70 * "y"
-    views = HostResults(
-        {
-            "etcd01": View(healthy=False, error=without_hint),
-            "etcd02": View(healthy=False, error=IN_OLD_CLUSTER),
-            "etcd03": view() if is_reachable else HostError(ssh_error, host="etcd03"),
-        }
-    )
-    monkeypatch.setattr(health, "query_members", lambda *_, **__: views)
+def test_terminal_shows_each_long_cause_once(
+    run_with, monkeypatch, capsys, is_reachable
+):
+    etcd_error, ssh_error = 70 * "x", 70 * "y"
+    third = view() if is_reachable else HostError(ssh_error, host="etcd03")
     monkeypatch.setattr(TerminalInfo, "of", lambda _: TerminalInfo(80))
-    run = Run(Path("config.yaml"))
-    run.config = config()
-    with pytest.raises(OpsError) as raised:
-        health.health(run)
-    run.ui.error(raised.value)
+    fail(health.health, run_with(View(healthy=False, error=etcd_error), OLD, third))
     screen = " ".join("".join(capsys.readouterr()).split())
-    assert screen.count(without_hint) == screen.count(IN_OLD_CLUSTER) == 1
+    assert screen.count(etcd_error) == screen.count(IN_OLD_CLUSTER) == 1
     assert screen.count(ssh_error) == (0 if is_reachable else 1)

@@ -117,18 +117,22 @@ def test_slow_requests_are_read_from_the_pod_log(
 
 
 def test_status_reports_why_the_pod_exits(host: FakeHost, capsys: Any) -> None:
+    assert "its data directory is empty" in inv(capsys, "status").err
+    host.put(f"{paths.STATE_DIR}/member/wal/0.wal")
     host.put(
         f"{LOGS}/3.log", line(10, level="panic", msg="x", error="invalid database")
     )
     said = inv(capsys, "status").err
-    assert "its data is damaged (x: invalid database); see docs/kubernetes.md" in said
+    assert "its data is damaged (x: invalid database)" in said
+    assert "inv restore " in said
     host.put(f"{LOGS}/4.log", line(11, level="fatal", msg="no such flag"))
     said = inv(capsys, "status").err
-    assert "fails to start: no such flag; inv logs etcd01 --errors" in said
+    assert "fails to start: no such flag" in said
+    assert "crictl ps" in said
     for number in (3, 4):  # these logs predate the restored pod manifest
         os.utime(host.path(f"{LOGS}/{number}.log"), (0, 0))
     host.put("/etc/kubernetes/manifests/etcd.yaml")
-    assert "is not responding" in inv(capsys, "status").err
+    assert "is not running" in inv(capsys, "status").err
 
 
 def test_hints_do_not_suggest_tasks_refused_for_kubeadm() -> None:

@@ -17,6 +17,7 @@ from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
 from etcdops.pki.read_certificate import CertInfo
 from etcdops.recovery.store.local import LocalStore
+from etcdops.remote.runs.time_args import show
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status import collect, status, verdict
 from tests.unit import snapshots
@@ -199,11 +200,13 @@ def test_new_project_directory_finds_the_last_backup_in_the_store(
     backup = snapshots.manifest(data, taken=datetime.now(UTC) - timedelta(hours=5))
     source = snapshots.put(tmp_path / "source", data)
     LocalStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
-    with pytest.raises(OpsError):  # nothing is deployed
+    with pytest.raises(OpsError) as raised:  # nothing is deployed
         status.status(fake_hosts.run(snapshots.config(tmp_path)))
     shown = capsys.readouterr().out
     assert "last backup 5 h ago" in shown
-    assert f"a restore would recover revision {backup.revision} from " in shown
+    (heading, steps), _ = raised.value.procedures.items()
+    assert f"writes after {show(backup.taken)} are lost" in heading
+    assert steps == ["`inv restore latest`"]
     assert "would be lost" not in shown
     assert "init --from" not in shown  # the store is local
 

@@ -185,7 +185,8 @@ def test_problems_are_printed_once_at_the_end(written, capsys, is_interrupted) -
         *(f"==> {name}: due" for name in errors),
         "warning: drill: the key is missing; fetch it",
         "error: defrag: a, b: no answer",
-        "error: backup, log: the store is full; scrub: could not write; free some space",
+        "error: backup, log: the store is full",
+        "error: scrub: could not write; free some space",
     ]
     assert {result.row[-1] for result in results} == {"see below"}
 

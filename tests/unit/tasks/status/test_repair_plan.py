@@ -1,0 +1,472 @@
+"""The exact steps of repair plans.
+
+test_repair_combinations.py checks the common faults against a model. This table pins
+the choice of task, and covers the runtimes and faults that the model does not have.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import HostError, OpsError, Reason, Unreachable
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods
+from etcdops.host_results import HostResults
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
+from etcdops.remote.runs.time_args import show
+from etcdops.tasks.status import verdict
+from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
+from etcdops.tasks.status.other_causes import with_causes
+from etcdops.tasks.status.repair_plan import plan_repair
+from tests.unit.build import (
+    NAMES,
+    config,
+    fresh,
+    hanging,
+    member,
+    serving,
+    silent,
+    three,
+    view,
+)
+from tests.unit.stored_log import HOUR, base, health
+
+OK = view()
+WAITING = view(healthy=False, members=None)
+STOPPED = silent()
+DAMAGED = silent(failure="invalid database")
+EMPTY = silent(lost_data=True)
+NEW = silent(is_new=True)
+NO_BINARY = silent(missing=("/usr/local/bin/etcd",))
+CORRUPT = view(healthy=False, error="Active Alarm(s): CORRUPT")
+NOSPACE = view(healthy=False, error="Active Alarm(s): NOSPACE")
+AWAY = Unreachable("no answer")
+NO_LOGIN = HostError("login failed", hint="check ssh.user")
+
+ADOPTED = dict.fromkeys(NAMES, AdoptedUnit("my-etcd.service"))
+KUBEADM = dict.fromkeys(NAMES, KubeadmPods(manager="kubeadm"))
+DOCKER = dict.fromkeys(NAMES, Container(manager="Docker"))
+DELETED = [Reason("its WAL was deleted", host=name) for name in NAMES]
+NO_BACKUP = RestoreSource("")
+
+LOSSLESS = "To repair the cluster (no writes are lost):"
+LOSSY = "To repair the cluster (the newest writes may be lost):"
+FROM_BACKUP = "To repair the cluster (writes after the backup are lost):"
+FIRST = "Do this first, and then check the status again:"
+
+
+def state(*answers: View | OpsError, facts=None, **known) -> ClusterState:
+    """Return a cluster whose members, from etcd01 on, have these views."""
+    views = HostResults({f"etcd0{n}": answer for n, answer in enumerate(answers, 1)})
+    settings = config(members=(*views.names,))
+    return ClusterState(
+        settings, with_causes(settings, views, facts or {}, ()), **known
+    )
+
+
+def foreign(answer: View):
+    """Return the facts of three hosts that run another tool's etcd."""
+    known = {"identity": {}, "conf": {}, "running": {}, "executable": "/usr/bin/etcd"}
+    return three(lambda name: serving(name, view=answer, **known))
+
+
+PLANS = {
+    "healthy": (state(OK, OK, OK), {}),
+    "stopped": (state(OK, STOPPED, OK), {LOSSLESS: ["`inv start`"]}),
+    "hung": (state(OK, hanging(), OK), {LOSSLESS: ["`inv start`"]}),
+    "stopped, and a binary is missing": (
+        state(STOPPED, NO_BINARY, WAITING),
+        {LOSSLESS: ["`inv deploy`"]},
+    ),
+    "port taken": (
+        state(OK, silent(port="2380", port_owner="nc (pid 12)"), OK),
+        {LOSSLESS: ["on etcd02: `kill 12`", "`inv start`"]},
+    ),
+    "hung disk": (
+        state(OK, silent(runs=True, waits_for_disk=True), OK),
+        {
+            LOSSLESS: [
+                "on etcd02, repair the disk, because a restart does not help",
+                "`inv start`",
+            ],
+            "If etcd02 is permanently lost (no writes are lost):": [
+                "with a new host: `inv replace-member etcd02 ADDRESS`"
+            ],
+        },
+    ),
+    "unknown panic": (
+        state(OK, silent(failure="panic: no such thing"), OK),
+        {
+            LOSSLESS: ["on etcd02, correct that error", "`inv start`"],
+            "If etcd02 is permanently lost (no writes are lost):": [
+                "`inv replace-member etcd02`"
+            ],
+        },
+    ),
+    "damaged": (state(OK, DAMAGED, OK), {LOSSLESS: ["`inv replace-member etcd02`"]}),
+    "WAL missing": (
+        state(OK, silent(lost_log=True), OK),
+        {LOSSLESS: ["`inv replace-member etcd02`"]},
+    ),
+    "WAL truncated": (
+        state(OK, silent(failure="tocommit(9) is out of range"), OK),
+        {LOSSLESS: ["`inv replace-member etcd02`"]},
+    ),
+    "damaged and stopped": (
+        state(STOPPED, DAMAGED, WAITING),
+        {LOSSLESS: ["`inv start etcd01`", "`inv replace-member etcd02`"]},
+    ),
+    "two damaged": (state(DAMAGED, DAMAGED, WAITING), {LOSSY: ["`inv recover`"]}),
+    "two damaged, one unreachable": (
+        state(DAMAGED, DAMAGED, AWAY),
+        {
+            LOSSY: ["bring the host of etcd03 back online", "`inv recover`"],
+            "Only if etcd03 is permanently lost (the newest writes may be lost):": [
+                "keep etcd03 powered off, and run: `inv recover`",
+                "`inv remove-member etcd03`",
+                "later, for each new host: `inv add-member ADDRESS`",
+            ],
+        },
+    ),
+    "empty": (
+        state(OK, EMPTY, OK),
+        {
+            LOSSLESS: [
+                "with its data disk mounted, if it has one: `inv replace-member etcd02`"
+            ]
+        },
+    ),
+    "empty and damaged": (
+        state(DAMAGED, EMPTY, WAITING),
+        {
+            "If the data of etcd02 is only unmounted (no writes are lost):": [
+                "on etcd02, mount the data disk",
+                "`inv start etcd02`",
+                "`inv replace-member etcd01`",
+            ],
+            "Only if that data is permanently lost (the newest writes may be lost):": [
+                "`inv recover`"
+            ],
+        },
+    ),
+    "one of two empty": (
+        state(STOPPED, EMPTY),
+        {
+            "If the data of etcd02 is only unmounted (no writes are lost):": [
+                "on etcd02, mount the data disk",
+                "`inv start`",
+            ],
+            "Only if that data is permanently lost (the newest writes may be lost):": [
+                "`inv recover`"
+            ],
+        },
+    ),
+    "empty and reinstalled": (
+        state(WAITING, EMPTY, NEW),
+        {
+            "If the data of etcd02 is only unmounted (no writes are lost):": [
+                "on etcd02, mount the data disk",
+                "`inv start etcd02`",
+                "`inv replace-member etcd03`",
+            ],
+            "Only if that data is permanently lost (the newest writes may be lost):": [
+                "`inv recover`"
+            ],
+        },
+    ),
+    "reinstalled": (state(OK, NEW, OK), {LOSSLESS: ["`inv replace-member etcd02`"]}),
+    "reinstalled, the others stopped": (
+        state(STOPPED, STOPPED, NEW),
+        {LOSSLESS: ["`inv start etcd01 etcd02`", "`inv replace-member etcd03`"]},
+    ),
+    "two reinstalled": (state(STOPPED, NEW, NEW), {LOSSY: ["`inv recover`"]}),
+    "full quota, one unreachable": (
+        state(NOSPACE, NOSPACE, AWAY),
+        {
+            LOSSLESS: ["bring the host of etcd03 back online", "`inv space`"],
+            "If etcd03 is permanently lost (no writes are lost):": [
+                "with a new host: `inv replace-member etcd03 ADDRESS`",
+                "`inv space`",
+            ],
+        },
+    ),
+    "new host in config.yaml": (
+        state(OK, OK, OK, NEW),
+        {LOSSLESS: ["`inv add-member etcd04`"]},
+    ),
+    "removed member in config.yaml": (
+        state(OK, OK, OK, STOPPED),
+        {LOSSLESS: ["`inv add-member etcd04`"]},
+    ),
+    "removed member unreachable": (
+        state(OK, OK, OK, AWAY),
+        {LOSSLESS: ["do not start its etcd again: `inv remove-member etcd04`"]},
+    ),
+    "member missing from config.yaml": (
+        state(WAITING, DAMAGED, recorded_members=[NAMES] * 2),
+        {
+            LOSSLESS: [
+                "bring the host of etcd03 back online",
+                "`inv replace-member etcd02`",
+            ],
+            "Only if etcd03 is permanently lost (the newest writes may be lost):": [
+                "keep etcd03 powered off, and run: `inv recover`"
+            ],
+        },
+    ),
+    "never deployed": (
+        state(NEW, NEW, NEW, has_formed=False, backup=NO_BACKUP),
+        {"To deploy the cluster:": ["`inv deploy`"]},
+    ),
+    "never deployed, one unreachable": (
+        state(NEW, NEW, AWAY, has_formed=False, backup=NO_BACKUP),
+        {FIRST: ["bring the host of etcd03 back online"]},
+    ),
+    "never started": (
+        state(STOPPED, STOPPED, STOPPED, has_formed=False),
+        {"To deploy the cluster:": ["`inv start`"]},
+    ),
+    "first deploy interrupted": (
+        state(silent(runs=True), NEW, NEW, has_formed=False),
+        {"To deploy the cluster:": ["`inv deploy`"]},
+    ),
+    "new hosts and a backup": (
+        state(NEW, NEW, NEW, has_formed=False),
+        {
+            FROM_BACKUP: ["`inv restore latest`"],
+            "To create an empty cluster instead:": ["`inv deploy`"],
+        },
+    ),
+    "new hosts and a backup, one unreachable": (
+        state(NEW, NEW, AWAY, has_formed=False),
+        {
+            LOSSY: ["bring the host of etcd03 back online", "`inv recover`"],
+            "Only if etcd03 is permanently lost (writes after the backup are lost):": [
+                "keep etcd03 powered off, and put new hosts in config.yaml",
+                "`inv restore latest`",
+            ],
+        },
+    ),
+    "no data and no backup": (
+        state(EMPTY, NEW, NEW, backup=NO_BACKUP),
+        {
+            FROM_BACKUP: [
+                "the store has no backup, so find a snapshot file: `inv restore FILE`"
+            ]
+        },
+    ),
+    "no data and an unreadable store": (
+        state(
+            EMPTY, NEW, NEW, backup=RestoreSource(obstacle=Reason("repair the store"))
+        ),
+        {FROM_BACKUP: ["repair the store", "`inv restore latest`"]},
+    ),
+    "no data, but a backup on a host": (
+        state(EMPTY, NEW, NEW, backup=RestoreSource("prod-r9", "noon")),
+        {
+            "To repair the cluster (writes after noon are lost):": [
+                "`inv restore prod-r9`"
+            ]
+        },
+    ),
+    "CORRUPT": (
+        state(CORRUPT, CORRUPT, STOPPED),
+        {FIRST: ["to find the member whose data differs: `inv check-data`"]},
+    ),
+    "files deleted on one": (
+        state(OK, OK, OK, deleted_files=DELETED[:1]),
+        {LOSSLESS: ["`inv replace-member etcd01`"]},
+    ),
+    "files deleted on two": (
+        state(OK, OK, OK, deleted_files=DELETED[:2]),
+        {
+            LOSSLESS: [
+                "`inv backup`",
+                "`inv replace-member etcd01`",
+                "`inv replace-member etcd02`",
+            ]
+        },
+    ),
+    "files deleted on one, another damaged": (
+        state(OK, DAMAGED, OK, deleted_files=DELETED[:1]),
+        {
+            LOSSLESS: [
+                "`inv backup`",
+                "`inv replace-member etcd02`",
+                "`inv replace-member etcd01`",
+            ]
+        },
+    ),
+    "files deleted on the only member": (
+        state(view(members=(member("etcd01"),)), deleted_files=DELETED[:1]),
+        {FROM_BACKUP: ["stop all writers", "`inv backup`", "`inv restore latest`"]},
+    ),
+    "login fails": (
+        state(OK, OK, NO_LOGIN),
+        {FIRST: ["etcd03: correct the SSH error above"]},
+    ),
+    "quorum without SSH to most hosts": (
+        state(OK, AWAY, AWAY),
+        {LOSSLESS: ["bring the hosts of etcd02 and etcd03 back online"]},
+    ),
+    "unexplained error": (
+        state(OK, View(False, error="surprise"), OK),
+        {
+            FIRST: [
+                "wait a minute, and if nothing changes, find the cause: `inv logs"
+                " --errors`"
+            ]
+        },
+    ),
+    "unexplained loss of quorum": (
+        state(WAITING, WAITING, WAITING),
+        {
+            FIRST: [
+                "wait a minute, and if nothing changes, find the cause: `inv logs"
+                " --errors`"
+            ]
+        },
+    ),
+    "adopted, hung and stopped": (
+        state(WAITING, hanging(), STOPPED, runtimes=ADOPTED),
+        {LOSSLESS: ["on etcd02: `systemctl stop my-etcd`", "`inv start`"]},
+    ),
+    "adopted, binary missing": (
+        state(OK, NO_BINARY, OK, runtimes=ADOPTED),
+        {LOSSLESS: ["on etcd02, correct that error", "`inv start`"]},
+    ),
+    "adopted, damaged": (
+        state(OK, DAMAGED, OK, runtimes=ADOPTED),
+        {
+            LOSSLESS: [
+                "remove and rejoin etcd02: docs/adopt.md#rejoin-a-member-manually"
+            ]
+        },
+    ),
+    "adopted, two damaged": (
+        state(WAITING, DAMAGED, DAMAGED, runtimes=ADOPTED),
+        {
+            LOSSY: [
+                "on etcd01, etcd02 and etcd03, undo the adoption: `mv"
+                " /etc/etcd/adopted.conf /etc/etcd/adopted.conf.old`",
+                "follow the steps for a dead cluster:"
+                " docs/adopt.md#repair-a-cluster-before-adopting-it",
+            ]
+        },
+    ),
+    "adopted, files deleted": (
+        state(OK, OK, OK, runtimes=ADOPTED, deleted_files=DELETED[:1]),
+        {
+            LOSSLESS: [
+                "`inv backup`",
+                "remove and rejoin etcd01: docs/adopt.md#rejoin-a-member-manually",
+            ]
+        },
+    ),
+    "kubeadm, stopped and damaged": (
+        state(WAITING, STOPPED, DAMAGED, runtimes=KUBEADM),
+        {
+            LOSSLESS: [
+                "on etcd02, check the kubelet and etcd's manifest, and restart etcd's"
+                " container; to find it: `crictl ps --all --name etcd`",
+                "remove and rejoin etcd03:"
+                " docs/kubernetes.md#repair-a-member-that-is-down",
+            ]
+        },
+    ),
+    "kubeadm, two damaged": (
+        state(DAMAGED, WAITING, DAMAGED, runtimes=KUBEADM),
+        {LOSSY: ["`inv restore etcd02`"]},
+    ),
+    "Docker, stopped": (
+        state(OK, STOPPED, OK, runtimes=DOCKER),
+        {
+            LOSSLESS: [
+                "on etcd02, restart etcd's container; to find it: `docker ps --all`"
+            ]
+        },
+    ),
+    "Docker, two damaged": (
+        state(WAITING, DAMAGED, DAMAGED, runtimes=DOCKER),
+        {
+            LOSSY: [
+                "rebuild a snapshot from the newest data: docs/rebuild.md",
+                "stop the containers, and restore that snapshot or a backup on every"
+                " host with etcdutl snapshot restore",
+            ]
+        },
+    ),
+    "foreign, healthy": (state(OK, OK, OK, facts=foreign(OK)), {}),
+    "foreign, full quota": (
+        state(NOSPACE, NOSPACE, NOSPACE, facts=foreign(NOSPACE)),
+        {FIRST: ["to import it without changing it: `inv adopt`"]},
+    ),
+    "foreign, stopped": (
+        state(NEW, facts={"etcd01": fresh(other_data=("/srv",))}),
+        {
+            FIRST: [
+                "etcd01: start it, and run `inv adopt`; if it does not start:"
+                " docs/adopt.md#repair-a-cluster-before-adopting-it"
+            ]
+        },
+    ),
+    "foreign, next to our members": (
+        state(NEW, OK, OK, facts=three(serving, fresh(other_data=("/srv",)))),
+        {FIRST: ["to see how to adopt or remove it: `inv check`"]},
+    ),
+}
+
+
+@pytest.mark.parametrize(("cluster", "procedures"), PLANS.values(), ids=PLANS)
+def test_plan_has_the_expected_steps(cluster: ClusterState, procedures) -> None:
+    assert [*plan_repair(cluster).procedures.items()] == [*procedures.items()]
+
+
+@pytest.mark.parametrize(
+    ("case", "expected"),
+    [
+        ("empty and damaged", [False, True]),
+        ("unexplained error", [None]),
+        ("new hosts and a backup", [True, None]),
+    ],
+)
+def test_document_states_whether_each_route_may_lose_writes(case, expected) -> None:
+    routes = plan_repair(PLANS[case][0]).document["routes"]
+    assert [route["may_lose_writes"] for route in routes] == expected
+
+
+OLDER, NEWER = base(5, 2), base(9, 1)
+ON_HOST = RestoreSource(NEWER.name, show(NEWER.taken))
+# The backups in the store, the newest backup on a host, and the one to restore.
+SOURCES = {
+    "no backup": ([], None, NO_BACKUP),
+    "only on a host": ([], NEWER, ON_HOST),
+    "newer on a host": ([OLDER], NEWER, ON_HOST),
+    "newer in the store": ([NEWER], OLDER, RestoreSource(end=show(NEWER.taken))),
+    "different cluster on a host": (
+        [OLDER],
+        base(9, 1, cluster_id="c2"),
+        RestoreSource(end=show(OLDER.taken)),
+    ),
+}
+
+
+@pytest.mark.parametrize(("stored", "on_host", "source"), SOURCES.values(), ids=SOURCES)
+def test_restore_uses_the_newest_backup(stored, on_host, source) -> None:
+    schedule = HostSchedule(HOUR, HOUR, True, False, on_host, HOUR, "", ())
+    situation = SimpleNamespace(
+        store=health([], stored, running=""),
+        store_error=None,
+        views=HostResults({"etcd01": replace(EMPTY, probed={SCHEDULE: schedule})}),
+    )
+    assert verdict._restore_source(situation) == source
+
+
+def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
+    error = OpsError("access denied", hint="log in")
+    source = verdict._restore_source(SimpleNamespace(store=health(), store_error=error))
+    assert source.name == "latest"
+    assert source.obstacle == Reason("repair the store: access denied", "log in")
