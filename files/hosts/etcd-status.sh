@@ -94,7 +94,7 @@ read_state() {
 }
 unit_state() {
     properties=ActiveState,Result,ExecMainStatus,MainPID
-    properties=$properties,NRestarts,ExecMainStartTimestampMonotonic
+    properties=$properties,NRestarts,ExecMainStartTimestampMonotonic,UnitFileState
     systemctl show "$member_unit" --property="$properties" 2>/dev/null
 }
 has_just_restarted() {

@@ -142,6 +142,7 @@ class ServiceFacts:
     result: str = "success"
     exit_status: str = ""  # the exit code or signal number
     failure: str = ""  # the error that etcd logged during its last start
+    is_disabled: bool = False  # the unit does not start at boot
     is_new: bool = False  # nothing has ever been deployed
     lost_data: bool = False  # the host has been a member, but its data is missing
     lost_log: bool = False  # only the WAL is missing
@@ -189,6 +190,7 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         result=known.get("Result", "success"),
         exit_status=known.get("ExecMainStatus", ""),
         failure=failure,
+        is_disabled=known.get("UnitFileState") == "disabled",
         is_new="new" in known,
         lost_data="lost_data" in known,
         lost_log="lost_log" in known,

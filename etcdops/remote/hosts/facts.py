@@ -330,19 +330,18 @@ class HostFacts:
         return self.data == "wal"
 
     @property
-    def has_member_data(self) -> bool:
-        """Whether this host's member has joined a cluster and still has its WAL."""
-        return bool(self.identity) and self.has_data and not self.view.has_lost_wal
-
-    @property
     def may_serve(self) -> bool:
         """Whether this host is a member of the cluster and still has its data.
 
         A stopped member whose unit is disabled does not count: it may belong to an old
         cluster whose hosts came back after `inv recover`.
         """
-        is_enabled = self.is_running or self.unit.enabled != "disabled"
-        return self.has_member_data and is_enabled
+        return (
+            bool(self.identity)
+            and self.has_data
+            and not self.view.has_lost_wal
+            and (self.is_running or self.unit.enabled != "disabled")
+        )
 
 
 # Keyed by member name. Unreachable hosts may be missing.

@@ -7,10 +7,11 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from etcdops.config.settings import Config
-from etcdops.errors import HostsFailed, Refused, Unhealthy, Unreachable
+from etcdops.errors import HostsFailed, Reason, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, leader_last, quorum
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.output import count
 from etcdops.remote.cluster import (
@@ -177,7 +178,12 @@ def start_existing_members(
     facts.raise_errors()
     preflight.refuse_other_members(run.config, facts)
     preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
-    members = _startable(facts, selected_names)
+    members = [name for name, fact in facts.items() if fact.may_serve]
+    skipped = [
+        Reason("it has no member data, or its unit is disabled", host=name)
+        for name in selected_names
+        if name not in members and not facts[name].is_running
+    ]
     wanted = [name for name in members if name in (selected_names or members)]
     stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
@@ -195,22 +201,11 @@ def start_existing_members(
     started = ", ".join([*stopped, *hanging])
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd is running on {started}")
+    if skipped:
+        raise Unhealthy(
+            "could not start every member", details=skipped, hint=STATUS_HINT
+        )
     return bool(started)
-
-
-def _startable(facts: Facts, selected_names: Collection[str]) -> list[str]:
-    """Return the members that have joined the cluster and still have their data.
-
-    A member whose unit is disabled counts only if the operator has selected it, and if
-    no host has the data of a newer cluster.
-    """
-    is_one_cluster = len({fact.token for fact in facts.values() if fact.token}) == 1
-    return [
-        name
-        for name, fact in facts.items()
-        if fact.may_serve
-        or (name in selected_names and is_one_cluster and fact.has_member_data)
-    ]
 
 
 def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:

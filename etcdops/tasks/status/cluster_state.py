@@ -117,7 +117,8 @@ class ClusterState:
             )
         names = {*self.views.names}
         if recorded := [*map(set, self.recorded_members)]:
-            names = names & set.union(*recorded) | set.intersection(*recorded)
+            confirmed = names & set.union(*recorded)
+            names = confirmed | set.intersection(*recorded) if confirmed else names
         return sorted(names - {*self.joining})
 
     def is_quorum(self, names: Collection[str]) -> bool:
@@ -139,6 +140,11 @@ class ClusterState:
     def having(self, *faults: Fault) -> list[str]:
         """Return the members that have any of ``faults``."""
         return [name for name, cause in self.causes.items() if cause.fault in faults]
+
+    @property
+    def without_files(self) -> list[str]:
+        """The members whose data ends with their running process."""
+        return [reason.host for reason in self.deleted_files]
 
     @cached_property
     def alarms(self) -> set[str]:

@@ -78,7 +78,11 @@ def plan_repair(state: ClusterState) -> RepairPlan:
     is_down = not state.has_quorum or bool(state.having(Fault.FOREIGN))
     if decisions := [*_decisions(state)]:
         routes = [Route([*steps.from_hints(decisions)], is_complete=False)]
-    elif is_down and state.views and not state.has_formed:
+    elif (
+        is_down
+        and state.views
+        and not (state.has_formed or state.having(Fault.DAMAGED))
+    ):
         routes = [*_without_cluster(state)]
         is_down = bool(routes[0].loss)
     else:
@@ -129,12 +133,14 @@ def _decisions(state: ClusterState) -> Iterator[Reason]:
 def _without_cluster(state: ClusterState) -> Iterator[Route]:
     """Yield the routes if no reachable host has ever been a member."""
     prepare = Scenario(state).prepare_hosts()
-    if state.backup.name and all(view.is_new for view in state.views.values()):
-        yield from _routes(state)
-        if not state.views.errors:
-            yield Route([task("deploy")], goal="To create an empty cluster instead")
-    elif state.views.errors:  # those hosts may have data
+    is_lost = state.backup.name and all(view.is_new for view in state.views.values())
+    if state.views.errors:  # those hosts may have data
         yield Route(prepare, is_complete=False)
+        if is_lost:
+            yield from _without_doubtful_members(state)
+    elif is_lost:
+        yield Scenario(state).route()
+        yield Route([task("deploy")], goal="To create an empty cluster instead")
     else:
         needs_files = state.having(Fault.NEW, Fault.MISCONFIGURED)
         last = task("deploy" if needs_files else "start")
@@ -152,12 +158,19 @@ def _routes(state: ClusterState) -> Iterator[Route]:
         yield expected.route("that data is permanently lost")
     else:
         yield expected.route()
+    yield from _without_doubtful_members(state)
+
+
+def _without_doubtful_members(state: ClusterState) -> Iterator[Route]:
+    """Yield the route for the case that no unreachable or failing member returns."""
     doubtful = state.having(Fault.UNREACHABLE, Fault.BAD_DISK, Fault.FAILING)
     gone = [name for name in doubtful if name in (*state.voters, *state.joining)]
     worst = Scenario(state, gone=gone)
     # A quorum proves that enough members are alive, even if SSH cannot reach them.
     if gone and (worst.is_lossless or not state.has_quorum):
-        names = gone if worst.is_lossless else sorted([*gone, *empty])
+        names = (
+            gone if worst.is_lossless else sorted([*gone, *state.having(Fault.EMPTY)])
+        )
         verb = {1: "is", 2: "are both"}.get(len(names), "are all")
         is_reachable = all(name in state.views for name in gone)
         fate = "beyond repair" if is_reachable else "permanently lost"

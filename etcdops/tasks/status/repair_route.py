@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -12,8 +12,8 @@ from etcdops.errors import Reason
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE
 from etcdops.formats.etcd.quorum_and_leader import statuses_of
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
-from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.why_down import FREE_SPACE, Fault
+from etcdops.remote.hosts.runtime_support import is_supported
 from etcdops.tasks.status import repair_steps as steps
 from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.repair_steps import RepairStep, join_names, task
@@ -89,7 +89,8 @@ class Scenario:
 
     @cached_property
     def _lost(self) -> set[str]:
-        return {*self.gone, *self._having(*WITHOUT_DATA)}
+        cannot_restart = {*self._having(Fault.HUNG)} & {*self.state.without_files}
+        return {*self.gone, *self._having(*WITHOUT_DATA), *cannot_restart}
 
     @cached_property
     def intact(self) -> list[str]:
@@ -107,7 +108,8 @@ class Scenario:
     @property
     def is_lossless(self) -> bool:
         """Whether a quorum is intact. Every quorum has every acknowledged write."""
-        return self.state.is_quorum(self.intact)
+        is_observed = self.state.has_quorum and not self.gone
+        return is_observed or self.state.is_quorum(self.intact)
 
     def route(self, condition: str = "") -> Route:
         if not self.is_lossless:
@@ -117,7 +119,7 @@ class Scenario:
             last_copy = [
                 RepairStep("stop all writers"),
                 task("backup"),
-                task("restore", "latest"),
+                *self._restore([task("restore", "latest")]),
             ]
             return Route(last_copy, loss="writes after the backup are lost")
         later = [*self._change_members(), *self._clear_alarms()]
@@ -184,6 +186,10 @@ class Scenario:
             # The start task restarts a hung member only while there is a quorum.
             if name in state.having(Fault.HUNG) and not state.has_quorum:
                 manual.append(steps.stop_unit(name, runtime))
+            # Given names, it also skips a disabled unit of ours.
+            service = state.views[name].service
+            if service and service.is_disabled and not (is_last or runtime.is_adopted):
+                manual.append(steps.enable_unit(name))
         yield from steps.merged(manual)
         needs_files = {*units} & {*state.having(Fault.MISCONFIGURED)}
         if needs_files and not state.runtime.is_adopted:
@@ -209,9 +215,10 @@ class Scenario:
     def _reconnect(self) -> Iterator[RepairStep]:
         state = self.state
         members = (*state.voters, *state.joining)
-        if away := [
-            name for name in self._having(Fault.UNREACHABLE) if name in members
-        ]:
+        away = [name for name in self._having(Fault.UNREACHABLE) if name in members]
+        if away and state.has_quorum and not state.is_quorum({*members} - {*away}):
+            yield RepairStep(f"restore SSH access to {join_names(away)}")
+        elif away:
             yield steps.bring_back(away)
         yield from steps.reconnect(state.closed_ports)
 
@@ -249,7 +256,7 @@ class Scenario:
     def _change_members(self) -> Iterator[RepairStep]:
         """Yield the membership changes, which need a quorum."""
         state = self.state
-        deleted = [reason.host for reason in state.deleted_files]
+        deleted = state.without_files
         joining = state.joining
         lost = [
             name
@@ -316,7 +323,7 @@ class Scenario:
         if self._address(name) == NEW_HOST:
             return task("replace-member", name, NEW_HOST, label="with a new host")
         is_empty = name in self.state.having(Fault.EMPTY)
-        label = "with its data disk mounted, if it has one" if is_empty else ""
+        label = "unless its data disk is only unmounted" if is_empty else ""
         return task("replace-member", name, label=label)
 
     def _clear_alarms(self) -> Iterator[RepairStep]:
@@ -328,35 +335,51 @@ class Scenario:
     def _rebuild(self, condition: str) -> Route:
         """Return the route that creates a new cluster from the best remaining data."""
         state = self.state
-        is_kubeadm = isinstance(state.runtime, KubeadmPods)
         loss = "the newest writes may be lost"
         route = self.prepare_hosts()
-        gone = [name for name in self.gone if name in state.views.names]
         # A member with a damaged database still has its WAL, and vice versa.
         empty = [*self.gone, *self._having(Fault.EMPTY, Fault.NEW)]
         has_data = any(name not in empty for name in (*state.voters, *state.joining))
-        # With a quorum of their own, lost members would serve the old data again.
-        keep_off = f"keep {join_names(self.gone)} powered off" if self.gone else ""
-        if has_data and not state.runtime.is_adopted:
-            route.append(task("recover", label=keep_off and f"{keep_off}, and run"))
-            route += [task("remove-member", name) for name in gone]
-            route += self._clear_alarms()
-            if gone:
-                label = "later, for each new host"
-                route.append(task("add-member", NEW_HOST, label=label))
-            return Route(route, condition, loss)
-        if self.gone:
-            edit = "remove it from" if state.runtime.is_adopted else "put new hosts in"
-            route.append(RepairStep(f"{keep_off}, and {edit} config.yaml"))
-        if state.runtime.is_adopted and not is_kubeadm:
-            route += steps.rebuild_manually(state.runtimes)
-        elif self.intact:
-            route.append(task("restore", max(self.intact, key=self._raft_position)))
+        # Unlike restore, recover stops a member before it reads its data.
+        must_keep_running = {*self.intact} & {*state.without_files}
+        if has_data and not (state.runtime.is_adopted or must_keep_running):
+            return Route([*route, *self._recover()], condition, loss)
+        failing = state.having(Fault.FAILING)
+        if lost_hosts := [name for name in self.gone if name not in failing]:
+            edit = "put new hosts in"
+            if has_data or state.runtime.is_adopted:
+                edit = f"remove {'them' if lost_hosts[1:] else 'it'} from"
+            route.append(RepairStep(f"{_keep_off(lost_hosts)}, and {edit} config.yaml"))
+        if self.intact:
+            restore = [task("restore", max(self.intact, key=self._raft_position))]
+        elif failing:  # recover refuses data whose fault it does not recognize
+            restore = [steps.REBUILD_SNAPSHOT, task("restore", "FILE")]
         else:
-            route += steps.restore(state.backup)
-            loss = f"writes after {state.backup.end or 'the backup'} are lost"
-        return Route(route, condition, loss)
+            restore = [*steps.restore(state.backup)]
+            if is_supported("restore", state.runtime):
+                loss = f"writes after {state.backup.end or 'the backup'} are lost"
+        return Route([*route, *self._restore(restore)], condition, loss)
+
+    def _recover(self) -> Iterator[RepairStep]:
+        label = f"{_keep_off(self.gone)}, and run" if self.gone else ""
+        yield task("recover", label=label)
+        gone = [name for name in self.gone if name in self.state.views.names]
+        yield from (task("remove-member", name) for name in gone)
+        yield from self._clear_alarms()
+        if gone:
+            yield task("add-member", NEW_HOST, label="later, for each new host")
+
+    def _restore(self, with_task: Iterable[RepairStep]) -> Iterable[RepairStep]:
+        """Return these steps, or manual ones if the task rejects the runtime."""
+        if is_supported("restore", self.state.runtime):
+            return with_task
+        return steps.rebuild_manually(self.state.runtimes)
 
     def _raft_position(self, name: str) -> int:
         status = statuses_of(self.state.views).get(name)
         return status.index if status else 0
+
+
+def _keep_off(names: Sequence[str]) -> str:
+    # With a quorum of their own, lost members would serve the old data again.
+    return f"keep {join_names(names)} powered off"

@@ -60,6 +60,11 @@ class RepairStep:
         return {"text": str(self), "command": self.command or None, "hosts": self.hosts}
 
 
+REBUILD_SNAPSHOT = RepairStep(
+    "rebuild a snapshot from the newest data: docs/rebuild.md"
+)
+
+
 def join_names(names: Iterable[str]) -> str:
     """Return a list in prose, such as "a, b and c"."""
     *others, last = names
@@ -109,6 +114,12 @@ def fix_host(name: str, cause: Cause, runtime: Runtime) -> Iterator[RepairStep]:
 def stop_unit(name: str, runtime: Runtime) -> RepairStep:
     unit = shlex.quote(runtime.unit.removesuffix(".service"))
     return RepairStep(command=f"systemctl stop {unit}", hosts=(name,))
+
+
+def enable_unit(name: str) -> RepairStep:
+    """Return the step for a disabled unit, which may be from a replaced cluster."""
+    label = "unless it was disabled after a restore or recovery"
+    return RepairStep(label, "systemctl enable etcd", (name,))
 
 
 def restart_container(name: str, runtime: Runtime) -> RepairStep:
@@ -173,7 +184,7 @@ def rejoin_manually(names: Sequence[str], runtime: Runtime) -> RepairStep:
 def rebuild_manually(runtimes: Mapping[str, Runtime]) -> Iterator[RepairStep]:
     """Yield the steps for a lost majority if neither recover nor restore applies."""
     if any(runtime.in_container for runtime in runtimes.values()):
-        yield RepairStep("rebuild a snapshot from the newest data: docs/rebuild.md")
+        yield REBUILD_SNAPSHOT
         yield RepairStep(
             "stop the containers, and restore that snapshot or a backup on every host"
             " with etcdutl snapshot restore"

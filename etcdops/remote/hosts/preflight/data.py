@@ -158,7 +158,7 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
             yield fact.refused(
                 "is a member of the running cluster, but has no data: it was probably"
                 " lost with the disk or the host",
-                STATUS_HINT,
+                f"do not start it without its data; {STATUS_HINT}",
                 kind="data-lost",
             )
         elif live is None and joined:

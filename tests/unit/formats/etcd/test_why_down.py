@@ -136,7 +136,8 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     "files of root, and another error": (
         {"foreign_file": "/var/lib/etcd/x", "failure": "unknown name"},
         Fault.FAILING,
-        "etcd fails to start: unknown name; correct that error",
+        "etcd fails to start: unknown name; correct that error; see"
+        " docs/runbook.md#if-a-command-does-not-help",
     ),
     "its port is taken by a service": (
         {"port": "2380", "port_owner": "other.service"},

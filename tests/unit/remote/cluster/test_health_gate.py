@@ -101,7 +101,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
                 for name in NAMES
             }
         ),
-        ["etcd01: x", "etcd02: x", "etcd03: x"],
+        [f"{name}: waiting for a quorum; leave it running" for name in NAMES],
     ),
     "two leaders": (
         views(etcd03=says("etcd03", leader="etcd03", term=3)),

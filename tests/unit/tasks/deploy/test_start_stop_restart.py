@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, HostsFailed, Refused, Unreachable
+from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
@@ -114,17 +114,15 @@ def start_etcd02(*hosts: HostFacts | HostError) -> None:
     start_stop_restart.start(run, ["etcd02"])
 
 
-@pytest.mark.parametrize(
-    "selected", [stopped("etcd02"), DISABLED], ids=["enabled", "disabled"]
-)
-def test_selected_member_starts_while_another_host_is_down(selected, capsys) -> None:
-    start_etcd02(serving(), selected, AWAY)
+def test_selected_member_starts_while_another_host_is_down(capsys) -> None:
+    start_etcd02(serving(), stopped("etcd02"), AWAY)
     assert capsys.readouterr().out == "etcd02  systemctl start etcd\n"
 
 
-def test_selected_member_stays_disabled_next_to_a_newer_cluster(capsys) -> None:
-    recovered = serving(conf={"ETCD_INITIAL_CLUSTER_TOKEN": "newer"})
-    start_etcd02(recovered, DISABLED, AWAY)
+def test_selected_member_with_a_disabled_unit_is_reported_as_skipped(capsys) -> None:
+    """The unreachable host may have the cluster that has replaced this one."""
+    with pytest.raises(Unhealthy, match="etcd02: "):
+        start_etcd02(serving(), DISABLED, AWAY)
     assert "systemctl start" not in capsys.readouterr().out
 
 

@@ -117,6 +117,10 @@ def test_slow_requests_are_read_from_the_pod_log(
 
 
 def test_status_reports_why_the_pod_exits(host: FakeHost, capsys: Any) -> None:
+    manifest = "/etc/kubernetes/manifests/etcd.yaml"
+    host.put(manifest, "      path: /srv/etcd\n")
+    assert "is not running" in inv(capsys, "status").err
+    host.put(manifest, f"      path: {host.path(paths.STATE_DIR)}\n")
     assert "its data directory is empty" in inv(capsys, "status").err
     host.put(f"{paths.STATE_DIR}/member/wal/0.wal")
     host.put(
@@ -131,7 +135,7 @@ def test_status_reports_why_the_pod_exits(host: FakeHost, capsys: Any) -> None:
     assert "crictl ps" in said
     for number in (3, 4):  # these logs predate the restored pod manifest
         os.utime(host.path(f"{LOGS}/{number}.log"), (0, 0))
-    host.put("/etc/kubernetes/manifests/etcd.yaml")
+    host.put(manifest)
     assert "is not running" in inv(capsys, "status").err
 
 

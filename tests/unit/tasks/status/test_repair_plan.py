@@ -14,6 +14,7 @@ import pytest
 from etcdops.errors import HostError, OpsError, Reason, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods
+from etcdops.formats.etcd.why_down import CORRECT_ERROR
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
 from etcdops.remote.runs.time_args import show
@@ -92,7 +93,7 @@ PLANS = {
                 "on etcd02, repair the disk, because a restart does not help",
                 "`inv start`",
             ],
-            "If etcd02 is permanently lost (no writes are lost):": [
+            "If etcd02 is beyond repair (no writes are lost):": [
                 "with a new host: `inv replace-member etcd02 ADDRESS`"
             ],
         },
@@ -100,8 +101,8 @@ PLANS = {
     "unknown panic": (
         state(OK, silent(failure="panic: no such thing"), OK),
         {
-            LOSSLESS: ["on etcd02, correct that error", "`inv start`"],
-            "If etcd02 is permanently lost (no writes are lost):": [
+            LOSSLESS: [f"on etcd02, {CORRECT_ERROR}", "`inv start`"],
+            "If etcd02 is beyond repair (no writes are lost):": [
                 "`inv replace-member etcd02`"
             ],
         },
@@ -119,6 +120,35 @@ PLANS = {
         state(STOPPED, DAMAGED, WAITING),
         {LOSSLESS: ["`inv start etcd01`", "`inv replace-member etcd02`"]},
     ),
+    "damaged and disabled": (
+        state(silent(is_disabled=True), DAMAGED, WAITING),
+        {
+            LOSSLESS: [
+                "on etcd01, unless it was disabled after a restore or recovery:"
+                " `systemctl enable etcd`",
+                "`inv start etcd01`",
+                "`inv replace-member etcd02`",
+            ]
+        },
+    ),
+    "hung, and its files were deleted": (
+        state(hanging(), STOPPED, WAITING, deleted_files=DELETED[:1]),
+        {LOSSLESS: ["`inv start etcd02`", "`inv replace-member etcd01`"]},
+    ),
+    "the last copy is in a running process": (
+        state(WAITING, DAMAGED, DAMAGED, deleted_files=DELETED[:1]),
+        {LOSSY: ["`inv restore etcd01`"]},
+    ),
+    "unknown panic of the only member": (
+        state(silent(failure="panic: no such thing")),
+        {
+            LOSSLESS: [f"on etcd01, {CORRECT_ERROR}", "`inv start`"],
+            "Only if etcd01 is beyond repair (the newest writes may be lost):": [
+                "rebuild a snapshot from the newest data: docs/rebuild.md",
+                "`inv restore FILE`",
+            ],
+        },
+    ),
     "two damaged": (state(DAMAGED, DAMAGED, WAITING), {LOSSY: ["`inv recover`"]}),
     "two damaged, one unreachable": (
         state(DAMAGED, DAMAGED, AWAY),
@@ -135,7 +165,7 @@ PLANS = {
         state(OK, EMPTY, OK),
         {
             LOSSLESS: [
-                "with its data disk mounted, if it has one: `inv replace-member etcd02`"
+                "unless its data disk is only unmounted: `inv replace-member etcd02`"
             ]
         },
     ),
@@ -243,7 +273,7 @@ PLANS = {
     "new hosts and a backup, one unreachable": (
         state(NEW, NEW, AWAY, has_formed=False),
         {
-            LOSSY: ["bring the host of etcd03 back online", "`inv recover`"],
+            FIRST: ["bring the host of etcd03 back online"],
             "Only if etcd03 is permanently lost (writes after the backup are lost):": [
                 "keep etcd03 powered off, and put new hosts in config.yaml",
                 "`inv restore latest`",
@@ -310,7 +340,7 @@ PLANS = {
     ),
     "quorum without SSH to most hosts": (
         state(OK, AWAY, AWAY),
-        {LOSSLESS: ["bring the hosts of etcd02 and etcd03 back online"]},
+        {LOSSLESS: ["restore SSH access to etcd02 and etcd03"]},
     ),
     "unexplained error": (
         state(OK, View(False, error="surprise"), OK),
@@ -336,7 +366,7 @@ PLANS = {
     ),
     "adopted, binary missing": (
         state(OK, NO_BINARY, OK, runtimes=ADOPTED),
-        {LOSSLESS: ["on etcd02, correct that error", "`inv start`"]},
+        {LOSSLESS: [f"on etcd02, {CORRECT_ERROR}", "`inv start`"]},
     ),
     "adopted, damaged": (
         state(OK, DAMAGED, OK, runtimes=ADOPTED),
@@ -352,7 +382,7 @@ PLANS = {
             LOSSY: [
                 "on etcd01, etcd02 and etcd03, undo the adoption: `mv"
                 " /etc/etcd/adopted.conf /etc/etcd/adopted.conf.old`",
-                "follow the steps for a dead cluster:"
+                "follow the steps for a dead cluster, but keep this project directory:"
                 " docs/adopt.md#repair-a-cluster-before-adopting-it",
             ]
         },
@@ -408,7 +438,7 @@ PLANS = {
         state(NEW, facts={"etcd01": fresh(other_data=("/srv",))}),
         {
             FIRST: [
-                "etcd01: start it, and run `inv adopt`; if it does not start:"
+                "etcd01: start it, and run `inv adopt`; if it does not start, see"
                 " docs/adopt.md#repair-a-cluster-before-adopting-it"
             ]
         },
