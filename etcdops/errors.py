@@ -19,8 +19,7 @@ class OpsError(Exception):
         reasons: The errors that this one summarizes, such as one per host.
         details: The findings behind this error, which are printed one per line.
             ``message`` ends with them, for callers that quote it.
-        headline: The message without the ``details``. It may be empty if there is no
-            hint.
+        headline: The message without the ``details``. It may be empty.
         procedures: Numbered steps to print after the error, by heading.
     """
 

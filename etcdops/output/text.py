@@ -58,8 +58,8 @@ def error_texts(error: OpsError) -> list[str]:
         # Without a hint, the summary adds nothing to the host errors.
         if error.hint or not isinstance(error, HostsFailed):
             errors.append(error)
-    elif error.headline:
-        errors.append(Reason(error.headline, error.hint, error.host))
+    elif parts := [*filter(None, [error.headline, error.hint])]:
+        errors.append(Reason("; ".join(parts), host=error.host))
     # A line break in a quoted argument must not separate a command's backticks.
     text = "\n".join(reason_lines(errors))
     lines = re.sub(MARKED, lambda command: one_line(command[0]), text).split("\n")

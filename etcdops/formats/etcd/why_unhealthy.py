@@ -14,7 +14,14 @@ from etcdops.errors import OpsError, Reason, Unhealthy, Unreachable
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, member_list
-from etcdops.formats.etcd.why_down import STATUS_HINT, Cause, Fault, find_cause
+from etcdops.formats.etcd.split_brain import find_split_brain
+from etcdops.formats.etcd.why_down import (
+    NOT_RESPONDING,
+    STATUS_HINT,
+    Cause,
+    Fault,
+    find_cause,
+)
 
 IN_OLD_CLUSTER = (
     "still belongs to the old cluster from before a restore or recovery, and clients"
@@ -50,12 +57,12 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
 def diagnose(name: str, views: Views) -> Cause | None:
     """Return what is wrong with a member, or None if it is healthy."""
     serving = {other: view for other, view in views.items() if view.has_quorum}
-    is_outside = is_non_member(name, serving)
+    is_outside = is_non_member(name, serving) and not find_split_brain(serving)
     if error := views.errors.get(name):
         if not isinstance(error, Unreachable):
             return Cause(Fault.INACCESSIBLE, error.message, error.hint)
         suffix = ", and it is no longer a member" if is_outside else ""
-        return Cause(Fault.UNREACHABLE, error.message + suffix)
+        return Cause(Fault.UNREACHABLE, error.message + suffix, error.hint)
     view = views[name]
     if view.cause:
         return view.cause
@@ -74,6 +81,9 @@ def diagnose(name: str, views: Views) -> Cause | None:
         return Cause(Fault.NOT_A_MEMBER, "is not a member of the cluster")
     if cause.fault is Fault.WAITING and not serving:
         return WAITING
+    # A container does not report readiness, but with a quorum it would be ready.
+    if cause.fault is Fault.WAITING and view.manager and not view.status:
+        return Cause(Fault.HUNG, NOT_RESPONDING)
     return cause
 
 

@@ -180,7 +180,7 @@ def start_existing_members(
     preflight.refuse_hosts(facts, preflight.host.interrupted_restore)
     members = [name for name, fact in facts.items() if fact.may_serve]
     skipped = [
-        Reason("it has no member data, or its unit is disabled", host=name)
+        Reason(_why_skipped(facts[name]), host=name)
         for name in selected_names
         if name not in members and not facts[name].is_running
     ]
@@ -206,6 +206,12 @@ def start_existing_members(
             "could not start every member", details=skipped, hint=STATUS_HINT
         )
     return bool(started)
+
+
+def _why_skipped(fact: HostFacts) -> str:
+    if fact.unit.enabled == "disabled":
+        return "its unit is disabled"
+    return "it has lost its data, or has never joined the cluster"
 
 
 def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:

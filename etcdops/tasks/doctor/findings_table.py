@@ -96,7 +96,7 @@ def report(
     }
     failed_rules = [result.rule for result in results if result.state in SERIOUS_LEVELS]
     summary = f"{' and '.join(problems)}: {', '.join(failed_rules)}"
-    if plan and problems:
+    if plan and counts["error"]:
         run.emit(
             plain_document(document),
             lambda: _show_before_plan(run, results, plan, show_all=show_all),

@@ -15,6 +15,7 @@ from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, statuses
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.split_brain import SplitBrain
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts import preflight, runtime_support
@@ -234,11 +235,7 @@ def lost_hosts_hint(config: Config, old: OldCluster) -> str:
         )
     needed = quorum(preflight.member_list.expected_member_count(config, old.facts))
     if len(old.facts.errors) >= needed and old.survivors:
-        return (
-            "bring them back online, and they will serve the old data again; if they"
-            " are permanently lost, recover from the remaining members, losing any"
-            " writes that only the lost members had: `inv recover`"
-        )
+        return f"they will serve the old data again if they come back; {STATUS_HINT}"
     return (
         f"if they are permanently lost, remove them from {config.path.name}, then run"
         " the same command again"

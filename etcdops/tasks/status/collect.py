@@ -22,6 +22,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     cluster_ids_of,
+    has_quorum,
 )
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
@@ -93,10 +94,17 @@ class Situation:
 
 
 def collect_situation(run: Run, views: Views | None = None) -> Situation:
-    """Collect the state. Pass ``views`` if they were just queried with ``PROBES``."""
+    """Collect the state.
+
+    A task that needs only the repair plan passes the ``views`` that it has queried with
+    ``PROBES``. If they show a quorum, no restore is planned, so the store is not read.
+    """
     config = run.config
     repository = Repository(run)
-    listing = in_background(lambda: _read_store(repository))
+    reads_store = views is None or not has_quorum(views)
+    listing = in_background(
+        lambda: _read_store(repository) if reads_store else ("", None)
+    )
     if views is None:
         views = query_members(run, also=PROBES)
     is_split = find_split_brain(views) is not None
@@ -117,7 +125,7 @@ def collect_situation(run: Run, views: Views | None = None) -> Situation:
         error = store_error
         recovery_hint = ""
         project_dir_warning = None
-    store = _store_health(repository, views, is_listed=not error)
+    store = _store_health(repository, views, is_listed=reads_store and not error)
     upkeep = UpkeepRecord.read(config)
     restored_at = datetime.now(UTC) if is_restoring else store.switched_at
     return Situation(

@@ -16,6 +16,7 @@ from typing import Any
 
 from etcdops.errors import Reason
 from etcdops.formats.etcd.etcdctl_output import CORRUPT
+from etcdops.formats.etcd.quorum_and_leader import has_quorum
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.why_down import Fault
 from etcdops.remote.cluster.health_gate import ALARM_HINTS
@@ -75,7 +76,7 @@ def plan_repair(state: ClusterState) -> RepairPlan:
     is_broken = state.causes or state.alarms or state.joining or state.deleted_files
     if not (is_broken or state.decisions):
         return RepairPlan()
-    is_down = not state.has_quorum or bool(state.having(Fault.FOREIGN))
+    is_down = not has_quorum(state.views.without(state.having(Fault.FOREIGN)))
     if decisions := [*_decisions(state)]:
         routes = [Route([*steps.from_hints(decisions)], is_complete=False)]
     elif (
@@ -107,7 +108,9 @@ def _problems(state: ClusterState) -> Iterator[Reason]:
         yield replace(reason, hint="")
     expired = {reason.host for reason in state.expired}
     for name, cause in state.causes.items():
-        if cause.fault is Fault.INACCESSIBLE:
+        # While the cluster serves, the fault may well be in SSH alone.
+        may_be_ssh = cause.fault is Fault.UNREACHABLE and state.has_quorum
+        if may_be_ssh or cause.fault is Fault.INACCESSIBLE:
             yield Reason(cause.message, cause.fix, name)
         # An expired certificate explains the error of a query.
         elif not (cause.fault is Fault.UNCLEAR and name in expired):

@@ -216,10 +216,8 @@ class Scenario:
         state = self.state
         members = (*state.voters, *state.joining)
         away = [name for name in self._having(Fault.UNREACHABLE) if name in members]
-        if away and state.has_quorum and not state.is_quorum({*members} - {*away}):
-            yield RepairStep(f"restore SSH access to {join_names(away)}")
-        elif away:
-            yield steps.bring_back(away)
+        if away:
+            yield steps.bring_back(away, may_be_up=state.has_quorum or not state.views)
         yield from steps.reconnect(state.closed_ports)
 
     def prepare_hosts(self) -> list[RepairStep]:

@@ -131,9 +131,10 @@ def restart_container(name: str, runtime: Runtime) -> RepairStep:
     return RepairStep(text, hosts=(name,))
 
 
-def bring_back(names: Sequence[str]) -> RepairStep:
+def bring_back(names: Sequence[str], *, may_be_up: bool) -> RepairStep:
     hosts = "hosts" if names[1:] else "host"
-    return RepairStep(f"bring the {hosts} of {join_names(names)} back online")
+    text = f"bring the {hosts} of {join_names(names)} back online"
+    return RepairStep(f"{text}, or restore SSH access" if may_be_up else text)
 
 
 def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:

@@ -70,7 +70,9 @@ def _report(run: Run, situation: Situation, verdict: Verdict) -> None:
     run.emit(plain_document(document), lambda: _show(run, situation, verdict, document))
     plan = verdict.plan
     # Other findings would only distract, and most of them are consequences.
-    if plan.is_outage or situation.split:
+    if situation.split:  # exit code 5, even if a host is unreachable
+        raise final_error(situation.views.without(situation.views.errors), plan)
+    if plan.is_outage:
         raise final_error(situation.views, plan)
     damaged = damaged_certificates(situation.views, verdict.rows)
     for warning in reason_lines([*verdict.warnings, *damaged]):
@@ -133,12 +135,10 @@ def _show(
             *verdict.reasons,
         ],
     )
-    if verdict.plan.is_outage:
-        return
     backup = situation.config.backup
     # A local store without a copy of this directory is of no use on another machine.
     is_store_portable = backup.s3 or backup.sftp or backup.include_folder
-    for note in (
+    about_backups = (
         scheduled and backup_line(scheduled),
         not store.window
         and verdict.back_to
@@ -147,6 +147,9 @@ def _show(
         verdict.cost,
         is_store_portable and situation.recovery_hint,
         situation.upkeep,
+    )
+    for note in (
+        *(() if verdict.plan.is_outage else about_backups),
         rotation and f"{rotation}; {rotation.hint}",
         document["transport"] and f"transport: {document['transport']}",
         document["downgrade"],

@@ -243,7 +243,7 @@ class RollingUpgrade:
         run = self.run
         facts = run.fleet.all(read_facts)
         mixed = len({minor(fact.installed_version) for fact in facts.values()}) > 1
-        # In this state `inv start` would refuse, so the hint below would not help.
+        # An interrupted upgrade has its own way to start a member that is down.
         if mixed or self.config.cluster.version != self.step.start:
             require_running(run, facts, self.step.start)
         health = check_health(run.config.names, query_members(run))

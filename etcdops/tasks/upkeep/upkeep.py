@@ -25,7 +25,6 @@ from etcdops.errors import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.formats.etcd.why_down import STATUS_HINT
-from etcdops.output import error_lines
 from etcdops.output.markup import plain_document, recommended_tasks
 from etcdops.output.table import SEE_BELOW
 from etcdops.output.text import error_texts
@@ -304,6 +303,8 @@ def _finish_record(
     error: BaseException | None,
 ) -> None:
     error_text = (str(error) or "interrupted") if error else ""
+    if isinstance(error, OpsError) and error.details:  # they have no hints of their own
+        error_text = Reason(error_text, error.hint).text
     # A failed space job counts as done: it has defragmented every member, even if live
     # keys still fill the quota. Without a ``why``, it was never attempted.
     done = [
@@ -375,7 +376,7 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         error = caught if isinstance(caught, OpsError) else OpsError(str(caught))
         # Exit code 3 means that nothing was changed, but other jobs may have run.
         code = Unhealthy.exit_code if isinstance(error, Refused) else error.exit_code
-        left = "; ".join(error_lines(error))
+        left = f"{error.label}: {'; '.join(error_texts(error))}"
         return JobResult(job.name, why, "failed", left, code, error)
     finally:
         run.json = as_json

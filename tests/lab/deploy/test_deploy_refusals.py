@@ -334,7 +334,8 @@ def test_new_ca_after_a_failed_first_start_gets_working_advice(
 def test_tasks_fail_without_a_deployment_or_a_usable_ca(project: NewProject) -> None:
     new = project()
     advice = (phrase("nothing is deployed"), "inv deploy")
-    new.refuses(1, *advice, task=["get", "/a"])
+    new.refuses(1, advice[0], "inv status", task=["get", "/a"])
+    new.inv("status").failed(5, *advice)
     new.refuses(127, *advice, task=["etcdctl", "--", "member", "list"])
     for task in (["stop", "--yes"], ["restart"]):
         new.refuses(3, task=task, kind="not-deployed")

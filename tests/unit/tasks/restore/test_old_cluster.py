@@ -49,7 +49,7 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
     ("old", "advice"),
     [
         # The lost hosts could serve the old data alongside the restored cluster.
-        (without("etcd02", "etcd03", rest=ALONE), "inv recover"),
+        (without("etcd02", "etcd03", rest=ALONE), "inv status"),
         (without("etcd03", rest=ALONE), "remove them from config.yaml"),
         (without(*NAMES, rest=ALONE), "remove them from config.yaml"),
         # recover would have nothing to recover.
@@ -62,7 +62,7 @@ def test_lost_hosts_hint_never_abandons_an_old_quorum(
     old: OldCluster, advice: str
 ) -> None:
     hint = lost_hosts_hint(config(), old)
-    ways = {"inv recover", "remove them from config.yaml", "inv remove-member etcd03"}
+    ways = {"inv status", "remove them from config.yaml", "inv remove-member etcd03"}
     assert {way for way in ways if way in hint} == {advice}
 
 

@@ -120,7 +120,7 @@ def test_status_reports_why_the_pod_exits(host: FakeHost, capsys: Any) -> None:
     manifest = "/etc/kubernetes/manifests/etcd.yaml"
     host.put(manifest, "      path: /srv/etcd\n")
     assert "is not running" in inv(capsys, "status").err
-    host.put(manifest, f"      path: {host.path(paths.STATE_DIR)}\n")
+    host.put(manifest, f"      path: {paths.STATE_DIR}\n")
     assert "its data directory is empty" in inv(capsys, "status").err
     host.put(f"{paths.STATE_DIR}/member/wal/0.wal")
     host.put(

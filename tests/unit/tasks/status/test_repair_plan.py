@@ -216,7 +216,10 @@ PLANS = {
     "full quota, one unreachable": (
         state(NOSPACE, NOSPACE, AWAY),
         {
-            LOSSLESS: ["bring the host of etcd03 back online", "`inv space`"],
+            LOSSLESS: [
+                "bring the host of etcd03 back online, or restore SSH access",
+                "`inv space`",
+            ],
             "If etcd03 is permanently lost (no writes are lost):": [
                 "with a new host: `inv replace-member etcd03 ADDRESS`",
                 "`inv space`",
@@ -340,7 +343,12 @@ PLANS = {
     ),
     "quorum without SSH to most hosts": (
         state(OK, AWAY, AWAY),
-        {LOSSLESS: ["restore SSH access to etcd02 and etcd03"]},
+        {
+            LOSSLESS: [
+                "bring the hosts of etcd02 and etcd03 back online, or restore SSH"
+                " access"
+            ]
+        },
     ),
     "unexplained error": (
         state(OK, View(False, error="surprise"), OK),
