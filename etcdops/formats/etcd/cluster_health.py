@@ -20,7 +20,11 @@ from etcdops.formats.etcd.quorum_and_leader import (
 from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_down import STATUS_HINT
-from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER, unhealthy_members
+from etcdops.formats.etcd.why_unhealthy import (
+    IN_OLD_CLUSTER,
+    NOT_A_MEMBER,
+    unhealthy_members,
+)
 
 NOT_HEALTHY = "the cluster is not healthy"
 LAG_LIMIT = 1000  # the most Raft entries that a healthy member may lag by
@@ -143,7 +147,7 @@ def _differences_from_config(
     expected = set(names) - older
     started = {member.name for member in members if member.started}
     for name in sorted(expected - started):
-        yield Reason(f"{name} is not a member of the cluster")
+        yield Reason(NOT_A_MEMBER, host=name)
     for name in sorted(started - expected):
         yield Reason(f"member {name} is not in config.yaml")
 

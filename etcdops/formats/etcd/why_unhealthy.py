@@ -27,6 +27,7 @@ IN_OLD_CLUSTER = (
     "still belongs to the old cluster from before a restore or recovery, and clients"
     " may be writing to it"
 )
+NOT_A_MEMBER = "is not a member of the cluster"
 WAITING = Cause(Fault.WAITING, "waiting for a quorum; leave it running")
 # These take precedence over the error of a query, even while etcd has a process.
 ROOT_CAUSES = {Fault.BAD_DISK, Fault.UNDECIDED, Fault.MISCONFIGURED}
@@ -78,7 +79,7 @@ def diagnose(name: str, views: Views) -> Cause | None:
         return Cause(Fault.ALARM, view.error)
     cause = _own_cause(view)
     if is_outside and cause.fault not in {Fault.NEW, Fault.BAD_DISK, Fault.UNDECIDED}:
-        return Cause(Fault.NOT_A_MEMBER, "is not a member of the cluster")
+        return Cause(Fault.NOT_A_MEMBER, NOT_A_MEMBER)
     if cause.fault is Fault.WAITING and not serving:
         return WAITING
     # A container does not report readiness, but with a quorum it would be ready.

@@ -138,7 +138,9 @@ def _show_before_plan(
 
     is_brief = plan.is_outage and not show_all
     if is_brief:
-        run.ui.result("other findings can wait; to list them: `inv doctor --all`")
+        run.ui.result(
+            "only the most urgent findings follow; to list all: `inv doctor --all`"
+        )
     shown = []
     for result in results:
         findings = tuple(remaining(result))

@@ -27,6 +27,8 @@ NEEDING_START = (
     Fault.HUNG,
 )
 NEW_HOST = "ADDRESS"  # the placeholder for the address of a new host
+# etcd purges old files every 30 s, and exits if their directory is missing.
+URGENT_BACKUP = task("backup", label="right now, because etcd may exit within 30 s")
 
 
 @dataclass(frozen=True)
@@ -117,14 +119,21 @@ class Scenario:
         state = self.state
         if state.deleted_files and len(state.voters) == 1:
             last_copy = [
-                RepairStep("stop all writers"),
-                task("backup"),
+                URGENT_BACKUP,
+                task(
+                    "backup", label="stop all writers, and repeat it if etcd still runs"
+                ),
                 *self._restore([task("restore", "latest")]),
             ]
             return Route(last_copy, loss="writes after the backup are lost")
         later = [*self._change_members(), *self._clear_alarms()]
+        first = [*self._regain_quorum(is_last=not later)]
+        on_disk = {*self.intact} - {*state.without_files}
+        is_safe = state.is_quorum(on_disk) and not state.runtime.is_adopted
+        if state.without_files and not is_safe:
+            first.insert(0 if state.has_quorum else len(first), URGENT_BACKUP)
         return Route(
-            [*self._regain_quorum(is_last=not later), *later],
+            [*first, *later],
             condition,
             is_complete=not self._unexplained and CORRUPT not in state.alarms,
         )
@@ -266,9 +275,6 @@ class Scenario:
         outside = [
             name for name in state.views.names if name not in (*state.voters, *joining)
         ]
-        on_disk = [name for name in self.intact if name not in deleted]
-        if deleted and (state.runtime.is_adopted or not state.is_quorum(on_disk)):
-            yield task("backup")
         if state.runtime.is_adopted:
             if names := [*lost, *joining, *outside]:
                 yield steps.rejoin_manually(names, state.runtime)

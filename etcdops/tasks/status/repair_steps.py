@@ -118,7 +118,7 @@ def stop_unit(name: str, runtime: Runtime) -> RepairStep:
 
 def enable_unit(name: str) -> RepairStep:
     """Return the step for a disabled unit, which may be from a replaced cluster."""
-    label = "unless it was disabled after a restore or recovery"
+    label = "unless its host has missed a restore or recovery"
     return RepairStep(label, "systemctl enable etcd", (name,))
 
 

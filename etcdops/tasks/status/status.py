@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -120,6 +120,12 @@ def _document(situation: Situation, verdict: Verdict) -> dict[str, Any]:
 def _show(
     run: Run, situation: Situation, verdict: Verdict, document: Mapping[str, Any]
 ) -> None:
+    # The table would call these members down, merely because we cannot query them.
+    if foreign_members(situation.views) == situation.config.names:
+        run.ui.result(f"{document['cluster']} is not managed by etcdops yet")
+        return
+    # The plan sums up the failed connections, which would otherwise fill every row.
+    blocked = {port.reason.message for port in situation.closed_ports if verdict.plan}
     store = situation.store
     scheduled = verdict.scheduled
     rotation = situation.ca_rotation
@@ -129,7 +135,7 @@ def _show(
     run.ui.result(summary_line, Style.BAD if verdict.reasons else Style.GOOD)
     run.ui.table(
         COLUMNS,
-        [_status_cells(row, limit) for row in verdict.rows],
+        [_status_cells(row, limit, blocked) for row in verdict.rows],
         printed_later=[
             *damaged_certificates(situation.views, verdict.rows),
             *verdict.reasons,
@@ -166,8 +172,6 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     """
     if document["healthy"]:
         state = "is healthy"
-    elif views and len(foreign_members(views)) == len(views):
-        state = "is not managed by etcdops yet"
     elif split := find_split_brain(views):
         state = f"is split into {len(split.parts)} clusters"
     elif any(NOSPACE in view.alarms for view in views.values()):
@@ -226,7 +230,9 @@ def describe_schedule(backup: ScheduleStatus) -> str:
     return line
 
 
-def _status_cells(row: dict[str, Any], limit: int) -> tuple[str, ...]:
+def _status_cells(
+    row: dict[str, Any], limit: int, omitted_errors: Collection[str] = ()
+) -> tuple[str, ...]:
     """Return the table cells for one member, leaving unknown values empty.
 
     ``limit`` is the database quota in bytes, or 0 if there is none.
@@ -246,5 +252,7 @@ def _status_cells(row: dict[str, Any], limit: int) -> tuple[str, ...]:
         str(row.get("raft_term", "")),
         str(row.get("lag", "")),
         days,
-        "; ".join(map(statement, row["errors"])),
+        "; ".join(
+            statement(error) for error in row["errors"] if error not in omitted_errors
+        ),
     )

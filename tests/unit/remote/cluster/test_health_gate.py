@@ -152,7 +152,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     ),
     "never started, at our address": (
         listing(*map(member, NAMES[:2]), unstarted("etcd03")),
-        ["etcd03 is not a member of the cluster"],
+        ["etcd03: is not a member of the cluster"],
     ),
     "never started, one too many": (
         listing(*map(member, NAMES), unstarted("etcd04", id=0xABCD)),
@@ -167,11 +167,11 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     ),
     "not in the cluster": (
         listing(*map(member, NAMES[:2])),
-        ["etcd03 is not a member of the cluster"],
+        ["etcd03: is not a member of the cluster"],
     ),
     "another name": (
         listing(*map(member, NAMES[:2]), replace(member("etcd03"), name="old")),
-        ["etcd03 is not a member of the cluster", "member old is not in config.yaml"],
+        ["etcd03: is not a member of the cluster", "member old is not in config.yaml"],
     ),
     "lists that differ": (
         views(etcd03=view("etcd03", members=(*map(member, NAMES), member("etcd04")))),

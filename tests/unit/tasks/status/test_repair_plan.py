@@ -56,6 +56,7 @@ NO_BACKUP = RestoreSource("")
 LOSSLESS = "To repair the cluster (no writes are lost):"
 LOSSY = "To repair the cluster (the newest writes may be lost):"
 FROM_BACKUP = "To repair the cluster (writes after the backup are lost):"
+BACKUP = "right now, because etcd may exit within 30 s: `inv backup`"
 FIRST = "Do this first, and then check the status again:"
 
 
@@ -124,7 +125,7 @@ PLANS = {
         state(silent(is_disabled=True), DAMAGED, WAITING),
         {
             LOSSLESS: [
-                "on etcd01, unless it was disabled after a restore or recovery:"
+                "on etcd01, unless its host has missed a restore or recovery:"
                 " `systemctl enable etcd`",
                 "`inv start etcd01`",
                 "`inv replace-member etcd02`",
@@ -317,7 +318,7 @@ PLANS = {
         state(OK, OK, OK, deleted_files=DELETED[:2]),
         {
             LOSSLESS: [
-                "`inv backup`",
+                BACKUP,
                 "`inv replace-member etcd01`",
                 "`inv replace-member etcd02`",
             ]
@@ -327,7 +328,7 @@ PLANS = {
         state(OK, DAMAGED, OK, deleted_files=DELETED[:1]),
         {
             LOSSLESS: [
-                "`inv backup`",
+                BACKUP,
                 "`inv replace-member etcd02`",
                 "`inv replace-member etcd01`",
             ]
@@ -335,7 +336,13 @@ PLANS = {
     ),
     "files deleted on the only member": (
         state(view(members=(member("etcd01"),)), deleted_files=DELETED[:1]),
-        {FROM_BACKUP: ["stop all writers", "`inv backup`", "`inv restore latest`"]},
+        {
+            FROM_BACKUP: [
+                BACKUP,
+                "stop all writers, and repeat it if etcd still runs: `inv backup`",
+                "`inv restore latest`",
+            ]
+        },
     ),
     "login fails": (
         state(OK, OK, NO_LOGIN),
@@ -399,7 +406,7 @@ PLANS = {
         state(OK, OK, OK, runtimes=ADOPTED, deleted_files=DELETED[:1]),
         {
             LOSSLESS: [
-                "`inv backup`",
+                BACKUP,
                 "remove and rejoin etcd01: docs/adopt.md#rejoin-a-member-manually",
             ]
         },
