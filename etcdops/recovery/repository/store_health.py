@@ -173,17 +173,6 @@ class StoreHealth:
         )
 
     @property
-    def recovery_summary(self) -> str:
-        """The line that replaces ``cost`` if the hosts have already lost their data."""
-        latest = self.latest
-        if isinstance(latest, PlanRefused) or not latest.end.time:
-            return "restore latest would be refused"
-        return (
-            f"a restore would recover revision {latest.end.revision} from"
-            f" {show(latest.end.time)}, but no later writes"
-        )
-
-    @property
     def document(self) -> dict[str, Any] | None:
         """The recovery point for --json output, or None if there is none."""
         latest = self.latest

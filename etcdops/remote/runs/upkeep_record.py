@@ -23,6 +23,8 @@ from etcdops.remote.runs.local_state import LocalRecord
 AGAIN = "then `inv upkeep`"
 # Advice to run these tasks becomes obsolete once the data has been replaced.
 DATA_TASKS = ("restore", "recover", "check-data")
+# The tasks of a repair plan, which follow the advice to run status.
+REPAIR_TASKS = ("start", "deploy", "add-member", "replace-member", "recover", "restore")
 # Older records have only the text of each failure. These match what their releases
 # wrote, so they must not follow later changes in wording.
 OLD_ADVICE = r"(inv|etcdops) (-f .+? )?{task}(?![\w-]|\.\w)"
@@ -128,6 +130,8 @@ def forget_followed_advice(config: Config, task: str) -> None:
     if not last or task == "upkeep":
         return
     followed = DATA_TASKS if task in {"restore", "recover"} else [task]
+    if task in REPAIR_TASKS:
+        followed = [*followed, "status"]
     current = last.without_advice(followed)
     if current.failed != last.failed:
         current.write(config)

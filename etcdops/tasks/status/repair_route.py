@@ -273,7 +273,7 @@ class Scenario:
         # Adding a member needs the vote of one that is still running.
         lost.sort(key=lambda name: name in deleted)
         outside = [
-            name for name in state.views.names if name not in (*state.voters, *joining)
+            name for name in state.causes if name not in (*state.voters, *joining)
         ]
         if state.runtime.is_adopted:
             if names := [*lost, *joining, *outside]:

@@ -35,7 +35,6 @@ from etcdops.recovery.plan.planner import MISSING_STORE_HINT, PlanRefused
 from etcdops.recovery.plan.recovery_window import (
     earliest_restore_time,
 )
-from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
@@ -65,8 +64,7 @@ class Verdict:
         backup_reasons: Other problems that make status fail, mostly with backups.
         scheduled: The state of the scheduled backups on the hosts, if any.
         back_to: The earliest time that can be restored, if known.
-        cost: The data that would be lost with all hosts or, if the hosts are empty,
-            what the store can restore. Empty if unknown.
+        cost: The data that would be lost with all hosts, or '' if unknown.
     """
 
     rows: Sequence[Row]
@@ -128,7 +126,7 @@ def evaluate(situation: Situation) -> Verdict:
         warnings=warnings,
         scheduled=scheduled,
         back_to=back_to,
-        cost="" if error else _describe_data_loss(store, is_empty=is_empty),
+        cost="" if error or is_empty else store.cost,
     )
 
 
@@ -245,12 +243,6 @@ def _for_runtime(reason: Reason, views: Views) -> Reason:
     manager = max((view.manager for view in views.values()), default="")
     kind = runtime.parse({"MANAGER": manager})
     return replace(reason, hint=runtime_support.adapt_hint(reason.hint, kind))
-
-
-def _describe_data_loss(store: StoreHealth, *, is_empty: bool) -> str:
-    if not is_empty:
-        return store.cost
-    return store.recovery_summary if store.catalog.history.has_data else ""
 
 
 def _too_new(situation: Situation) -> list[Reason]:

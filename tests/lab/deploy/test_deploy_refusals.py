@@ -38,8 +38,8 @@ def refused(project: Project, kinds: Mapping[str, Sequence[str]]) -> None:
     assert project.refusal_kinds() == {kind: [*names] for kind, names in kinds.items()}
     assert done.stdout == ""
     said = [line for line in done.stderr.splitlines() if line.startswith(Refused.label)]
-    for line in said[:-1]:  # the last line is the summary
-        assert "; " in line, f"{line} does not say what to do"
+    # The last line is the summary. A shared hint follows the last of its refusals.
+    assert "; " in said[-2], f"{said} does not say what to do"
 
 
 def set_aside_commands(refusal: Done) -> str:

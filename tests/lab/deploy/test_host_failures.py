@@ -213,11 +213,12 @@ def test_login_or_sudo_failure_is_reported_and_changes_nothing(
     each_its_own = "port" in ssh
     done = new.refuses(4)
     errors = errors_of(done)
-    assert errors[0].startswith("etcd01: " if each_its_own else f"{', '.join(NAMES)}: ")
-    assert words in errors[0]
-    assert all(name in errors[0] for name in NAMES), errors
-    assert len(errors) == (2 if each_its_own else 1), errors
-    assert all("; " in line for line in errors), errors
+    subjects = [*NAMES] if each_its_own else [", ".join(NAMES)]
+    about_hosts = errors[: len(subjects)]
+    assert [line.partition(": ")[0] for line in about_hosts] == subjects
+    assert words in about_hosts[-1]
+    assert len(errors) == len(subjects) + each_its_own, errors
+    assert "; " in about_hosts[-1] and "; " in errors[-1], errors
     # The password must not be shown. The test's directory name also contains "wrong".
     assert "wrong" not in done.stderr.replace(str(new.directory), "")
 

@@ -46,7 +46,9 @@ def test_recommended_steps_work(project: NewProject, hosts: Hosts) -> None:
     assert ours.inv("get", "/shop/a").ok().stdout.strip() == "1"
 
     ours.inv("client.add", "shop", "/shop/").ok()
-    follow(ours.inv("client.renew", "shop").ok().stderr, "client.revoke", "--yes")
+    with ours.wrong_clock(2):  # a certificate from the same second is not renewed
+        renewed = ours.inv("client.renew", "shop").ok()
+    follow(renewed.stderr, "client.revoke", "--yes")
     ours.inv("client.add", "shop", "/shop/").ok()
 
     changed = ours.inv("config", "cluster.peer_port", "2480").ok()

@@ -26,6 +26,7 @@ def test_advice_is_cleared_only_when_the_advised_task_succeeds(tmp_path: Path) -
     # Version 0.2.0 did not mark commands.
     failed = {"log": "lost writes; inv restore latest", "backup": "inv restore-undo"}
     failed["drill"] = "etcd01 holds other data; `inv check-data`"
+    failed["space"] = "not healthy; for the repair steps: `inv status`"
     UpkeepRecord(began=now, ended=now, exit_code=5, failed=failed).write(
         Run(path).config
     )
@@ -40,6 +41,8 @@ def test_advice_is_cleared_only_when_the_advised_task_succeeds(tmp_path: Path) -
         assert last
         return [*last.failed]
 
+    assert left_after("compact") == [*failed]
+    del failed["space"]
     assert left_after("deploy") == [*failed]
     assert left_after("restore", fails=True) == [*failed]
     assert left_after("restore") == ["backup"]
