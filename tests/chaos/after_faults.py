@@ -183,7 +183,7 @@ STATES = {
     "one is restored with flags": AfterFault(
         (19,),
         (DEPLOY, restore_older_snapshot, crashes),
-        ["replace-member etcd02"],
+        ["start", "replace-member etcd02"],
     ),
     "the quota is full": AfterFault(
         (20,),

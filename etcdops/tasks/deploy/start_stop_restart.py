@@ -306,7 +306,9 @@ def restart(run: Run, members: str = "") -> None:
     _require_deployed(run, facts)
     excluded_hosts.refuse_if_unsafe(run, facts, restart=facts)
     preflight.refuse(preflight.data.members_in_different_clusters(facts))
-    preflight.refuse_hosts(facts, preflight.data.data_missing)
+    # Without a quorum, the health check below reports on every member instead.
+    if any(fact.view.has_quorum for fact in facts.values()):
+        preflight.refuse_hosts(facts, preflight.data.data_missing)
     views = views_of(facts).map(View.without_nospace)
     names = selected_names or run.names
     hanging = [name for name in hanging_members(views) if name in names]

@@ -11,6 +11,7 @@ from etcdops.remote.runs.time_args import show
 from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import ArchiverProcess, deployed, stored_files
+from tests.support.cluster.repair import Outage
 from tests.support.hosts import NAMES, Project
 from tests.support.phrases import phrase
 from tests.support.terminal import visible_lines
@@ -91,8 +92,10 @@ def test_tables_and_recovery_window_fit_after_a_gap_and_a_restore(
 @pytest.mark.slow
 def test_long_cause_is_printed_once_and_outside_the_table(project: NewProject) -> None:
     cluster = project().deployed()
-    cluster.hosts.sh("etcd03", "systemctl stop etcd; rm -r /var/lib/etcd/*/member")
-    cause = phrase("its data directory is empty or not mounted")
+    Outage(cluster, start="! systemctl start etcd").cause(
+        "healthy", "healthy", "damaged"
+    )
+    cause = phrase("its data is damaged")
     for task in ("status", "health", "doctor"):
         lines = screen(cluster, task, code=5)
         text = " ".join(" ".join(lines).split())

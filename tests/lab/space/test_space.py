@@ -164,8 +164,8 @@ def test_members_can_be_replaced_and_removed_under_a_full_quota(
         " /var/lib/etcd/default.etcd",
     )
     new.inv("space").failed(3, "etcd02: ", "inv status")
-    new.inv("status").failed(4, "inv replace-member etcd02", "inv space")
     assert "unhealthy" in new.refusal_kinds()
+    new.inv("status").failed(5, "inv replace-member etcd02", "inv space")
     new.inv("replace-member", "etcd02", "--yes").ok()
     again = new.inv("replace-member", "etcd02", "--yes").ok()
     assert phrase("nothing to do") in again.stdout

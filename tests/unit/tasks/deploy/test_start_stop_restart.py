@@ -215,8 +215,8 @@ def test_restart_is_refused_if_most_members_lost_data() -> None:
     run._fleet = Answering({host.name: host for host in (*lost, alone)})
     with pytest.raises(Refused) as caught:
         start_stop_restart.restart(run)
-    refused = {reason.host: reason.kind for reason in caught.value.reasons}
-    assert refused == dict.fromkeys(NAMES[:2], "data-gone")
+    assert (caught.value.kind, caught.value.hint) == ("unhealthy", STATUS_HINT)
+    assert [reason.host for reason in caught.value.details] == [*NAMES]
 
 
 def test_restart_accepts_a_cluster_set_up_by_another_tool() -> None:
