@@ -45,7 +45,7 @@ def test_error_for_unreachable_hosts_says_how_to_continue(
     assert way in caught.value.hint
     with pytest.raises(HostsFailed) as caught:
         excluded_hosts.require_others(run_of(names, without=None), answers)
-    assert "; this task needs every host: bring it back online or" in caught.value.hint
+    assert "; this task needs every host; for the repair steps" in caught.value.hint
 
 
 def test_a_restart_needs_a_quorum_of_the_others() -> None:

@@ -629,6 +629,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "etcd03: is a member of the running cluster, but has no data: it was"
             " probably lost with the disk or the host;"
+            " do not start it without its data;"
             " for the repair steps: inv status"
         ],
     ),
@@ -818,6 +819,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "etcd03: is a member of the running cluster, but has no data: it was"
             " probably lost with the disk or the host;"
+            " do not start it without its data;"
             " for the repair steps: inv status"
         ],
     ),
@@ -837,6 +839,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "etcd02: is a member of the running cluster, but has no data: it was"
             " probably lost with the disk or the host;"
+            " do not start it without its data;"
             " for the repair steps: inv status"
         ],
     ),

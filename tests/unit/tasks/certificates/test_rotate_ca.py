@@ -338,11 +338,11 @@ def test_expired_cas_need_not_be_usable_to_be_replaced() -> None:
     assert refusals(task, facts) == []
 
 
-def test_refusal_of_an_unhealthy_cluster_mentions_expired_certificates() -> None:
+def test_refusal_of_an_unhealthy_cluster_refers_to_status() -> None:
     facts = three(lambda name: serving(name, view=hanging()))
     with pytest.raises(Refused) as caught:
         rotation("leaves", OLD, [*facts.values()]).check(facts)
-    assert "`inv rotate-certs`" in caught.value.hint
+    assert "`inv status`" in caught.value.hint
 
 
 def test_rotation_is_refused_if_the_ports_cannot_be_tested() -> None:

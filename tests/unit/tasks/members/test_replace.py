@@ -58,11 +58,7 @@ def test_older_releases_refuse_if_a_second_member_is_down(
     words = r"etcd 3\.5\.16 cannot add a member while another is down: etcd05"
     with pytest.raises(Refused, match=words) as caught:
         replace._refuse_if_others_are_down(join, REST)
-    order = (
-        "`inv remove-member etcd05`; then run the same command again, then"
-        " `inv add-member etcd05 --address=192.0.2.15`"
-    )
-    assert caught.value.hint.endswith(order)
+    assert caught.value.hint.endswith("`inv status`")
     assert caught.value.kind == "other-member-down"
 
 
