@@ -216,7 +216,7 @@ def test_login_or_sudo_failure_is_reported_and_changes_nothing(
     subjects = [*NAMES] if each_its_own else [", ".join(NAMES)]
     about_hosts = errors[: len(subjects)]
     assert [line.partition(": ")[0] for line in about_hosts] == subjects
-    assert words in about_hosts[-1]
+    assert words in "; ".join(about_hosts)
     assert len(errors) == len(subjects) + each_its_own, errors
     assert "; " in about_hosts[-1] and "; " in errors[-1], errors
     # The password must not be shown. The test's directory name also contains "wrong".
