@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import IO, BinaryIO
 
 from etcdops.errors import DiskFull, OpsError, Refused
+from etcdops.tolerated import tolerate
 
 NO_PERMISSIONS_HINT = (
     "if you own it, its file system may not support Unix permissions: move the"
@@ -141,7 +142,7 @@ def create_secret_dir(path: Path, *, needs_chmod: bool = True) -> None:
     if any((path / name).exists() for name in (ignore.name, ".git", "config.yaml")):
         return
     # If the directory is not writable, writing the first secret reports the error.
-    with suppress(OSError, OpsError):
+    with tolerate(OSError, OpsError):
         if not parent_ignore.exists() or parent_ignore.read_bytes() != IGNORE_ALL:
             write([NewFile(ignore, IGNORE_ALL, 0o644)])
 

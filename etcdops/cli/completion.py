@@ -6,7 +6,6 @@ Completion reads only local files, so it never waits for a host or a remote stor
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from invoke.parser import Argument, ParserContext
 from etcdops.cli import help_text
 from etcdops.cli.parser import UNSUPPORTED_FLAGS, TaskContext
 from etcdops.errors import OpsError
+from etcdops.tolerated import tolerate
 
 CONFIG_FLAGS = ("-f", "--config")
 # Each script runs the program under its typed name and passes the words up to the
@@ -144,7 +144,7 @@ def _values_for_metavar(metavar: str, path: Path) -> list[str]:
     from etcdops.config.keys import all_keys
     from etcdops.config.load import load_config
 
-    with suppress(OpsError, OSError):  # an error message would garble the prompt
+    with tolerate(OpsError, OSError):  # an error message would garble the prompt
         config = load_config(path)
         if metavar == "MEMBER":
             return list(config.names)

@@ -34,6 +34,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.values import Values, is_within
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
+from etcdops.tolerated import tolerate
 
 # Reasons why an edit is impossible.
 SIDE_EFFECT = "another setting would change as well"
@@ -109,7 +110,7 @@ class Draft:
         try:
             return self.with_value(key, parse_value(typed))
         except UsageError:
-            with suppress(UsageError):
+            with tolerate(UsageError):
                 return self.with_value(key, typed)
             raise
 

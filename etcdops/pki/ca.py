@@ -46,6 +46,7 @@ from etcdops.pki.read_certificate import (
     to_pem,
     validity_error,
 )
+from etcdops.tolerated import report_tolerated
 
 Role = Literal["server", "peer", "client"]
 
@@ -156,7 +157,8 @@ class LeafRequest:
             return self
         try:
             names = inspect(certificate_pem).sans
-        except PemError:
+        except PemError as error:
+            report_tolerated(error)
             return self
         addresses = san_texts(map(general_name, self.addresses))
         own = {address for address in addresses if is_ip_address(address)}

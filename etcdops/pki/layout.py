@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -32,6 +32,7 @@ from etcdops.errors import UsageError
 from etcdops.pki.ca import CA
 from etcdops.pki.pem_file import format_hint, has_certificate, normalize_pem
 from etcdops.pki.read_certificate import PemError, chain_of, load_key
+from etcdops.tolerated import tolerate
 
 CLIENT_CA = "ca"
 PEER_CA = "peer-ca"
@@ -138,7 +139,7 @@ class PkiDir:
         for path in (self.requested_key(stem), self.key(stem)):
             key = self.read(path)
             # An unreadable key is reported later, when the pair is checked.
-            with suppress(PemError):
+            with tolerate(PemError):
                 if key is not None and (
                     chain := chain_of(load_key(key).public_key(), certificate_pem)
                 ):

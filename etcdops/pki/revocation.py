@@ -31,6 +31,7 @@ from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki.layout import MEMBERS, REVOKED
 from etcdops.pki.read_certificate import PemError, inspect
+from etcdops.tolerated import report_tolerated
 
 LIFETIME = timedelta(days=36500)  # etcd ignores the CRL's expiry
 FOR_CLIENTS, FOR_ALL_PORTS = (
@@ -78,7 +79,8 @@ def revoked_only_on_host(on_host: bytes, local: bytes | None) -> frozenset[int]:
     """
     try:
         listed = parse(on_host, "the host's list")
-    except UsageError:
+    except UsageError as error:
+        report_tolerated(error)
         return frozenset()
     return listed - parse(local, "revoked.crl") if local else listed
 
@@ -152,7 +154,8 @@ def serials_of(certificate_pem: bytes) -> list[int]:
     """Return the certificate's serial number in a list, or [] if it is unreadable."""
     try:
         return [inspect(certificate_pem).serial]
-    except PemError:
+    except PemError as error:
+        report_tolerated(error)
         return []
 
 

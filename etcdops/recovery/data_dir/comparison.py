@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_zeroed
 from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.replay.etcd_replayer import SavedData
+from etcdops.tolerated import tolerate
 
 # Damage affects only a few records, whereas a different history changes every record
 # after some revision.
@@ -49,7 +49,7 @@ def compare(result: SavedData, database: Path | None) -> RecordComparison:
     compacted = result.info.compact_revision or 0
     # If the file is not a database at all, there is nothing to compare.
     with (
-        suppress(NotADatabase),
+        tolerate(NotADatabase),
         Database(result.path) as new,
         DamagedDatabase(database) as old,
     ):

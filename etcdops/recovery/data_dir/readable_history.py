@@ -8,7 +8,6 @@ The last two supply only revisions that the tree may have lost.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
 from heapq import merge
 from itertools import chain, groupby
@@ -28,6 +27,7 @@ from etcdops.formats.etcd_state.keys import MvccRecord
 from etcdops.recovery.data_dir.commits import unverified_values
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.tolerated import tolerate
 
 MIN_READABLE_KEY_SHARE = 0.9  # relative to the key count of an earlier snapshot
 
@@ -143,7 +143,7 @@ def open_history(database: Path | None, earlier: Snapshot | None) -> ReadableHis
     readable: dict[Meta, ReadableExtent] = {}
     if database:
         # A file that is not a database at all is treated as missing.
-        with suppress(NotADatabase), DamagedDatabase(database) as db:
+        with tolerate(NotADatabase), DamagedDatabase(database) as db:
             for commit in reversed(db.commits() or [db.meta]):
                 extended = db.to_end_of_file(commit)
                 readable[extended] = find_readable(database, extended)

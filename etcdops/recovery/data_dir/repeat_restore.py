@@ -35,6 +35,7 @@ from etcdops.recovery.snapshots.temporary_certificates import START_TIMEOUT
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT
 from etcdops.remote.ssh import timeout_for_size
+from etcdops.tolerated import tolerate
 
 DATABASE = "member/snap/db"
 MAX_REVISION = 1 << 56  # clients use higher values to mean "any revision"
@@ -53,7 +54,7 @@ def seems_bumped(snapshot: Snapshot, wal: ScannedWal, database: Path | None) -> 
     """Return whether the cluster's revisions suggest a restore with a bump of BUMP."""
     highest = highest_referenced_revision(wal)
     if database:
-        with suppress(NotADatabase):  # rely on the WAL alone
+        with tolerate(NotADatabase):  # rely on the WAL alone
             highest = max(highest, find_readable(database).info.stored_revision)
     return highest >= snapshot.info.stored_revision + BUMP
 

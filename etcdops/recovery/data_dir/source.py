@@ -7,7 +7,7 @@ etcd binary.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
@@ -30,6 +30,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import Tolerance, read_file, require_file
 from etcdops.recovery.snapshots.snapshot_ref import LocalFile
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import tolerate
 
 
 @dataclass(frozen=True)
@@ -157,7 +158,7 @@ def _last_release(database: Path | None, wal: ScannedWal, base: Snapshot | None)
     versions = [base.info.cluster_version] if base else []
     if database:
         # If the database is unreadable, rely on the WAL and the base.
-        with suppress(NotADatabase), DamagedDatabase(database) as db:
+        with tolerate(NotADatabase), DamagedDatabase(database) as db:
             for commit in chain(db.commits(), db.root_pages()):
                 with DamagedDatabase(database, commit) as root:
                     cluster = dict(root.bucket(b"cluster"))

@@ -12,7 +12,6 @@ kept but marked as unverified.
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -40,6 +39,7 @@ from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.tolerated import tolerate
 
 LATEST = "the database's latest commit"
 PREVIOUS = "the database's previous commit"
@@ -424,7 +424,7 @@ def _unreachable_base_error(
         message += f"; {wal.tail_problem}"
     reached = 0
     if database:
-        with suppress(NotADatabase):  # rely on the WAL alone
+        with tolerate(NotADatabase):  # rely on the WAL alone
             reached = find_readable(database).info.revision
     if reached > base.revision:
         message += f"; the database contains later writes, up to revision {reached}"

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd.revision_gaps import minority_behind
 from etcdops.recovery.lost_writes import diverged_member, rollback
@@ -12,6 +10,7 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import tolerate
 
 
 def refuse_if_last_copy(run: Run, name: str) -> str:
@@ -78,7 +77,7 @@ def _writes_without_backup(repository: Repository, name: str) -> str:
     if not data:
         return ""
     saved = 0
-    with suppress(OpsError):  # treat an unreadable store as having no backups
+    with tolerate(OpsError):  # treat an unreadable store as having no backups
         backups = map(rollback.mark_from_backup, repository.manifests())
         ours = (mark.revision for mark in backups if mark.cluster_id == data.cluster_id)
         saved = max(ours, default=0)

@@ -12,7 +12,6 @@ because the other members still serve them.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
@@ -34,6 +33,7 @@ from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, optional_time
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
+from etcdops.tolerated import tolerate
 
 # Timeouts for reading the database of a member that is not running, in seconds. The
 # first is for a routine check. The second applies before the data is set aside, and is
@@ -264,7 +264,7 @@ def find(
     # has applied all earlier writes.
     query_members(run, list(views))
     if not backups:
-        with suppress(OpsError):  # report the rollback even if the store is down
+        with tolerate(OpsError):  # report the rollback even if the store is down
             known += repository.manifests()
     reached = [*map(mark_from_backup, known), *reached]
     own = [

@@ -8,7 +8,6 @@ gives the same plan on any machine.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 
@@ -42,6 +41,7 @@ from etcdops.recovery.store.archive.file_names import (
 from etcdops.recovery.store.manifest import CLOCK_SKEW, Manifest
 from etcdops.recovery.store.revision_times import by_revision
 from etcdops.remote.runs.time_args import show
+from etcdops.tolerated import tolerate
 
 OTHER_BACKUPS_HINT = (
     "to list the backups: `inv snapshot.list`; to restore one without its later"
@@ -106,7 +106,7 @@ def plan(catalog: Catalog, target: Target, damage: Damage = NO_DAMAGE) -> Plan:
 
 
 def plan_or_none(catalog: Catalog, target: Target, damage: Damage) -> Plan | None:
-    with suppress(PlanRefused):
+    with tolerate(PlanRefused):
         return plan(catalog, target, damage)
     return None
 
@@ -188,7 +188,7 @@ def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
         is_missing_entries = point.entry and end_of(backup).entry < point.entry
         if backup.revision == point.revision and not is_missing_entries:
             return Plan(parent.timeline, point, backup, replays=False)
-    with suppress(PlanRefused):  # replaced by a more specific refusal below
+    with tolerate(PlanRefused):  # replaced by a more specific refusal below
         return _plan_point(catalog, parent, point)
     ends = [parent.end_from(base) for base in _bases_before(parent, point) if base]
     end = furthest(ends) if ends else None

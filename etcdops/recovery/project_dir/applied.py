@@ -5,20 +5,19 @@ Writing the files shows nothing yet: a member may fail with them at its next sta
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from etcdops.config.load import load_config
 from etcdops.errors import OpsError
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import tolerate
 
 
 def is_in_use(run: Run) -> bool:
     """Return whether any member is known to serve with these settings."""
     locked = run.operation.lock.hosts if run.operation else ()
-    with suppress(OpsError):
+    with tolerate(OpsError):
         current = run.with_config(load_config(run.path))  # the task may have edited it
         names = [name for name in current.names if name in locked]
         facts = current.fleet.try_all(read_facts, names)

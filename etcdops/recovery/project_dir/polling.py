@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from etcdops.errors import OpsError
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import RECORDS_DIR
@@ -11,6 +9,7 @@ from etcdops.recovery.project_dir.sync import Fingerprint, Syncer, fingerprint_o
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.clock import boot_time_seconds
+from etcdops.tolerated import tolerate
 
 PULL_RETRY_INTERVAL = 30.0  # seconds
 PUSH_RETRY_INTERVAL = 300.0
@@ -31,7 +30,7 @@ class Poller:
         """Merge the store's changes, or record in ``run.sync`` why it is stale."""
         sync = self._run.sync
         listing = None
-        with suppress(OpsError):  # archiving may still work without the listing
+        with tolerate(OpsError):  # archiving may still work without the listing
             listing = store.files(RECORDS_DIR)
         current = listing, fingerprint_of(self._run.path)
         # Retry even without a change, because the cause may be outside the directory,

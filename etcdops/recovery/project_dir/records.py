@@ -12,7 +12,6 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -26,6 +25,7 @@ from etcdops.recovery.project_dir.versions import Version
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.host_trust import HostTrust
 from etcdops.recovery.store.store import ReadAhead, Store
+from etcdops.tolerated import tolerate
 
 RECORDS_DIR = "folder"
 NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,})-[0-9a-f]{8}\.jsonl")
@@ -159,7 +159,7 @@ def add_record(store: Store, record: ProjectRecord, keys: AgeKeys) -> StoredReco
     sealed = json.dumps(seals.create(line, keys)).encode()
     store.put(stored.path, b"%b\n%b\n" % (line, sealed))
     # The cleanup is optional, and the account may not be allowed to delete files.
-    with suppress(OpsError):
+    with tolerate(OpsError):
         for name in store.files(RECORDS_DIR):
             parts = NAME.match(name)
             is_own = parts and parts["cluster"] == record.cluster

@@ -19,7 +19,6 @@ from contextlib import (
     ExitStack,
     contextmanager,
     nullcontext,
-    suppress,
 )
 from dataclasses import replace
 from pathlib import Path
@@ -57,6 +56,7 @@ from etcdops.recovery.store.factory import store_of, wait_for_store
 from etcdops.remote.runs.interrupts import Interrupted
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
+from etcdops.tolerated import report_tolerated, tolerate
 
 # Seconds of silence. An unresponsive store must not delay a repair for long.
 STORE_TIMEOUT = 20.0
@@ -116,7 +116,7 @@ def sync_lock(config: Path) -> Iterator[None]:
     with ExitStack() as stack:
         # The directory may be read-only, so continue without the lock if it cannot be
         # taken. That includes a timeout.
-        with suppress(OpsError, OSError):
+        with tolerate(OpsError, OSError):
             atomic_file.create_secret_dir(lock.parent)
             stack.enter_context(atomic_file.file_lock(lock, 3 * STORE_TIMEOUT, ""))
         yield
@@ -127,12 +127,12 @@ def fingerprint_of(path: Path) -> Fingerprint | None:
 
     Return None if the configuration or the PKI metadata cannot be read.
     """
-    with suppress(OpsError, OSError):
+    with tolerate(OpsError, OSError):
         directory = ProjectDir(load_config(path))
         files: Files | None = None
         if directory.config.backup.include_folder or directory.origin.path:
             files = {}
-            with suppress(OpsError):  # the comparison reports why
+            with tolerate(OpsError):  # the comparison reports why
                 files = directory.files
         return Fingerprint(directory.facts, files)
     return None
@@ -266,7 +266,8 @@ class Syncer:
         """Compare with the store, which counts as empty if it cannot be read."""
         try:
             directory = ProjectDir(load_config(self._run.path))
-        except OpsError:
+        except OpsError as error:
+            report_tolerated(error)
             return None  # the task reports or repairs the error
         if directory.origin.is_damaged:
             self._warn(
@@ -358,7 +359,7 @@ class Syncer:
         elif records_edits or directory.origin.store is None:
             # An origin from 0.2.0 needs the store's settings to detect a later move.
             store = directory.origin.store or store_settings(directory.config)
-            with suppress(OpsError, OSError):  # the directory may be read-only
+            with tolerate(OpsError, OSError):  # the directory may be read-only
                 update.write_origin(self._version, store=store)
         return replace(comparison, directory=ProjectDir(load_config(run.path)))
 
@@ -393,7 +394,7 @@ class Syncer:
             return
         self._version = version
         if directory.is_included:
-            with self._sync_lock(), suppress(OpsError, OSError):
+            with self._sync_lock(), tolerate(OpsError, OSError):
                 origin = directory.origin.model_copy(update={"version": version})
                 origin.write(directory.pki)
 
@@ -491,7 +492,7 @@ class Syncer:
         if has_observed or has_acted or self.is_changing_hosts or self.has_changed:
             self.push(observes=has_observed)
         if self.accepted:
-            with suppress(OpsError):
+            with tolerate(OpsError):
                 self.record_on_hosts()
 
     def _with_decisions(
@@ -659,7 +660,7 @@ class Syncer:
 
 def _differences(old: Files, new: Files, path: Path) -> set[str]:
     """Return the entries whose values differ; none if either side is not valid YAML."""
-    with suppress(OpsError):
+    with tolerate(OpsError):
         pairs = values_of(old, path).items() ^ values_of(new, path).items()
         return {name for name, _ in pairs}
     return set()

@@ -58,6 +58,7 @@ from etcdops.recovery.project_dir.versions import (
     name_of,
 )
 from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.tolerated import tolerate
 
 REVOCATION_LIST = f"{PKI}{REVOKED}"
 CA_KEYS = (f"{PKI}ca-key.pem", f"{PKI}peer-ca-key.pem")
@@ -302,10 +303,10 @@ class Update:
         for commit, time in islice(self._git.commits.items(), MAX_COMMITS):
             is_new = commit not in self._synced_commits
             is_recent = time >= self.directory.synced_at
-            with suppress(OpsError):  # an old commit may not be valid YAML
+            with tolerate(OpsError):  # an old commit may not be valid YAML
                 values = self._values_at(commit)
                 before: Values = {}
-                with suppress(OpsError):
+                with tolerate(OpsError):
                     before = self._values_at(f"{commit}^")
                 log.append(Commit(values, before, is_new, is_recent))
             if log and not log[0].is_new:
@@ -636,7 +637,7 @@ def _versions_of_copies(
         parent = by_path.get(history.parent_of(copy), {})
         version = by_path[copy.path] = copy.record.version or {}
         if has_old_origin or not version:
-            with suppress(OpsError):  # the key for that copy may no longer be here
+            with tolerate(OpsError):  # the key for that copy may no longer be here
                 values = values_of(records.decrypt(copy, keys), directory.config.path)
                 by_path[copy.path] = versions.successor(values, parent, version)
     return by_path

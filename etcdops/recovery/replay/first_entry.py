@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
 
@@ -33,6 +32,7 @@ from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS, DISARM, RAISE
 from etcdops.formats.etcd_state.users import UnsupportedRequest
 from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.store.witnesses import Witness
+from etcdops.tolerated import tolerate
 
 
 def first_entries(replay_input: ReplayInput) -> list[int]:
@@ -46,7 +46,7 @@ def first_entries(replay_input: ReplayInput) -> list[int]:
     index = last_entry_in(base.path)
     candidates = [index + 1]
     # The replay itself reports an unreadable entry, if it gets that far.
-    with suppress(OpsError, DecodeError, UnsupportedRequest):
+    with tolerate(OpsError, DecodeError, UnsupportedRequest):
         if saves_index_too_early(replay_input.release):
             if entry := next(filter(None, replay_input.entries(index)), None):
                 may_be_applied = _may_be_applied(entry, base.path)

@@ -44,6 +44,7 @@ from etcdops.recovery.replay.strides import (
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import ReplayMismatch, Witness, Witnesses
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import report_tolerated
 
 PROGRESS_SECONDS = 5.0
 
@@ -432,7 +433,8 @@ def replay_for_inspection(
             return work(WalReplay(locator.run, replay_input, replayer, first, False))
     except UnsupportedRequest as unsupported:
         why = f"the WAL contains {unsupported}"
-    except ReplayMismatch:
+    except ReplayMismatch as error:
+        report_tolerated(error)
         why = "the fast replay does not match the cluster's recorded state"
     locator.run.ui.line(f"falling back to a real etcd: {why}")
     return replay_with_etcd(locator, replay_input, work)

@@ -20,7 +20,6 @@ from __future__ import annotations
 from bisect import bisect
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -29,6 +28,7 @@ from etcdops.formats.etcd_files.wal_entries import WalEntry, parse_request
 from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS
 from etcdops.recovery.replay.replay_input import WRITE_KINDS
 from etcdops.recovery.store.witnesses import Witnesses
+from etcdops.tolerated import tolerate
 
 # Returns the HashKV at each of the given revisions, omitting any that is unavailable.
 PastHashes = Callable[[Sequence[int]], Mapping[int, int]]
@@ -79,7 +79,7 @@ def plan_stride(
         return None
     last = 0
     writes = []
-    with suppress(DamagedData):  # reported if the replay gets that far
+    with tolerate(DamagedData):  # reported if the replay gets that far
         for entry in entries:
             request = parse_request(entry)
             kind = request.kind if request else ""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from datetime import datetime, timedelta
 
 from etcdops.config.settings import ContinuousSection
@@ -19,6 +18,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.address import init_command
 from etcdops.recovery.store.archive.wal_archive import archive_files
+from etcdops.tolerated import tolerate
 
 DEFAULT_SEGMENT_INTERVAL = timedelta(seconds=10)  # between two segments
 # A longer gap between two segments means that archiving was interrupted, or that only
@@ -114,7 +114,7 @@ def _is_still_archiving(repository: Repository, timeline: Timeline) -> bool:
 
 def _has_grown(repository: Repository, timeline: Timeline) -> bool:
     known = timeline.archive_end
-    with suppress(OpsError):  # an unreachable store must not block the restore
+    with tolerate(OpsError):  # an unreachable store must not block the restore
         files = archive_files(repository.store)
         ends = [file.end for file in files if file.cluster_id == timeline.id]
         return bool(ends) and (known is None or max(ends) > known)

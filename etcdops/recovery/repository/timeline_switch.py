@@ -8,7 +8,6 @@ backed up and restored. A record that cannot be stored yet is queued on this mac
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from datetime import timedelta
 from operator import attrgetter
 
@@ -32,6 +31,7 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import tolerate
 
 _id_and_cause = attrgetter("cluster_id", "cause")
 
@@ -86,7 +86,7 @@ def start_timeline(
             f"could not record the new timeline {id_} in the store: {error}; the next"
             " backup or upkeep from this directory will store the record"
         )
-        with suppress(OpsError):  # status will then ask the operator to choose
+        with tolerate(OpsError):  # status will then ask the operator to choose
             _queue(run, record)
         return
     if not catalog.history.accepts(id_):

@@ -8,7 +8,6 @@ machine parses them, and keeps only one on disk at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -26,6 +25,7 @@ from etcdops.recovery.store.archive.wal_archive import ArchiveReader
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.tolerated import tolerate
 
 FILE_SIZE = 64_000_000  # bytes; etcd starts a new WAL file at this size
 
@@ -259,7 +259,7 @@ class WalReader:
 
 
 def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
-    with suppress(OpsError):  # the replay reports how far it was verified
+    with tolerate(OpsError):  # the replay reports how far it was verified
         for entry in archive.entries_from(first):
             yield entry.index
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.tolerated import tolerate
 
 LIST_MANIFESTS = r"""
 list_manifests() (
@@ -40,7 +40,7 @@ def manifests_probe(run: Run) -> Probe[list[Manifest]]:
 def _parse(report: Report) -> list[Manifest]:
     manifests = []
     for name, document in report.texts("manifest").items():
-        with suppress(OpsError):  # a backup needs a readable manifest
+        with tolerate(OpsError):  # a backup needs a readable manifest
             manifests.append(Manifest.load(document.encode(), name))
     return manifests
 

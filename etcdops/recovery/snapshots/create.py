@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 from etcdops import host_scripts
@@ -25,6 +24,7 @@ from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import tolerate
 
 
 def warn_about_v2_keys(run: Run) -> None:
@@ -91,7 +91,7 @@ def snapshot_best_effort(run: Run, views: Views, path: Path) -> Manifest:
     if can_take_complete_snapshot(views):
         return snapshot_cluster(run, views, path)
     if quorum_and_leader.has_quorum(views):
-        with suppress(Unhealthy, HostsFailed):
+        with tolerate(Unhealthy, HostsFailed):
             return snapshot_cluster(run, views, path)
     positions = {
         name: (status.term, status.index, status.revision)

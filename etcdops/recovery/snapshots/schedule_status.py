@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from operator import attrgetter
@@ -16,6 +15,7 @@ from etcdops.output import format_duration
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
+from etcdops.tolerated import tolerate
 
 # The most that a backup may be late, to allow for the time it takes to create.
 GRACE = timedelta(hours=1)
@@ -45,7 +45,7 @@ def parse(report: Report) -> HostSchedule | None:
     values = dict(line.split("=", 1) for line in responses["schedule"].splitlines())
     now = datetime.fromtimestamp(int(values["now"]), UTC)
     newest = None
-    with suppress(KeyError, OpsError):  # a backup needs a readable manifest
+    with tolerate(KeyError, OpsError):  # a backup needs a readable manifest
         newest = Manifest.load(responses["backup"].encode(), "the newest backup")
     return HostSchedule(
         every=timedelta(seconds=int(values.get("every") or 0)),

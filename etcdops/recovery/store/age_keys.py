@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from etcdops import file_encoding
 from etcdops.config.settings import AgeSection, Config
 from etcdops.errors import OpsError, Reason, UsageError
 from etcdops.extras import missing_extra_error
+from etcdops.tolerated import tolerate
 
 
 class NoMatchingKey(OpsError):
@@ -53,7 +53,7 @@ class AgeKeys:
     @cached_property
     def identity_public_keys(self) -> set[str]:
         """The public keys of the identity file; empty if it is unset or unreadable."""
-        with suppress(UsageError):
+        with tolerate(UsageError):
             return {str(identity.to_public()) for identity in self.identities("")}
         return set()
 

@@ -27,6 +27,7 @@ from etcdops.recovery.store.store import (
 )
 from etcdops.recovery.store.workspace import LOCK_TIMEOUT
 from etcdops.remote.ssh.timeouts import timeout_for_size
+from etcdops.tolerated import tolerate
 
 # The errors that indicate that a hard link is impossible, in order: vfat, CIFS, exFAT
 # on macOS (where ENOTSUP differs from EOPNOTSUPP), sshfs, and a link across mounts.
@@ -230,7 +231,7 @@ class LocalStore(Store):
                 final.with_suffix(".db.age").unlink(missing_ok=True)
                 # NAME.db.gz may be a copy that an operator compressed, so delete it
                 # only if the manifest is readable and refers to it.
-                with suppress(OpsError):
+                with tolerate(OpsError):
                     manifest = Manifest.read(part)
                     if manifest.document == final.name:
                         (self._directory / manifest.file).unlink(missing_ok=True)

@@ -7,7 +7,7 @@ import hashlib
 import io
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -35,6 +35,7 @@ from etcdops.recovery.store.store import (
     verified_chunks,
 )
 from etcdops.remote.ssh.background import in_background
+from etcdops.tolerated import tolerate
 
 # boto3's part size for multipart uploads, in bytes. It uses larger parts if there would
 # be more than 10,000.
@@ -78,7 +79,7 @@ class S3Store(Store):
         if any(map(_is_in_cold_storage, objects.values())):
             # Not every server supports this option, so send it only when needed, and
             # keep the first listing if it is rejected.
-            with suppress(OpsError):
+            with tolerate(OpsError):
                 objects = self._list(prefix, OptionalObjectAttributes=["RestoreStatus"])
         for path, entry in objects.items():
             if _is_in_cold_storage(entry):
@@ -134,7 +135,7 @@ class S3Store(Store):
         try:
             # For a missing object, Google Cloud Storage returns 404, whereas Amazon
             # reports success.
-            with suppress(NoSuchObject), translated_errors(self.where):
+            with tolerate(NoSuchObject), translated_errors(self.where):
                 self._client.delete_object(**self._object_params(name))
         except (HostError, UsageError):
             raise
@@ -171,7 +172,7 @@ class S3Store(Store):
                 sha256([document]),
             )
         except BaseException:  # leave no partial backup, even after Ctrl-C
-            with suppress(OpsError):  # report the original error
+            with tolerate(OpsError):  # report the original error
                 if manifest.document not in files:
                     # Another run may have stored the same backup in the meantime.
                     self._require_new(manifest, self.files())
@@ -228,7 +229,7 @@ class S3Store(Store):
         except (HostError, UsageError):
             raise
         except OpsError:
-            with suppress(OpsError):  # report the original error
+            with tolerate(OpsError):  # report the original error
                 if self._head(name)["ContentLength"] == size:
                     return
             raise

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,7 @@ from etcdops.recovery.store.store import (
     unique_part_name,
     verified_chunks,
 )
+from etcdops.tolerated import tolerate
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.sftp import Sftp
@@ -133,7 +134,7 @@ class SftpStore(Store):
                 own = [manifest.document, manifest.file, *own]
             self._rename_part(manifest.document, replaces=is_repair)
         except BaseException:  # leave no partial backup, even after Ctrl-C
-            with suppress(OpsError):  # report the original error
+            with tolerate(OpsError):  # report the original error
                 self.delete(*own)
             raise
         return manifest

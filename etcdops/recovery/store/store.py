@@ -23,6 +23,7 @@ from etcdops.errors import DamagedData, HostError, OpsError, UsageError
 from etcdops.output import MIB, Progress
 from etcdops.recovery.store.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
 from etcdops.remote.ssh.background import Activity
+from etcdops.tolerated import report_tolerated
 
 T = TypeVar("T")
 
@@ -160,7 +161,8 @@ class Store(ABC):
         content = b"".join(self.read(manifest.document))
         try:
             stored = Manifest.load(content, manifest.document)
-        except OpsError:
+        except OpsError as error:
+            report_tolerated(error)
             return
         if files.get(stored.file) == stored.stored_size:
             raise OpsError(

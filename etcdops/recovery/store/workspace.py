@@ -16,6 +16,7 @@ from etcdops import atomic_file
 from etcdops.atomic_file import file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
+from etcdops.tolerated import report_tolerated, tolerate
 
 WORKSPACE_PREFIX = ".work-"
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
@@ -54,9 +55,10 @@ def workspace_with_fallback(config: Config) -> Iterator[Path]:
         try:
             config.resolve(config.backup.dir).stat()  # only a backup may create it
             work = stack.enter_context(workspace_for(config))
-        except (OpsError, OSError):
+        except (OpsError, OSError) as error:
+            report_tolerated(error)
             work = stack.enter_context(workspace(project_work_dir))
-        with suppress(OpsError, OSError):  # keep the first workspace if this fails
+        with tolerate(OpsError, OSError):  # keep the first workspace if this fails
             if _has_more_space(config.resolve("."), work):
                 work = stack.enter_context(workspace(project_work_dir))
         yield work
@@ -99,7 +101,7 @@ def delete_own_workspaces() -> None:
 def _delete_unused(directory: Path) -> None:
     for old in directory.glob(f"{WORKSPACE_PREFIX}*"):
         # Skip any workspace that is locked, since its run is still alive.
-        with suppress(OpsError), atomic_file.locked(old, 0):
+        with tolerate(OpsError), atomic_file.locked(old, 0):
             shutil.rmtree(old, ignore_errors=True)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-from contextlib import suppress
 from dataclasses import dataclass
 
 from etcdops.errors import OpsError
@@ -12,6 +11,7 @@ from etcdops.remote.hosts.run_etcdctl import run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.tolerated import tolerate
 
 # etcd 3.4 has no `auth status`, so log in as a nonexistent user instead. etcd rejects
 # that only if authentication is enabled.
@@ -61,7 +61,7 @@ def is_known_to_be_on(run: Run) -> bool:
 
     This is for restores, which must continue even if members are down.
     """
-    with suppress(OpsError):
+    with tolerate(OpsError):
         return is_on(run)
     return False
 

@@ -17,6 +17,7 @@ from typing import TypeVar
 from etcdops.config.types import HostPort
 from etcdops.errors import HostError, NoForwarding
 from etcdops.remote.ssh import Host, Stream
+from etcdops.tolerated import report_tolerated
 
 TIMEOUT = 5.0  # seconds for one connection
 # In every release the client port speaks HTTP/2, whereas HTTP/1 may be served on a
@@ -89,7 +90,8 @@ def request(
             return stream.recv(65536)
     except NoForwarding:
         raise
-    except (HostError, EOFError, OSError):
+    except (HostError, EOFError, OSError) as error:
+        report_tolerated(error)
         return b""
 
 

@@ -34,6 +34,7 @@ from etcdops.remote.hosts.unmanaged_files import UnmanagedFile
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.remote.ssh import Host
+from etcdops.tolerated import report_tolerated
 
 # The pending changes, by host name.
 Changes = Mapping[str, Sequence[Change]]
@@ -275,7 +276,8 @@ def find_unmanaged_files(run: Run, facts: Facts) -> list[UnmanagedFile]:
     # A restart works without pki.dir, and tasks that need it report the error.
     try:
         wanted = desired_states(run, facts)
-    except UsageError:
+    except UsageError as error:
+        report_tolerated(error)
         return []
     return [
         file

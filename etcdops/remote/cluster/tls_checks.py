@@ -23,6 +23,7 @@ from etcdops.remote.cluster.handshake import HTTP1_REQUEST, HandshakeResult
 from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.tolerated import report_tolerated
 
 # Seconds to wait for a new certificate. etcd rereads the file at every handshake.
 TIMEOUT = 10.0
@@ -164,7 +165,8 @@ def _connect_with(
             request = LeafRequest("client", "nobody")
         try:
             leaf = ca.issue(request, "ecdsa-p256", timedelta(hours=1), run.now())
-        except PemError:
+        except PemError as error:
+            report_tolerated(error)
             continue
         # Only the current user can read this directory, so the key stays private.
         with tempfile.TemporaryDirectory(prefix="etcdops-") as directory:

@@ -12,6 +12,7 @@ import re
 
 from etcdops.errors import DamagedData
 from etcdops.remote.hosts.script_report import Report
+from etcdops.tolerated import report_tolerated
 
 # The requests that etcd or a health check makes. "members" is any v2 request.
 INTERNAL_REQUESTS = {
@@ -83,5 +84,6 @@ def is_unused(wal_start: bytes) -> bool:
     requests = filter(None, map(wal_entries.parse_request, entries))
     try:
         return all(request.kind in INTERNAL_REQUESTS for request in requests)
-    except DamagedData:
+    except DamagedData as error:
+        report_tolerated(error)
         return False

@@ -22,7 +22,6 @@ import urllib.parse
 import urllib.request
 import zlib
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -39,6 +38,7 @@ from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.releases import Archive, archive_root_dir
 from etcdops.output import Progress
+from etcdops.tolerated import tolerate
 
 # In seconds. Another run may be downloading the same archive over a slow link.
 LOCK_TIMEOUT = 1800.0
@@ -275,7 +275,7 @@ def download(
     """Return the content of ``url``, restarting the download if it is interrupted."""
     for _ in range(TRIES - 1):
         # Only the last attempt reports an interruption.
-        with suppress(DownloadInterrupted):
+        with tolerate(DownloadInterrupted):
             return _read(url, progress)
     return _read(url, progress)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, Self
 
@@ -11,6 +10,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from etcdops import atomic_file
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
+from etcdops.tolerated import tolerate
 
 
 class LocalRecord(BaseModel):
@@ -46,7 +46,7 @@ class LocalRecord(BaseModel):
 
         Tasks must also work for users who cannot write to the project directory.
         """
-        with suppress(OpsError):
+        with tolerate(OpsError):
             self.write(config)
 
 
@@ -57,6 +57,6 @@ def delete_unfinished(config: Config) -> None:
     """
     directory = config.resolve(".etcdops")
     if unfinished := list(directory.glob(".*.json.new")):
-        with suppress(OpsError), atomic_file.locked(directory):
+        with tolerate(OpsError), atomic_file.locked(directory):
             for path in unfinished:
                 atomic_file.remove(path)

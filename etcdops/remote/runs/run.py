@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -40,6 +40,7 @@ from etcdops.remote.runs.upkeep_record import forget_followed_advice
 from etcdops.remote.ssh import Clock, Fleet
 from etcdops.remote.ssh.background import Activity
 from etcdops.remote.ssh.cluster_check import ClusterCheck, Policy
+from etcdops.tolerated import tolerate
 
 if TYPE_CHECKING:
     from etcdops.pki.keystore import Keystore
@@ -348,7 +349,7 @@ class Run:
                 yield
             if self._loaded:
                 # The user may not be allowed to write to the project directory.
-                with suppress(OpsError):
+                with tolerate(OpsError):
                     forget_followed_advice(self._loaded, task)
         except BaseException as caught:
             error = caught
@@ -378,7 +379,7 @@ class Run:
     @property
     def cluster_name(self) -> str:
         """The cluster's name, or '?' if config.yaml cannot be read."""
-        with suppress(OpsError):
+        with tolerate(OpsError):
             return self.config.cluster.name
         return "?"
 
@@ -427,7 +428,7 @@ class Run:
         """
         names = [name for name in self._dependents.to_resume if name in self.names]
         if names and self.operation:
-            with suppress(OpsError):
+            with tolerate(OpsError):
                 # The task may have changed the members since it connected.
                 fleet = self.with_config(self.config).fleet
                 for reason in self._dependents.resume(fleet, names):

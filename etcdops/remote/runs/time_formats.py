@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 
 from etcdops.errors import UsageError
 from etcdops.remote.runs.time_zones import Zone, zone_by_name, zone_by_offset
+from etcdops.tolerated import tolerate
 
 UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 NUMBER_WORDS = {"a": 1, "an": 1, "one": 1, "half a": 0.5, "half an": 0.5}
@@ -139,7 +139,7 @@ def read_time(text: str, now: datetime) -> datetime:
 def matches_time_format(text: str) -> bool:
     """Return whether ``text`` is a time in a supported format, even if ambiguous."""
     try:
-        with suppress(UsageError):
+        with tolerate(UsageError):
             read_time(text, datetime.now(UTC))
     except (ValueError, OverflowError):
         return False

@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from etcdops import tolerated
 from etcdops.host_scripts import HostScript
 
 HIDDEN = "<hidden>"
@@ -26,10 +27,11 @@ class HiddenArgument(str):
 
 @contextmanager
 def printing(printer: Callable[[str], None]) -> Iterator[None]:
-    """Pass one line to ``printer`` for each script that starts within the block."""
+    """Pass one line to ``printer`` for each script or tolerated error in the block."""
     _printers.append(printer)
     try:
-        yield
+        with tolerated.printing(printer):
+            yield
     finally:
         _printers.remove(printer)
 

@@ -22,6 +22,7 @@ from etcdops.remote.ssh.cluster_check import ClusterCheck
 from etcdops.remote.ssh.command_result import CommandResult, last_lines, output_suffix
 from etcdops.remote.ssh.sudo import Session, become_root
 from etcdops.remote.ssh.timeouts import Timeout, TimeoutPolicy
+from etcdops.tolerated import report_tolerated
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connection import Relay, SshConnection
@@ -324,5 +325,6 @@ def retry_if_lost(work: Callable[[], T]) -> T:
     """
     try:
         return work()
-    except ConnectionLost:
+    except ConnectionLost as error:
+        report_tolerated(error)
         return work()

@@ -25,6 +25,7 @@ from etcdops.errors import HostError, OpsError
 from etcdops.remote.ssh.background import Activity
 from etcdops.remote.ssh.connect import Connector
 from etcdops.remote.ssh.timeouts import timeout_for_size
+from etcdops.tolerated import tolerate
 
 CHUNK_SIZE = 32 << 10  # bytes; the same as paramiko's read request size
 READ_AHEAD = 256 * CHUNK_SIZE  # bytes requested at once
@@ -230,7 +231,7 @@ class Sftp:
                     raise OSError("Failure")
         except BaseException:
             # A failed cleanup must not hide the original error.
-            with contextlib.suppress(Exception):
+            with tolerate(Exception):
                 self._request_all([close])
                 self.remove(path)
             raise
@@ -245,7 +246,7 @@ class Sftp:
             size = self._client.stat(path).st_size
         if size < MIN_REMOTE_HASH_SIZE and (small := self.read_many({path: size})):
             return hashlib.sha256(small[path]).hexdigest() == expected
-        with contextlib.suppress(HostError):  # the server may allow only one session
+        with tolerate(HostError):  # the server may allow only one session
             output = self._connection.execute(
                 f"exec sha256sum < {shlex.quote(path)}",
                 b"",
@@ -491,7 +492,7 @@ class Sftp:
 
         The request is an OpenSSH extension.
         """
-        with contextlib.suppress(Exception):
+        with tolerate(Exception):
             _, message = self._client._request(
                 sftp.CMD_EXTENDED, "statvfs@openssh.com", directory
             )

@@ -23,6 +23,7 @@ from paramiko.config import ConfigParseError
 
 from etcdops.errors import UsageError
 from etcdops.remote.ssh.openssh import Settings, local_user, query_ssh, split_address
+from etcdops.tolerated import report_tolerated
 
 _MAX_INCLUDE_DEPTH = 16  # as in OpenSSH
 
@@ -69,7 +70,8 @@ class UserConfig(SSHConfig):
     def _sets_user(self, hostname: str) -> bool:
         try:
             return "user" in self._files.lookup(hostname)
-        except UsageError:  # paramiko cannot parse everything that ssh can
+        except UsageError as error:  # paramiko cannot parse everything that ssh can
+            report_tolerated(error)
             return True
 
 

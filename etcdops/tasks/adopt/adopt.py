@@ -55,6 +55,7 @@ from etcdops.tasks.deploy import access_changes, client_access, deploy
 from etcdops.tasks.deploy.access_changes import AccessChange, Harm
 from etcdops.tasks.init.new_config import is_sample_config
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
+from etcdops.tolerated import report_tolerated
 
 OTHER_CONFIG_HINT = (
     "set ETCDOPS_CONFIG, or use another file: `inv -f FILE adopt --hosts=...`"
@@ -355,7 +356,8 @@ def _other_side(run: Run, running: Sequence[RunningMember]) -> list[RunningMembe
     members = [_unvalidated_member(address, address) for address in addresses]
     try:
         return list(run.with_members(members).fleet.try_all(_inspect_host).values())
-    except Denied:  # a separate cluster has its own users
+    except Denied as error:  # a separate cluster has its own users
+        report_tolerated(error)
         return []
 
 

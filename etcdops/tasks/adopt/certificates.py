@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
@@ -21,6 +20,7 @@ from etcdops.tasks.adopt.running_etcd import (
     CERTIFICATE_SETTINGS,
     RunningMember,
 )
+from etcdops.tolerated import tolerate
 
 
 @dataclass(frozen=True)
@@ -156,7 +156,7 @@ def _uncertified_addresses(
     member: RunningMember, roles: Sequence[Role]
 ) -> Iterator[str]:
     for role in roles:
-        with suppress(PemError):
+        with tolerate(PemError):
             names = inspect(_pair(member, role).certificate_pem).sans
             yield from set(member.listen_addresses) - {ANY_ADDRESS, *names}
 
@@ -190,7 +190,7 @@ def extra_sans(member: RunningMember, members: Sequence[RunningMember]) -> list[
     """
     names = set[str]()
     for certificate, _ in CERTIFICATE_SETTINGS.values():
-        with suppress(PemError):
+        with tolerate(PemError):
             names.update(inspect(member.file_content(certificate)).sans)
     for other in members:  # all hosts may share one certificate
         names -= LeafRequest("server", other.name, other.own_addresses).sans
@@ -208,7 +208,7 @@ def lifetime_settings(
     days = 0
     for member in members:
         for certificate, _ in CERTIFICATE_SETTINGS.values():
-            with suppress(PemError):
+            with tolerate(PemError):
                 info = inspect(member.file_content(certificate))
                 lifetime = info.not_after - info.not_before
                 days = max(days, round(lifetime / timedelta(days=1)))
@@ -259,7 +259,7 @@ def _load_ca_with_key(
     """Return the CA with its matching key, if any, and every location of that key."""
     matches = {}
     for place, key in keys.items():
-        with suppress(PemError):
+        with tolerate(PemError):
             matches[place] = CA.load(certificate_pem, key)
     return next(iter(matches.values()), CA.load(certificate_pem, None)), [*matches]
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -19,6 +18,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 from etcdops.tasks.applications.base import KeysByName
 from etcdops.tasks.clients import application
+from etcdops.tolerated import tolerate
 
 T = TypeVar("T")
 # Matches the state keys by suffix, to filter out the other keys in a snapshot, which
@@ -90,7 +90,7 @@ def _read(run: Run, script: str, *args: str) -> KeyReading | None:
 
 def query_any_member(run: Run, query: Callable[[Host], T]) -> T | None:
     """Run ``query`` on all hosts; return the first successful result, or None."""
-    with suppress(OpsError):  # the task itself will report the same error
+    with tolerate(OpsError):  # the task itself will report the same error
         responses = run.fleet.try_all(
             query, stop_when=lambda result: not isinstance(result, BaseException)
         )

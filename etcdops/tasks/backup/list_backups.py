@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
@@ -46,6 +45,7 @@ from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.window_chart import Bar, draw
+from etcdops.tolerated import tolerate
 
 
 def list_(run: Run) -> None:
@@ -116,7 +116,7 @@ def _measure_store(store: Store) -> tuple[int, int]:
     wal_size = store.size_of(ARCHIVE_DIR)
     total = store.size_of("") + store.size_of(TIMELINES_DIR) + wal_size
     # Listing backups must not require access to the copies of the project directory.
-    with suppress(OpsError):
+    with tolerate(OpsError):
         total += store.size_of(RECORDS_DIR)
     return total, wal_size
 

@@ -7,7 +7,7 @@ precedes a repair, is saved on the control machine if the store fails.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from etcdops.recovery.store import workspace
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import part_path
 from etcdops.remote.runs.run import Run
+from etcdops.tolerated import tolerate
 
 WITHOUT_STORE_HINT = "to back up without the store: `inv backup FILE`"
 
@@ -94,7 +95,7 @@ def _download_copy(repository: Repository, stored: Manifest, target: Path) -> bo
     the manifest. If it fails, the caller encrypts the snapshot again.
     """
     if stored.encrypted:
-        with suppress(OpsError):
+        with tolerate(OpsError):
             _write(repository.store.read(stored.file), target)
             return True
     return False

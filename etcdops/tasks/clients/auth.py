@@ -29,6 +29,7 @@ from etcdops.remote.runs.client_impact import ClientImpact, NewLogin
 from etcdops.remote.runs.run import Run, password_prompt
 from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.tasks.clients import application, lockout_checks, users_and_roles
+from etcdops.tolerated import tolerate
 
 # A temporary user with the root role, which can turn authentication off again.
 RESCUE_USER = "etcdops-rescue"
@@ -275,7 +276,7 @@ def _roll_back_auth(run: Run, rescue: Credentials) -> str:
         for name in run.names:
             for user in (run.credentials, rescue):
                 # If this login or member fails, try the next one.
-                with contextlib.suppress(OpsError):
+                with tolerate(OpsError):
                     run.fleet[name].run_with_credentials(DISABLE_AUTH_SCRIPT, user=user)
                     _delete_rescue_file(run)
                     password = (

@@ -21,6 +21,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.clients import application
 from etcdops.tasks.clients.application import Application, client_dir
+from etcdops.tolerated import report_tolerated
 
 CSR_FILE = "client.csr"
 
@@ -113,7 +114,8 @@ def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:
         return inspect(
             (client_dir(keystore, name) / "client.pem").read_bytes()
         ).days_left(now)
-    except (OSError, PemError):
+    except (OSError, PemError) as error:
+        report_tolerated(error)
         return None
 
 

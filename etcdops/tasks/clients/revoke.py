@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import partial
 
 from etcdops import paths
@@ -26,6 +25,7 @@ from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host
 from etcdops.tasks.clients import application, users_and_roles
 from etcdops.tasks.deploy import deploy
+from etcdops.tolerated import tolerate
 
 
 def revoke(run: Run, name: str) -> None:
@@ -111,7 +111,7 @@ def _refuse_user_added_elsewhere(run: Run, name: str) -> None:
     if os.path.lexists(application.client_dir(run.keystore, name)):
         return
     # If the cluster is unreachable, the caller reports the name as unknown instead.
-    with suppress(HostError, HostsFailed):
+    with tolerate(HostError, HostsFailed):
         _, access = users_and_roles.read(run, [name])
         if name in users_and_roles.unknown_users(run, access):
             raise UsageError(

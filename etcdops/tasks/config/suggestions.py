@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +21,7 @@ from etcdops.config.values import as_text, find, is_within
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.recovery.store.address import parse_address
+from etcdops.tolerated import report_tolerated, tolerate
 
 LIST_HINT = "to list all settings: `inv config`"
 # Matches a key, known or not, under which people look for the address of the store.
@@ -109,7 +109,8 @@ def _can_turn_off(draft: Draft, key: str) -> bool:
         return False
     try:
         draft.without(key)
-    except UsageError:
+    except UsageError as error:
+        report_tolerated(error)
         return False
     return find(draft.values, key) is not None
 
@@ -119,7 +120,7 @@ def for_required_key(draft: Draft, key: str, why: str) -> UsageError:
     section = key.rpartition(".")[0]
     hint = ""
     if section:
-        with suppress(UsageError):
+        with tolerate(UsageError):
             draft.without(section)
             hint = f"to remove the whole section: `inv config --unset {section}`"
     why = "it is required" if why == f"{key}: {MISSING}" else why
@@ -205,7 +206,7 @@ def _store_suggestions(draft: Draft, key: str, typed: str) -> list[str]:
 def _store_command(draft: Draft, key: str, typed: str) -> str:
     """Return the command for an address such as s3://bucket/prod, or ''."""
     if STORE_KEY.match(key) and typed.startswith(("s3://", "sftp://")):
-        with suppress(UsageError):
+        with tolerate(UsageError):
             ((kind, location),) = parse_address(typed)[0].items()
             draft.with_value(f"backup.{kind}", location)
             return _set_command(f"backup.{kind}", location)
@@ -215,7 +216,8 @@ def _store_command(draft: Draft, key: str, typed: str) -> str:
 def _accepts(draft: Draft, key: str, value: object) -> bool:
     try:
         draft.with_value(key, value)
-    except UsageError:
+    except UsageError as error:
+        report_tolerated(error)
         return False
     return True
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
 from fnmatch import fnmatch
 from typing import NamedTuple
 
@@ -40,6 +39,7 @@ from etcdops.tasks.deploy.access_changes import (
     Transition,
 )
 from etcdops.tasks.deploy.unused_settings import ONLY_WITH_TLS
+from etcdops.tolerated import tolerate
 
 # For each flag, a pattern for its harmless values, and whom other values lock out.
 RESTRICTIONS = {
@@ -92,7 +92,7 @@ def unworkable_settings(wanted: Mapping[str, DesiredHost]) -> Iterator[Refused]:
     targets = [target for target in wanted.values() if target.pki]
     planned = [identity for target in targets for identity in _planned(target)]
     installed = []
-    with suppress(PemError):  # a damaged certificate is about to be replaced
+    with tolerate(PemError):  # a damaged certificate is about to be replaced
         for target in targets:
             for path, pem in target.facts.certificates.items():
                 installed.append(_identity(path, pem.encode()))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import wait
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -42,6 +42,7 @@ from etcdops.remote.ssh import CommandKilled, Host
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.echo import HiddenArgument
 from etcdops.tasks.deploy import pending_settings, settings_rollback
+from etcdops.tolerated import tolerate
 
 BOOT_TIMEOUT = 1800.0  # seconds; large servers run a long memory test
 BEFORE_COMMAND_TIMEOUT = 7200.0  # seconds; the command may be a package upgrade
@@ -233,7 +234,7 @@ def _trigger_reboot(host: Host) -> str:
     """Request a reboot, and return the boot ID from before it."""
     boot = host.run(READ_BOOT_ID).stdout.strip()
     # The shutdown may kill the command or the connection before the host responds.
-    with suppress(CommandKilled, ConnectionLost):
+    with tolerate(CommandKilled, ConnectionLost):
         host.run(REBOOT)
     return boot
 

@@ -22,6 +22,7 @@ from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
+from etcdops.tolerated import tolerate
 
 REMOVE_HINT = "remove it from config.yaml"
 ONLY_WITH_TLS = re.compile(r"cipher-suites|tls-m..-version|.*-crl-file|.*-allowed-.*")
@@ -71,7 +72,7 @@ def find(run: Run, facts: Facts) -> list[UnusedSetting]:
         unused += unused_in_unit(config, results.map(lambda result: result.stdout))
     serving = [name for name, fact in facts.items() if fact.view.has_quorum]
     if config.auth.user and serving:
-        with suppress(OpsError):  # an unresponsive member is reported elsewhere
+        with tolerate(OpsError):  # an unresponsive member is reported elsewhere
             if not auth_state.is_on(run.only(serving[:1])):
                 why = "authentication is off"
                 unused.append(UnusedSetting("auth.user", why, "`inv auth-enable`"))

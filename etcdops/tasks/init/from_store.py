@@ -43,6 +43,7 @@ from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.from_manifests import config_text
 from etcdops.tasks.init.new_config import is_sample_config
+from etcdops.tolerated import report_tolerated
 
 # The certificates at these paths are not CAs that the hosts will trust.
 NON_CA_PATHS = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
@@ -255,7 +256,8 @@ def _decrypt_files(
     try:
         files = records.decrypt(stored, source.keys)
         parse_config(file_encoding.decode(files[CONFIG]), run.path)
-    except ConfigError:
+    except ConfigError as error:
+        report_tolerated(error)
         run.ui.warn(f"{stored.path}: its {CONFIG} is invalid; skipping it")
     except OpsError as error:
         run.ui.warn(f"{error}; skipping it")

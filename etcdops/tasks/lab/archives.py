@@ -6,7 +6,6 @@ the official archive, so that the same code can install them.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import platform
 import re
@@ -31,6 +30,7 @@ from etcdops.tasks.lab import apt
 from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.engine import ProgressReporter
 from etcdops.tasks.lab.process import run
+from etcdops.tolerated import tolerate
 
 RELEASES = CACHE / "releases"
 PROBE_TIMEOUT = 3.0
@@ -111,7 +111,7 @@ def _available_versions() -> list[str]:
 
 def _debian_packages() -> dict[str, str]:
     """Map etcd versions to Debian package versions, such as "3.5.16" to "3.5.16-4"."""
-    with contextlib.suppress(OpsError):  # not Debian, or the mirror is unreachable
+    with tolerate(OpsError):  # not Debian, or the mirror is unreachable
         versions = apt.versions("etcd-server")
         return {
             match[1]: version
@@ -128,7 +128,7 @@ def _is_official_server_reachable() -> bool:
         version=max(LATEST_PATCHES.values(), key=parse_version),
         arch=local_architecture(),
     )
-    with contextlib.suppress(OpsError):
+    with tolerate(OpsError):
         open_url(url, PROBE_TIMEOUT).close()
         return True
     return False

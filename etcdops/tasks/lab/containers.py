@@ -6,7 +6,6 @@ Each host therefore publishes its SSH port on 127.0.0.1.
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import json
 import shutil
@@ -24,6 +23,7 @@ from etcdops.tasks.lab import archives, debian
 from etcdops.tasks.lab.cache import CACHE
 from etcdops.tasks.lab.engine import Engine, LabHost, Power, ProgressReporter
 from etcdops.tasks.lab.process import ENVIRONMENT, run
+from etcdops.tolerated import tolerate
 
 RECIPE = paths.FILES / "lab"  # the Containerfile and the files that it copies
 BUILD_TIMEOUT = 1800  # allows for downloads over a slow connection
@@ -306,7 +306,7 @@ class ContainerHost(LabHost):
     def remove(self) -> None:
         # Kill the host first, or Podman would wait for a clean shutdown. That can fail
         # if a host that cannot boot has just exited by itself.
-        with contextlib.suppress(OpsError):
+        with tolerate(OpsError):
             self.power_off()
         self.engine.run("rm", "--force", self.container)
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
+from etcdops.tolerated import report_tolerated
 
 # The commands that the lab needs, and the packages that provide them.
 REQUIRED_PACKAGES = {
@@ -115,7 +116,10 @@ def install(packages: Iterable[str], report: Callable[[str], None]) -> None:
     install = ["apt-get", "install", "--yes", "--no-install-recommends", *missing]
     try:
         run(install, seconds=300)
-    except OpsError:  # usually because the package lists are missing or too old
+    except (
+        OpsError
+    ) as error:  # usually because the package lists are missing or too old
+        report_tolerated(error)
         run(["apt-get", "update"], seconds=300)
         run(install, seconds=300)
 

@@ -6,7 +6,6 @@ and unlikely to be in use. The IPv6 prefix is a unique local address range (RFC 
 
 from __future__ import annotations
 
-import contextlib
 import ipaddress
 import json
 import shutil
@@ -15,6 +14,7 @@ from typing import Any
 
 from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
+from etcdops.tolerated import report_tolerated, tolerate
 
 BRIDGE = "etcdops0"
 # By default, a bridge takes the lowest MAC address of its ports. Stopping a host could
@@ -83,7 +83,8 @@ def up() -> None:
     for rule in _firewall_commands():
         try:
             run([*rule, "-C", *_FORWARD])
-        except OpsError:  # the rule does not exist yet
+        except OpsError as error:  # the rule does not exist yet
+            report_tolerated(error)
             run([*rule, "-I", *_FORWARD])
 
 
@@ -95,7 +96,7 @@ def down() -> None:
     if cables():
         return
     for rule in _firewall_commands():
-        with contextlib.suppress(OpsError):  # the rule does not exist
+        with tolerate(OpsError):  # the rule does not exist
             run([*rule, "-D", *_FORWARD])
     if BRIDGE in _interfaces():
         _ip(f"link delete {BRIDGE}")

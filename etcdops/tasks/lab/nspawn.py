@@ -13,6 +13,7 @@ from etcdops.tasks.lab import debian, image, network, overlay
 from etcdops.tasks.lab.cgroup import ControlGroup
 from etcdops.tasks.lab.engine import Engine, ProgressReporter
 from etcdops.tasks.lab.machine import Machine
+from etcdops.tolerated import report_tolerated
 
 HOSTS = Path("/var/lib/etcdops-lab")
 INOTIFY_LIMIT = Path("/proc/sys/fs/inotify/max_user_instances")
@@ -34,7 +35,8 @@ class Nspawn(Engine):
     def is_available(self) -> bool:
         try:
             self.require_usable()
-        except Refused:
+        except Refused as error:
+            report_tolerated(error)
             return False
         return True
 

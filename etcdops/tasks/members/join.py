@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
@@ -42,6 +41,7 @@ from etcdops.tasks.deploy.access_changes import AccessChange
 from etcdops.tasks.members import clean_host, member_list
 from etcdops.tasks.members.join_state import JoinState, find_join_state, runs_as
 from etcdops.tasks.members.member_list import TRANSIENT_ERRORS, ClusterSurvey, Members
+from etcdops.tolerated import tolerate
 
 # Seconds to wait for a learner that makes progress but never catches up. An allowance
 # for the size of the database is added.
@@ -475,7 +475,7 @@ class Join:
         clean_host.remove_member(run, name)
         ports.remove_all_rules(run, name).do()
         remaining_run = run.only([other for other in run.names if other != name])
-        with suppress(HostsFailed):  # the next deploy removes any leftover rules
+        with tolerate(HostsFailed):  # the next deploy removes any leftover rules
             firewall = ports.plan_rules(remaining_run, self.others)
             firewall.without_unsafe_removals(
                 remaining_run.config, members, listed

@@ -28,6 +28,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import api_server
 from etcdops.tasks.clients import application
 from etcdops.tasks.monitoring.metrics_listener import needs_certificate
+from etcdops.tolerated import tolerate
 
 Kind = Literal[
     "ca", "member", "operator", "extra ca", "application", "prometheus", "api server"
@@ -138,7 +139,7 @@ def _on_host(run: Run, name: str, view: View) -> Iterator[Certificate]:
         hint = EXTERNAL_CA_HINT
         if runtime.in_container or _has_key(run, ca):
             hint = _with_runtime(RENEW_HINT, runtime)
-        with suppress(PemError):
+        with tolerate(PemError):
             info = inspect(pem)
             yield Certificate("member", files.paths[role], info, hint, name)
             trusted = files.pems.get(ca, b"")
@@ -149,7 +150,7 @@ def _on_host(run: Run, name: str, view: View) -> Iterator[Certificate]:
         yield Certificate("ca", path, info, ca_hint, name)
     if server := api_server.API_SERVER.of(view):
         hint = api_server.renew_hint(runtime)
-        with suppress(PemError):
+        with tolerate(PemError):
             info = inspect(server.certificate)
             yield Certificate("api server", server.description, info, hint, name)
 
@@ -163,7 +164,7 @@ def _with_runtime(hint: str, runtime: Runtime) -> str:
 
 def _has_key(run: Run, stem: str) -> bool:
     """Return False if pki.dir has this CA without its key."""
-    with suppress(OSError, UsageError):
+    with tolerate(OSError, UsageError):
         cas = dict(run.keystore.cas())
         if ca := cas.get(stem, cas[CLIENT_CA]):
             return ca.key_pem is not None
@@ -176,7 +177,7 @@ def _of_clients(run: Run) -> Iterator[Certificate]:
     for path in sorted(keystore.directory.glob(f"{CLIENTS}/*/client.pem")):
         name = path.parent.name
         file = f"{CLIENTS}/{name}/client.pem"
-        with suppress(UsageError):
+        with tolerate(UsageError):
             if application.is_revoked(keystore, name):
                 continue
             if application.read(keystore, name):
@@ -187,7 +188,7 @@ def _of_clients(run: Run) -> Iterator[Certificate]:
     for directory in (extra_cas.FOR_CLIENTS, extra_cas.FOR_PEERS):
         for path in extra_cas.files_in(keystore, directory):
             file = f"{run.config.pki.dir}/{directory}/{path.name}"
-            with suppress(UsageError):
+            with tolerate(UsageError):
                 cas = extra_cas.parse_file(keystore.read(path) or b"", path)
                 for ca in cas:
                     info = inspect(to_pem([ca]))
@@ -196,6 +197,6 @@ def _of_clients(run: Run) -> Iterator[Certificate]:
 
 
 def _in_pki(run: Run, kind: Kind, file: str, hint: str) -> Iterator[Certificate]:
-    with suppress(UsageError):
+    with tolerate(UsageError):
         info = inspect(run.keystore.read(file) or b"")
         yield Certificate(kind, f"{run.config.pki.dir}/{file}", info, hint)

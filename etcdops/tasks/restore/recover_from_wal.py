@@ -7,7 +7,6 @@ without it if it cannot be read.
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.wal import Position
@@ -25,6 +24,7 @@ from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tolerated import tolerate
 
 
 def show_stored(executor: Executor, hosts: OldCluster) -> None:
@@ -63,7 +63,7 @@ def recover_without_survivor(backups: Backups) -> Snapshot | None:
     for timeline in (*catalog.followed, *catalog.timelines.values()):
         if not all(wal.aside for _, wal in timeline.wals):
             # If no replay is possible, the caller refuses the recovery.
-            with suppress(PlanRefused):
+            with tolerate(PlanRefused):
                 return end_of_wal(executor, timeline.id, None)
             break
     return None
@@ -116,7 +116,7 @@ def recover_later_writes(
 def _archive_end(executor: Executor, timeline: Timeline) -> tuple[int, int]:
     """Return the term and index of the last archived entry, or zeros if unknown."""
     if timeline.archive_end:
-        with suppress(OpsError):  # the caller can still compare revisions
+        with tolerate(OpsError):  # the caller can still compare revisions
             entries = executor.archive_of(timeline).entries_from(
                 timeline.archive_end.entry
             )

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import filterfalse
 
@@ -77,6 +76,7 @@ from etcdops.tasks.restore.recover import restart_survivors, save_survivors
 from etcdops.tasks.restore.source import MemberSource, Source, parse_source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.swap_data import DataSwap
+from etcdops.tolerated import tolerate
 
 ROLLBACK_ACTIVITY = (
     "the old data was being put back and etcd started (if the data is already back,"
@@ -442,7 +442,7 @@ def undo(run: Run) -> None:
 def _undo_hint(run: Run, old: OldCluster) -> str:
     """Return a hint for undoing the restore that created this cluster, or ''."""
     # The hint is optional, so an unreadable store is not an error.
-    with suppress(OpsError):
+    with tolerate(OpsError):
         repository = Repository(run, old.recorded_id)
         here = repository.local_rescues()
         if command := undo_command(repository.catalog(), old.recorded_id, here):

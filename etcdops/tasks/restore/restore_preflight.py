@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 from etcdops import paths
 from etcdops.config.settings import Config
@@ -25,6 +24,7 @@ from etcdops.remote.ssh import Host
 from etcdops.tasks.deploy import client_access
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import replacement_warnings, unread_data
+from etcdops.tolerated import tolerate
 
 
 def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
@@ -61,7 +61,7 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
     }
     theirs -= {name for member in config.members for name in member.own_addresses}
     for path in sorted(run.keystore.directory.glob(f"{MEMBERS}/*/peer.pem")):
-        with suppress(PemError):  # an unreadable certificate is not evidence
+        with tolerate(PemError):  # an unreadable certificate is not evidence
             if shared := sorted(theirs.intersection(inspect(path.read_bytes()).sans)):
                 yield Refused(
                     f"{config.pki.dir} belongs to cluster {manifest.cluster} (it has a"

@@ -7,7 +7,6 @@ does not hide the others. The store is listed in the background at the same time
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
@@ -53,6 +52,7 @@ from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.remote.ssh.background import in_background
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status.other_causes import with_causes
+from etcdops.tolerated import tolerate
 
 if TYPE_CHECKING:
     from etcdops.tasks.certificates.rotate_ca import CaRotation
@@ -163,7 +163,7 @@ def _store_health(
         health = repository.health(running)
         if not health.timeline:  # a restore may have finished since the listing
             repository.forget_listing()
-            with suppress(OpsError):  # keep the result of the first listing
+            with tolerate(OpsError):  # keep the result of the first listing
                 health = repository.health(running)
         return health
     run = repository.run

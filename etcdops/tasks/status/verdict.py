@@ -49,6 +49,7 @@ from etcdops.tasks.status import quota
 from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.status.collect import Situation
 from etcdops.tasks.status.repair_plan import RepairPlan, plan_repair
+from etcdops.tolerated import report_tolerated
 
 Row = dict[str, Any]  # one member, as printed by --json
 DAMAGED_CERTIFICATE = Reason("its certificate is damaged", "`inv distribute`")
@@ -364,7 +365,8 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
         cas = CERTIFICATES.of(view).pems.get(CLIENT_CA, b"")
         try:
             row["certificate_days_left"] = (valid_until(pem, cas) - now).days
-        except read_certificate.PemError:
+        except read_certificate.PemError as error:
+            report_tolerated(error)
             errors.append(DAMAGED_CERTIFICATE.text)
     return row
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from itertools import accumulate
 
@@ -35,6 +35,7 @@ from etcdops.tasks.upgrade.target_release import (
     edit_version,
     write_version,
 )
+from etcdops.tolerated import report_tolerated, tolerate
 
 VERSION_FORMAT_HINT = "use --to=MAJOR.MINOR.PATCH"
 
@@ -130,7 +131,8 @@ def _newer_release_hint(run: Run, than: str = "") -> str:
     """
     try:
         version = parse_version(than or run.config.cluster.version)
-    except OpsError:
+    except OpsError as error:
+        report_tolerated(error)
         # The hint is optional, so an unreadable config.yaml is not an error here.
         return ""
     flag = " --dry-run" if run.dry_run else ""
@@ -145,7 +147,7 @@ def _newer_release_hint(run: Run, than: str = "") -> str:
 def _previous_release_hint(run: Run) -> str:
     """Return a hint with the hosts' previous release, if it is known."""
     # The hint is optional, so fall back to a generic one if a host is unreachable.
-    with suppress(OpsError):
+    with tolerate(OpsError):
         facts = run.fleet.all(read_facts).values()
         newest = max((fact.installed_version for fact in facts), key=parse_version)
         older = [

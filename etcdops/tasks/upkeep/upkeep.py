@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -56,6 +56,7 @@ from etcdops.tasks.upkeep.due_jobs import (
     read_state,
     recipients_of,
 )
+from etcdops.tolerated import report_tolerated, tolerate
 
 LOCK_TIMEOUT = 300.0  # seconds to wait for another run to release the lock
 POLL_INTERVAL = 5.0  # seconds
@@ -136,7 +137,8 @@ def _one_at_a_time(run: Run) -> Iterator[None]:
             atomic_file.create_secret_dir(lock.parent)
             lock.mkdir(exist_ok=True)
             stack.enter_context(atomic_file.locked(lock, 0))
-        except Refused:
+        except Refused as error:
+            report_tolerated(error)
             if not (run.operation and run.operation.lock.break_lock):
                 run.ui.line("waiting: another upkeep is running")
                 stack.enter_context(atomic_file.locked(lock, LOCK_TIMEOUT))
@@ -346,7 +348,7 @@ def _finish_record(
     text = "\n".join([title(run), *lines, error_text or "all is well"])
     notify(run, "fail" if error else "success", text)
     # Best effort: an unreachable member keeps exporting the previous run's metrics.
-    with suppress(OpsError):
+    with tolerate(OpsError):
         record(run, "upkeep", now, len(ended.failed), ended.next_by)
 
 

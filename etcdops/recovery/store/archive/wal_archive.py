@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
@@ -31,6 +30,7 @@ from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.store import Store
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
+from etcdops.tolerated import tolerate
 
 
 def archive_files(store: Store) -> list[ArchiveFile]:
@@ -83,7 +83,7 @@ class ArchiveReader:
         files = list(filter(None, nearest))
         reader = read_ahead(self.store, files)
         for file in files:
-            with suppress(OpsError):  # the replay reports it if it needs this file
+            with tolerate(OpsError):  # the replay reports it if it needs this file
                 deque(self._entries_in(file, read_archive_file(reader, file)), maxlen=0)
 
     def entries_from(self, index: int) -> Iterator[WalEntry]:
@@ -131,7 +131,7 @@ class ArchiveReader:
             raise OpsError(f"{file.name}: is damaged: entry {needed} is missing")
 
     def _relist(self, id_: str) -> Sequence[ArchiveFile]:
-        with suppress(OpsError):
+        with tolerate(OpsError):
             files = archive_files(self.store)
             self.files = [file for file in files if file.cluster_id == id_]
         return self.files

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from datetime import timedelta
 
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
@@ -45,6 +45,7 @@ from etcdops.remote.runs.time_args import show
 from etcdops.tasks.backup.archiver.gaps import ArchiveGap, gaps_in, start_position
 from etcdops.tasks.backup.archiver.remote_wal import MemberSample, RemoteWal
 from etcdops.tasks.backup.archiver.tail import MissingEntry, WalDiverged, WalTail
+from etcdops.tolerated import report_tolerated, tolerate
 
 GAP_BACKUP_INTERVAL = 600.0  # minimum seconds between backups caused by a gap
 GAP_TIMEOUT = 30.0  # seconds to wait for a member that may have missing entries
@@ -96,7 +97,11 @@ class Archiver:
         while True:
             try:
                 segment = self._next_segment()
-            except (TimelineNotChosen, WalDiverged):  # both would advise a restore
+            except (
+                TimelineNotChosen,
+                WalDiverged,
+            ) as error:  # both would advise a restore
+                report_tolerated(error)
                 refuse_during_restore(query_members(self._run, queries=""))
                 segment = self._next_segment()  # a restore may have just finished
             files.append(self._send(segment))
@@ -112,7 +117,8 @@ class Archiver:
             if self._tail:
                 limit = recovery_point_objective(self._run.config)
                 self._tail.remote.record_recovery_point(newest.end.time, limit)
-        except HostError:  # the next ``copy`` tries another member
+        except HostError as error:  # the next ``copy`` tries another member
+            report_tolerated(error)
             self._drop_member()
 
     def resume(self, run: Run, store: Store) -> None:
@@ -149,7 +155,7 @@ class Archiver:
             self._refresh_listing()
         if self._tail:
             # On failure, search all members below, which reports any lasting error.
-            with suppress(HostError, WalDiverged, TimelineNotChosen):
+            with tolerate(HostError, WalDiverged, TimelineNotChosen):
                 self.sample = self._sample_member(self._tail.remote)
                 return self._tail.next_segment(self.sample)
             self._drop_member()
@@ -294,7 +300,8 @@ class Archiver:
             if error.host != name:
                 raise  # the store failed, not the member
             return False
-        except (WalDiverged, TimelineNotChosen):
+        except (WalDiverged, TimelineNotChosen) as error:
+            report_tolerated(error)
             return False
         self._run.ui.warn(
             f"the store was missing the WAL from {show(gap.end.time)} to"

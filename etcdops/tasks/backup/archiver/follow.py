@@ -6,7 +6,7 @@ import gc
 import time
 import traceback
 from concurrent.futures import Future
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 
 from etcdops.config.load import load_config
@@ -28,6 +28,7 @@ from etcdops.tasks.backup.archiver.maintenance import maintain_archive
 from etcdops.tasks.backup.archiver.notifications import Notifications
 from etcdops.tasks.backup.archiver.remote_wal import MemberSample
 from etcdops.tasks.backup.archiver.self_restart import StartupState
+from etcdops.tolerated import tolerate
 
 MAINTENANCE_INTERVAL = 3600.0  # seconds
 MAINTENANCE_BYTES = 64 * MIB  # also run maintenance after this much new WAL
@@ -193,7 +194,7 @@ def _with_own_connections(run: Run) -> closing[Run]:
 
 def _current_config(run: Run) -> Config:
     """Reload config.yaml, but ignore an invalid file, which may be half edited."""
-    with suppress(OpsError):
+    with tolerate(OpsError):
         return load_config(run.path)
     return run.config
 

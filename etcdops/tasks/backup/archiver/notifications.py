@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 
@@ -15,6 +14,7 @@ from etcdops.remote.runs.notify import call_url, notify, title
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh.background import in_background
+from etcdops.tolerated import tolerate
 
 SUCCESS_INTERVAL = 60.0  # seconds between success notifications
 RETRY_INTERVAL = 30.0  # seconds between attempts to deliver an alert
@@ -143,7 +143,7 @@ class Notifications:
         last = ArchiverRecord(
             ended=datetime.now(UTC), error=error, has_lasted="outage" in self._alerts
         )
-        with suppress(OpsError, OSError):  # must not interrupt archiving
+        with tolerate(OpsError, OSError):  # must not interrupt archiving
             last.write(self._run.config)
 
     def _retry_alerts(self) -> None:

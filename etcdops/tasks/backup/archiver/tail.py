@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 
@@ -24,6 +23,7 @@ from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import Witness
 from etcdops.tasks.backup.archiver.remote_wal import MemberSample, RemoteWal
+from etcdops.tolerated import tolerate
 
 # Bytes per read. A WAL file is preallocated to 64 MB, so most of a new one is zeros.
 READ_SIZE = MIB
@@ -122,7 +122,7 @@ class WalTail:
         is_known = self._hashed and self._hashed.revision == sample.revision
         if is_known or started < self._next_hash:
             return
-        with suppress(HostError):  # the hash is optional; the segment is not
+        with tolerate(HostError):  # the hash is optional; the segment is not
             self._hashed = self.remote.hash_after(sample)
         self._next_hash = started + (time.monotonic() - started) / HASH_TIME_FRACTION
 

@@ -18,6 +18,7 @@ from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, Level, findings
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.monitoring.expiry import RENEW_HINT
+from etcdops.tolerated import report_tolerated
 
 if TYPE_CHECKING:
     from etcdops.pki.read_certificate import CertInfo
@@ -295,7 +296,8 @@ def validity_findings(cluster: Inspection, *kinds: expiry.Kind) -> Iterator[Find
 def read(pem: str) -> CertInfo | None:
     try:
         return inspect(pem.encode())
-    except PemError:
+    except PemError as error:
+        report_tolerated(error)
         return None
 
 
