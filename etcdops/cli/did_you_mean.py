@@ -2,7 +2,8 @@
 
 People under pressure run whatever the program suggests. ``similar`` therefore never
 suggests a destructive task unless the user typed its name with a small typo (see
-``is_typo``) or with its words reordered.
+``is_typo``) or with its words reordered. Hints are fixed text with placeholders, and
+never contain what the user typed.
 
 Do not extend the word lists in this module, because no list can cover everything that
 people try. If a first attempt commonly fails, explain the right command in that task's
@@ -13,7 +14,6 @@ from __future__ import annotations
 
 import difflib
 import re
-import shlex
 from collections.abc import Collection, Iterable, Mapping
 
 from etcdops.formats.etcd import flags
@@ -313,22 +313,22 @@ SETTINGS_BY_FLAG: Mapping[str, Mapping[str, str]] = {
     },
     "upkeep.schedule": {
         "upkeep.every VALUE": "every interval cron schedule",
-        "notify.command mail -s etcd VALUE": "mail email",
+        "notify.command 'mail -s etcd VALUE'": "mail email",
         "notify.command VALUE": "notify slack command exec",
         "notify.url VALUE": "url ping webhook",
     },
     "backup": {
         "backup.dir VALUE": "dir folder path",
         "backup.s3.bucket VALUE": "s3 bucket",
-        "backup.sftp {host: VALUE, path: PATH}": "sftp remote",
-        "backup.age.recipients [VALUE]": "encrypt age recipient",
+        "backup.sftp '{host: VALUE, path: PATH}'": "sftp remote",
+        "backup.age.recipients '[VALUE]'": "encrypt age recipient",
         "backup.keep.last VALUE": "keep last",
     },
     "snapshot.prune": {
         "backup.keep.daily VALUE": "daily",
     },
     "": {
-        "ssh.user VALUE": "user ssh-user",
+        "ssh.user VALUE": "ssh-user",
         "ssh.key VALUE": "ssh-key identity private-key",
         "ssh.port VALUE": "port ssh-port",
         "ssh.gateway VALUE": "gateway jump bastion proxy",
@@ -479,6 +479,9 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
     },
     "": {
         "to see what would change: `inv TASK --dry-run`": "what-if simulate noop",
+        "for SSH: `inv config ssh.user NAME`; for etcd: `inv config auth.user NAME`": (
+            "user"
+        ),
         "no flag overrides a refusal; --yes skips confirmation prompts": "force",
         "run it in that cluster's project directory; or:"
         " `inv -f FOLDER/config.yaml TASK`": "cluster-name",
@@ -495,6 +498,7 @@ FLAG_HINTS: Mapping[str, Mapping[str, str]] = {
 }
 # Hints for an unexpected argument, such as a member name, by task.
 ARGUMENT_HINTS = {
+    "upkeep.schedule": "the interval is a setting: `inv config upkeep.every DURATION`",
     "rotate-certs": (
         "to replace the certificates of all members without a restart:"
         " `inv rotate-certs`"
@@ -516,47 +520,17 @@ ARGUMENT_HINTS = {
         " run `openssl x509 -noout -text -in FILE`"
     ),
 }
-# Only read-only etcdctl commands are suggested, because the others would bypass the
-# safety checks in our tasks.
-READ_ONLY_ETCDCTL_COMMANDS = {
-    "alarm list",
-    "endpoint hashkv",
-    "endpoint health",
-    "endpoint status",
-    "member list",
-    "role get",
-    "role list",
-    "user get",
-    "user list",
-}
-INTERVALS = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 
 
-def hint_for_flag(task: str, flag: str, value: str) -> str:
+def hint_for_flag(task: str, flag: str) -> str:
     """Return a hint for an unknown flag, or '' if there is none."""
-    flag_name = flag.strip("-").replace("_", "-")
-    if value.startswith("s3://") and (setting := setting_for(task, flag_name, value)):
-        return _config_hint(task, setting)
-    if flag_name == "user" and ":" in value:  # etcdctl's --user=NAME:PASSWORD
-        name = shlex.quote(value.partition(":")[0])
-        return (
-            f"`inv config auth.user {name}`; you will then be prompted for the password"
-        )
-    if hint := _look_up(flag_name, FLAG_HINTS.get(task, {}), FLAG_HINTS[""]):
-        return _with_value(hint.replace("TASK", task), value)
-    setting = setting_for(task, flag_name, value)
-    if not setting and flags.is_setting(flag_name):
-        setting = f"cluster.settings.{flag_name} {shlex.quote(value or '...')}"
-    return _config_hint(task, setting) if setting else ""
-
-
-def _with_value(hint: str, value: str) -> str:
-    """Replace VALUE in ``hint`` with the shell-quoted ``value``."""
-    if not value:
-        return hint
-    in_quotes = value.replace("'", "'\\''")
-    quoted = {"'VALUE'": f"'{in_quotes}'", "VALUE": shlex.quote(value)}
-    return re.sub("'VALUE'|VALUE", lambda match: quoted[match[0]], hint)
+    name = flag.strip("-").replace("_", "-")
+    if hint := _look_up(name, FLAG_HINTS.get(task, {}), FLAG_HINTS[""]):
+        return hint.replace("TASK", task)
+    setting = _look_up(name, SETTINGS_BY_FLAG.get(task, {}), SETTINGS_BY_FLAG[""])
+    if not setting and flags.is_setting(name):
+        setting = f"cluster.settings.{name} VALUE"
+    return setting and f"this is a setting: `inv config {setting}`"
 
 
 def _look_up(word: str, *tables: Mapping[str, str]) -> str:
@@ -568,30 +542,6 @@ def _look_up(word: str, *tables: Mapping[str, str]) -> str:
     return ""
 
 
-def _config_hint(task: str, setting: str) -> str:
-    """Return a hint with the commands that change ``setting`` and then apply it."""
-    next_task = "deploy" if setting.startswith("cluster.") else task
-    if setting.startswith("backup.keep."):  # the task would delete backups at once
-        next_task = "snapshot.prune --dry-run"
-    key, typed = shlex.split(setting)
-    if "..." in typed:  # no value was given
-        return f"`inv config {setting}`; then `inv {next_task}`"
-    from etcdops.tasks.config.suggestions import (
-        command_without_config,  # slow to import
-    )
-
-    return f"`{command_without_config(key, typed)}`; then `inv {next_task}`"
-
-
-def hint_for_argument(task: str, word: str) -> str:
-    """Return a hint for an argument that ``task`` does not accept, or ''."""
-    word = INTERVALS.get(word, word)
-    flag = "every" if re.fullmatch(r"\d+[mhd]", word) else ""
-    if setting := setting_for(task, flag, word):
-        return _config_hint(task, setting)
-    return hint_for_task(f"{task} {word}") or ARGUMENT_HINTS.get(task, "")
-
-
 def hint_for_task(typed: str, *arguments: str) -> str:
     """Return a hint for an unknown task, or '' if there is none.
 
@@ -599,13 +549,8 @@ def hint_for_task(typed: str, *arguments: str) -> str:
     """
     hint = _look_up(typed, KEY_COMMAND_HINTS)
     if hint and arguments and arguments[0].startswith("/"):
-        return hint.replace("KEY", shlex.quote(arguments[0]))
-    words = " ".join([typed, *arguments[:1]])
-    hint = _synonym_hint(words) or _synonym_hint(typed)
-    if words in READ_ONLY_ETCDCTL_COMMANDS:
-        etcdctl_command = shlex.join([typed, *arguments])
-        return f"{hint}; with etcdctl: `inv etcdctl {etcdctl_command}`"
-    return hint
+        return hint
+    return _synonym_hint(" ".join([typed, *arguments[:1]])) or _synonym_hint(typed)
 
 
 def _synonym_hint(typed: str) -> str:
@@ -638,16 +583,6 @@ def similar(typed: str, names: Collection[str], harmful: Collection[str]) -> lis
     return typos or prefix_matches or difflib.get_close_matches(typed, safe, 2, 0.7)
 
 
-def tasks_mentioning(word: str, texts: Mapping[str, str]) -> list[str]:
-    """Return the tasks whose help text contains ``word``, if there are at most two.
-
-    Words of three letters or fewer never match.
-    """
-    stem = word.lower().removesuffix("s")
-    names = [name for name, text in texts.items() if stem in text.lower()]
-    return names if len(word) > 3 and len(names) <= 2 else []
-
-
 def similar_flags(typed: str, flags: Iterable[str]) -> list[str]:
     """Return the flags that start with ``typed``, or else up to two fuzzy matches."""
     # Strip the leading dashes, which would make all flags look similar.
@@ -658,22 +593,6 @@ def similar_flags(typed: str, flags: Iterable[str]) -> list[str]:
         known[flag]
         for flag in prefix_matches or difflib.get_close_matches(part, known, 2)
     ]
-
-
-def setting_for(task: str, flag: str, value: str) -> str:
-    """Return the config.yaml setting that the user tried to set with a flag, or ''.
-
-    The result includes the value, as in 'backup.schedule.every 1h'.
-    """
-    flag_name = flag.strip("-").replace("_", "-")
-    if value.startswith("s3://"):
-        flag_name = "s3"
-    setting = _look_up(flag_name, SETTINGS_BY_FLAG.get(task, {}), SETTINGS_BY_FLAG[""])
-    if not setting:
-        return ""
-    key, _, pattern = setting.partition(" ")
-    value = pattern.replace("VALUE", value or "...")
-    return f"{key} {shlex.quote(value)}"
 
 
 def is_typo(typed: str, name: str) -> bool:

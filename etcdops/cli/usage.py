@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -14,7 +13,7 @@ from invoke.program import Program
 
 from etcdops.cli import did_you_mean, help_text, preprocess_argv
 from etcdops.cli.parser import TaskContext
-from etcdops.cli.task import OpsTask, is_destructive
+from etcdops.cli.task import is_destructive
 from etcdops.errors import UsageError
 from etcdops.output import Reporter
 
@@ -104,16 +103,14 @@ class _Explainer:
                 question = f"did you mean {', '.join(matches)}?"
                 may_be_key = hint == preprocess_argv.DASH_HINT
                 hint = f"{question} {hint}" if may_be_key else question
-            suggestion = did_you_mean.hint_for_flag(
-                task_name, word, self._value_of(word)
-            )
+            suggestion = did_you_mean.hint_for_flag(task_name, word)
             suggestion = suggestion or self._suggest_for_phrase(
                 task_name, word.lstrip("-")
             )
             return f"unknown flag '{word}'", suggestion or hint
         if task_name:
             suggestion = self._suggest_for_phrase(task_name, word)
-            suggestion = suggestion or did_you_mean.hint_for_argument(task_name, word)
+            suggestion = suggestion or did_you_mean.ARGUMENT_HINTS.get(task_name, "")
             return f"unexpected argument '{word}'", suggestion or hint
         return f"unknown task '{word}'", self._suggest_task(word) or hint
 
@@ -130,15 +127,6 @@ class _Explainer:
         )
         return "" if suggestion == f"`inv {task_name}`" else suggestion
 
-    def _value_of(self, flag: str) -> str:
-        """Return the value typed for an unknown flag: '1h' in ``--every 1h``."""
-        for word, following in zip(self._argv, [*self._argv[1:], ""], strict=True):
-            if word == flag:
-                return "" if following.startswith("-") else following
-            if word.startswith(f"{flag}="):
-                return word.partition("=")[2]
-        return ""
-
     def _suggest_task(self, word: str) -> str:
         """Suggest a task for the unknown task name ``word``."""
         after = self._argv[self._argv.index(word) + 1 :] if word in self._argv else []
@@ -149,24 +137,9 @@ class _Explainer:
             else []
         )
         if not matches and (suggestion := did_you_mean.hint_for_task(word, *after)):
-            is_phrase = after and did_you_mean.hint_for_task(f"{word} {after[0]}")
-            return self._with_argument(suggestion, after[1:] if is_phrase else after)
+            return suggestion
         harmful = [name for name in names if is_destructive(self._collection[name])]
         matches = matches or did_you_mean.similar(word, names, harmful)
         if not matches:
-            harmless = [name for name in names if name not in harmful]
-            texts = {name: self._collection[name].__doc__ or "" for name in harmless}
-            matches = did_you_mean.tasks_mentioning(word, texts)
-        if not matches:
             return ""
         return f"did you mean {', '.join(matches)}? to list the tasks: `inv --list`"
-
-    def _with_argument(self, suggestion: str, words: list[str]) -> str:
-        """Carry the typed argument over to a suggestion, if its task takes one."""
-        names = {f"`inv {name}`": name for name in self._collection.task_names}
-        name = names.get(suggestion)
-        task = self._collection[name] if name else None
-        takes_argument = isinstance(task, OpsTask) and task.optional_positional
-        if takes_argument and words and not words[0].startswith("-"):
-            return f"`inv {name} {shlex.quote(words[0])}`"
-        return suggestion

@@ -1,6 +1,6 @@
 """Look up the keys of config.yaml by dotted name, and redact their secrets.
 
-The keys, examples and secret markers all come from the models in ``settings``, so a new
+The keys and secret markers all come from the models in ``settings``, so a new
 key needs no entry here.
 """
 
@@ -14,7 +14,7 @@ from pydantic.fields import FieldInfo
 
 from etcdops.config.settings import Config, Section
 from etcdops.config.types import Secret
-from etcdops.config.values import Values, as_text, is_within, plain
+from etcdops.config.values import as_text, is_within
 from etcdops.formats.etcd import flags
 
 ETCD_SETTINGS = "cluster.settings"
@@ -72,26 +72,7 @@ def is_known(key: str) -> bool:
     if name == ETCD_SETTINGS:
         return flags.is_setting(key.removeprefix(f"{name}."))
     # Free-form mappings such as cluster.unit have no list of keys to check against.
-    return bool(name) and any(
-        isinstance(example, dict) for example in _examples_of(name)
-    )
-
-
-def required_examples(section: str) -> Values:
-    """Return an example value for each required key of ``section``."""
-    return {
-        name.rpartition(".")[2]: _examples_of(name)[0]
-        for name, field in FIELDS.items()
-        if field.is_required() and name.rpartition(".")[0] == section
-    }
-
-
-def _examples_of(name: str) -> list[Any]:
-    """Return a field's examples, falling back to its default value."""
-    field = FIELDS[name]
-    if field.examples:
-        return field.examples
-    return [plain(field.default)] if field.default and not field.is_required() else []
+    return name in {"cluster.unit", "release.sha256"}
 
 
 def redact_secrets(key: str, value: Any) -> Any:

@@ -25,7 +25,7 @@ class Setting(NamedTuple):
     @property
     def summary(self) -> str:
         """The first sentence of the description, followed by the accepted values."""
-        sentence = self.description.partition(". ")[0]
+        sentence = self.description.partition(". ")[0].rstrip(".")
         return f"{sentence} ({self.accepts})" if self.accepts else sentence
 
 

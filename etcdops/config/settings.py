@@ -1,8 +1,6 @@
 """The sections and keys of config.yaml, as pydantic models.
 
-docs/config.md describes every key. To validate a suggestion, `inv config` fills in the
-other required keys from their ``examples``. It never prints an example as part of a
-command.
+docs/config.md describes every key.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.flag_values import convert_units
 from etcdops.formats.etcd.flags import format_flag_value
-from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES, minor
+from etcdops.formats.etcd.releases import minor
 
 LOOPBACK = "127.0.0.1"
 EXAMPLE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
@@ -67,11 +65,9 @@ class MemberDefaults(Section):
 
     client_port: types.Port = paths.CLIENT_PORT
     peer_port: types.Port = paths.PEER_PORT
-    listen: list[types.ListenAddress] = Field(
-        default_factory=list, examples=[[types.ANY_ADDRESS]]
-    )
+    listen: list[types.ListenAddress] = Field(default_factory=list)
     data_dir: types.DataDir = paths.STATE_DIR
-    wal_dir: types.WalDir = Field(default="", examples=["/fast/etcd-wal"])
+    wal_dir: types.WalDir = ""
 
     @property
     def extra_listen_urls(self) -> str:
@@ -217,19 +213,13 @@ class Member(Section):
 class ClusterSection(MemberDefaults):
     """The cluster's name, version and TLS mode, and its etcd and systemd settings."""
 
-    name: types.Name = Field(examples=["prod"])
-    version: types.Version = Field(examples=[LATEST_PATCHES[DEFAULT_MINOR]])
+    name: types.Name
+    version: types.Version
     tls: bool = True
     # None means that ssh.command_timeout applies.
-    start_timeout: types.Seconds | None = Field(
-        default=None, gt=0, le=86400, examples=["10m"]
-    )
-    settings: dict[str, types.Scalar] = Field(
-        default_factory=dict, examples=[{"quota-backend-bytes": "8GiB"}]
-    )
-    unit: types.Unit = Field(
-        default_factory=dict, examples=[{"Service": {"MemoryMax": "8G"}}]
-    )
+    start_timeout: types.Seconds | None = Field(default=None, gt=0, le=86400)
+    settings: dict[str, types.Scalar] = Field(default_factory=dict)
+    unit: types.Unit = Field(default_factory=dict)
 
     @property
     def minor(self) -> str:
@@ -263,10 +253,10 @@ class SshSection(Section):
     ~/.ssh/config overrides these defaults, but not values set in config.yaml.
     """
 
-    user: types.HostName = Field(default="root", examples=["ops"])
-    key: types.PathName = Field(default="", examples=["~/.ssh/id_ed25519"])
+    user: types.HostName = "root"
+    key: types.PathName = ""
     port: int = Field(default=22, ge=1, le=65535)
-    gateway: types.HostName = Field(default="", examples=["ops@bastion.example.net"])
+    gateway: types.HostName = ""
     known_hosts: types.NonEmptyPath = "~/.ssh/known_hosts"
     host_keys: Literal["strict", "accept-new"] = "accept-new"
     connect_timeout: types.Seconds = Field(default=10, gt=0, le=600)
@@ -280,7 +270,7 @@ class FirewallSection(Section):
     the members.
     """
 
-    clients: types.Networks = Field(examples=[["10.0.0.0/24"]])
+    clients: types.Networks
 
 
 class ReleaseSection(Section):
@@ -291,10 +281,8 @@ class ReleaseSection(Section):
         Annotated[types.Sha256, Tag("one")]
         | Annotated[types.Sha256ByArch, Tag("each")],
         Discriminator(lambda value: "each" if isinstance(value, dict) else "one"),
-    ] = Field(default="", examples=[{"amd64": "0123456789abcdef" * 4}])
-    archive: types.PathName = Field(
-        default="", examples=["etcd-v{version}-linux-{arch}.tar.gz"]
-    )
+    ] = ""
+    archive: types.PathName = ""
 
     def sha256_for(self, architecture: str | None) -> str:
         """Return the archive's configured SHA-256 for ``architecture``, or ''."""
@@ -314,9 +302,7 @@ class PkiSection(Section):
     key: Literal["ecdsa-p256", "rsa-2048"] = "ecdsa-p256"
     ca_lifetime: types.Lifetime = timedelta(hours=87600)
     leaf_lifetime: types.Lifetime = timedelta(hours=8760)
-    names: list[types.CertificateName] | None = Field(
-        default=None, examples=[["etcd.example.net"]]
-    )
+    names: list[types.CertificateName] | None = None
 
     def names_for(self, member: Member) -> tuple[str, ...]:
         """Return the addresses and names that the certificates of ``member`` need."""
@@ -329,16 +315,16 @@ class AuthSection(Section):
     By default, the user is the CN of the client certificate.
     """
 
-    user: types.UserName = Field(default="", examples=["root"])
+    user: types.UserName = ""
 
 
 class KeepSection(Section):
     """The retention policy: the last backups, and one per UTC day, week and month."""
 
-    last: int = Field(default=0, ge=0, le=10000, examples=[7])
-    daily: int = Field(default=0, ge=0, le=10000, examples=[14])
-    weekly: int = Field(default=0, ge=0, le=10000, examples=[8])
-    monthly: int = Field(default=0, ge=0, le=10000, examples=[12])
+    last: int = Field(default=0, ge=0, le=10000)
+    daily: int = Field(default=0, ge=0, le=10000)
+    weekly: int = Field(default=0, ge=0, le=10000)
+    monthly: int = Field(default=0, ge=0, le=10000)
 
     @property
     def deletes_backups(self) -> bool:
@@ -349,12 +335,10 @@ class KeepSection(Section):
 class S3Section(Section):
     """A bucket in S3 or a compatible service. boto3 finds the credentials."""
 
-    bucket: types.Bucket = Field(examples=["backups"])
-    prefix: types.Prefix = Field(default="", examples=["etcd/prod"])
-    endpoint: types.Endpoint = Field(
-        default="", examples=["https://s3.example.net:9000"]
-    )
-    region: types.PlainText = Field(default="", examples=["eu-central-1"])
+    bucket: types.Bucket
+    prefix: types.Prefix = ""
+    endpoint: types.Endpoint = ""
+    region: types.PlainText = ""
 
 
 class SftpSection(Section):
@@ -364,10 +348,10 @@ class SftpSection(Section):
     that.
     """
 
-    host: types.NonEmptyHost = Field(examples=["backup.example.net"])
-    port: int = Field(default=0, ge=0, le=65535, examples=[22])
-    user: types.HostName = Field(default="", examples=["etcd-backup"])
-    path: types.RemoteDir = Field(examples=["prod"])
+    host: types.NonEmptyHost
+    port: int = Field(default=0, ge=0, le=65535)
+    user: types.HostName = ""
+    path: types.RemoteDir
 
 
 class AgeSection(Section):
@@ -376,10 +360,8 @@ class AgeSection(Section):
     ``identity`` is a file of secret keys, which is needed only to read backups.
     """
 
-    recipients: list[types.Recipient] = Field(
-        min_length=1, examples=[[EXAMPLE_RECIPIENT]]
-    )
-    identity: types.PathName = Field(default="", examples=["~/prod-age.txt"])
+    recipients: list[types.Recipient] = Field(min_length=1)
+    identity: types.PathName = ""
 
 
 class ScheduleSection(Section):
@@ -393,9 +375,7 @@ class ScheduleSection(Section):
     """
 
     every: types.Interval = timedelta(hours=6)
-    at: Annotated[types.TimeOfDay | None, types.NotNull] = Field(
-        default=None, examples=["02:30"]
-    )
+    at: Annotated[types.TimeOfDay | None, types.NotNull] = None
     keep: int = Field(default=28, ge=1, le=10000)
     dir: types.HostDir = "/var/backups/etcd"
 
@@ -403,7 +383,7 @@ class ScheduleSection(Section):
 class ContinuousSection(Section):
     """The WAL archive's retention period (``keep``) and update interval (``every``)."""
 
-    keep: types.Lifetime = Field(examples=["7d"])
+    keep: types.Lifetime
     every: types.Period = timedelta(seconds=10)
 
 
@@ -421,11 +401,9 @@ class BackupSection(Section):
     keep: KeepSection = KeepSection()
     s3: Annotated[S3Section | None, types.NotNull] = None
     sftp: Annotated[SftpSection | None, types.NotNull] = None
-    compress: bool = Field(default=False, examples=[True])
+    compress: bool = False
     age: Annotated[AgeSection | None, types.NotNull] = None
-    include_folder: Annotated[bool | None, types.NotNull] = Field(
-        default=None, examples=[True, False]
-    )
+    include_folder: Annotated[bool | None, types.NotNull] = None
     schedule: ScheduleSection = ScheduleSection()
     continuous: Annotated[ContinuousSection | None, types.NotNull] = None
     old_wal_percent: int = Field(default=25, ge=0, le=90)
@@ -434,7 +412,7 @@ class BackupSection(Section):
 class CopyOfSection(Section):
     """The cluster that this one is a copy of, and its store, which is only read."""
 
-    cluster: types.Name = Field(examples=["prod"])
+    cluster: types.Name
     dir: types.NonEmptyPath = "backups"
     s3: Annotated[S3Section | None, types.NotNull] = None
     sftp: Annotated[SftpSection | None, types.NotNull] = None
@@ -449,12 +427,8 @@ class MonitoringSection(Section):
         runbook_url: The URL of a copy of docs/monitoring.md, to which alerts link.
     """
 
-    textfiles: types.MetricsDir = Field(
-        default="", examples=["/var/lib/prometheus/node-exporter"]
-    )
-    runbook_url: types.Endpoint = Field(
-        default="", examples=["https://wiki.example.net/etcd"]
-    )
+    textfiles: types.MetricsDir = ""
+    runbook_url: types.Endpoint = ""
 
 
 class UpkeepSection(Section):
@@ -471,9 +445,7 @@ class UpkeepSection(Section):
     every: types.Interval = timedelta(hours=6)
     backup: types.Lifetime = timedelta(hours=24)
     drill: types.Lifetime = timedelta(days=30)
-    delete_old_data: Annotated[types.Lifetime | None, types.NotNull] = Field(
-        default=None, examples=["30d"]
-    )
+    delete_old_data: Annotated[types.Lifetime | None, types.NotNull] = None
 
 
 class NotifySection(Section):
@@ -482,12 +454,8 @@ class NotifySection(Section):
     ``url`` belongs to a cron monitoring service, and ``command`` is a shell command.
     """
 
-    url: types.NotificationUrl = Field(
-        default="", examples=["https://hc-ping.com/PING_KEY/prod-{job}"]
-    )
-    command: types.Command = Field(
-        default="", examples=["mail -s etcd ops@example.net"]
-    )
+    url: types.NotificationUrl = ""
+    command: types.Command = ""
 
     def __bool__(self) -> bool:
         return bool(self.url or self.command)

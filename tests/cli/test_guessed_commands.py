@@ -14,7 +14,7 @@ from etcdops.paths import ROOT
 Inv = Callable[..., subprocess.CompletedProcess[str]]
 BACKUP = "test-20261226T045707Z-r2-8964"
 GUESSES = {
-    "config etcd.snapshot-count 5": "inv config cluster.settings.snapshot-count 5",
+    "config etcd.snapshot-count 5": "cluster.settings.snapshot-count",
     "config get backup.dir": "inv config backup.dir",
     "backup --download": "inv backup ./",
     "backup --list": "inv snapshot.list",
@@ -33,7 +33,7 @@ GUESSES = {
     "snapshot.schedule --off": "inv snapshot.unschedule",
     "restart all": "omit it to select all members",
     "status m2": "all members",
-    "logs --last 5": "inv logs --lines=5",
+    "logs --last 5": "inv logs --lines=VALUE",
 }
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from etcdops.cli.did_you_mean import INTERVALS
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 
+INTERVALS = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 RAW = "Treat the file as member/snap/db from a dead member's disk, not as a backup."
 
 

@@ -91,10 +91,8 @@ def set_value(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
         new = old.with_typed(full_key, typed)
     except UsageError as error:
         if keys.is_known(full_key):
-            raise suggestions.for_invalid_value(
-                old, full_key, typed, str(error)
-            ) from None
-        raise suggestions.for_unknown_key(old, key, typed) from None
+            raise suggestions.for_invalid_value(old, full_key, str(error)) from None
+        raise suggestions.for_unknown_key(old, key, has_value=True) from None
     _write(run, f"set {full_key}", old, new, dry_run=dry_run)
     value = keys.format_value(full_key, find(new.values, full_key))
     state = "would be" if dry_run else "is now"
@@ -106,9 +104,14 @@ def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
     """Remove a setting or section, even an unknown or invalid one."""
     old = Draft.read(run.path)
     _reject_member_key(key)
-    _reject_list_item(old, keys.full_key(key), typed)
+    if typed is not None or re.search(r"[.\[]\d+\]?$", key):  # an item of a list
+        hint = "to remove an item from a list, set the list without it"
+        raise UsageError(
+            "--unset removes a whole setting, and takes no value",
+            hint="; ".join([hint, *suggestions.describe_lists(old, key)]),
+        )
     if key not in dict(entries(old.values)):
-        key = _resolve_key(old, key, unset=True)
+        key = _resolve_key(old, key)
     if key not in dict(entries(old.values)):
         document = listing.document(listing.effective_settings(old, key))
         run.emit(document, f"{key} is not in {run.path.name}; nothing to do")
@@ -148,7 +151,10 @@ def _write(run: Run, action: str, old: Draft, new: Draft, *, dry_run: bool) -> N
 
 def _with_store(draft: Draft) -> Config | None:
     """Return a configuration with the draft's store, even if its cluster is invalid."""
-    required = suggestions.example_cluster()
+    required = {
+        "cluster": {"name": "prod", "version": max(LATEST_PATCHES.values())},
+        "members": [{"name": "etcd01", "address": "10.0.0.11"}],
+    }
     return replace(draft, values={**draft.values, **required}).valid_part
 
 
@@ -160,18 +166,14 @@ def _valid_draft(run: Run) -> Draft:
     return Draft.read(run.config.path)
 
 
-def _resolve_key(draft: Draft, key: str, *, unset: bool = False) -> str:
+def _resolve_key(draft: Draft, key: str) -> str:
     """Return the full name of ``key``, or raise ``UsageError`` if it is unknown."""
     full_key = keys.full_key(key)
     if keys.is_known(full_key) or find(draft.values, full_key) is not None:
         return full_key
-    name, equals, typed = key.partition("=")
-    if not equals or unset:
-        raise suggestions.for_unknown_key(draft, key, unset=unset)
-    if not keys.is_known(keys.full_key(name)):
-        raise suggestions.for_unknown_key(draft, name, typed)
-    hint = f"`{suggestions.command(draft, keys.full_key(name), typed)}`"
-    raise UsageError("write a space instead of '='", hint=hint)
+    if "=" in key:
+        raise UsageError("write a space instead of '='", hint="`inv config KEY VALUE`")
+    raise suggestions.for_unknown_key(draft, key, has_value=False)
 
 
 def _reject_member_key(key: str) -> None:
@@ -180,29 +182,6 @@ def _reject_member_key(key: str) -> None:
             f"{key}: config cannot change individual members",
             hint="edit the file, or use add-member, remove-member or move-member",
         )
-
-
-def _reject_list_item(draft: Draft, key: str, typed: str | None) -> None:
-    """Raise ``UsageError`` if --unset is given a value or a list index.
-
-    An index can be written as pki.names[0] or pki.names.0.
-    """
-    numbered = re.fullmatch(r"(.*)[.\[](\d+)\]?", key)
-    if typed is None and not numbered:
-        return
-    key = numbered[1] if numbered else key
-    items = find(draft.values, key)
-    hint = f"`inv config --unset {shlex.quote(key)}`"
-    if isinstance(items, list) and keys.redact_secrets(key, items) == items:
-        others = [
-            item
-            for index, item in enumerate(items)
-            if item != typed and not (numbered and index == int(numbered[2]))
-        ]
-        if others:
-            command = suggestions.command(draft, key, as_text(others))
-            hint = f"to keep only the other items: `{command}`"
-    raise UsageError("--unset removes a whole setting, and takes no value", hint=hint)
 
 
 def _effective_value(draft: Draft, key: str) -> object:

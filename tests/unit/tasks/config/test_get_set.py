@@ -7,7 +7,6 @@ import json
 import re
 import shlex
 from dataclasses import dataclass
-from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -57,10 +56,9 @@ class Said:
     err: str
 
     @property
-    def commands(self) -> list[list[str]]:
-        """The arguments after `inv config` in each suggested command."""
-        lines = re.findall(r"(?m)^    .*: inv config (.*)", self.err)
-        return [shlex.split(line) for line in lines]
+    def settings(self) -> list[str]:
+        """The settings that the error describes."""
+        return re.findall(r"(?m)^    (\S+): ", self.err)
 
 
 @dataclass
@@ -277,11 +275,11 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         ("", "--unset cluster.name", "cannot be removed: it is required\n"),
         (SFTP, "--unset backup.sftp.host", "inv config --unset backup.sftp\n"),
         (AGE, "--unset backup.age", "backup.include_folder: needs backup.age"),
-        (NAMES, "--unset pki.names a.example", """pki.names '["b.example"]'\n"""),
-        (NAMES, "--unset pki.names[1]", """pki.names '["a.example"]'\n"""),
+        (NAMES, "--unset pki.names a.example", "set the list without it"),
+        (NAMES, "--unset pki.names[1]", "set the list without it"),
         ("", "--unset members[0]", "remove-member"),
-        ("", "--unset gateway", "inv config --unset ssh.gateway"),
-        ("", "--unset bastion", "to list all settings: inv config\n"),
+        ("", "--unset gateway", "ssh.gateway"),
+        ("", "--unset bastion", "ssh.gateway"),
         ("", "backup.keep.yearly 1", "backup.keep has last, daily, weekly, monthly;"),
         ("", "notify.webhook.x a", "notify has url, command"),
         ("", "--unset", "the setting is missing"),
@@ -289,16 +287,16 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         ("", "members.0.address 192.0.2.2", "move-member"),
         ("", "cluster.name.x 1", "there is no such setting"),
         ("", "xyzzy", "there is no such setting; to list all settings: inv config\n"),
-        ("", "backup.dir=/mnt", "inv config backup.dir /mnt\n"),
-        ("", "backup.keep.last=90d", "inv config backup.keep.last N\n"),
-        ("", "backup.compress no", "inv config backup.compress false\n"),
-        ("", "cluster.unit 1", "inv config cluster.unit VALUE\n"),
-        ("", "backup.keep 90d", "(number): inv config backup.keep.weekly N\n"),
-        ("", "firewall true", "inv config firewall.clients VALUE\n"),
-        ("firewall: {clients: []}\n", "firewall off", "inv config --unset firewall\n"),
-        ("", "pki.names a.example,b.example", """'["a.example", "b.example"]'"""),
-        ("", "backup.sftp.host nas", "backup.sftp '{host: nas, path: PATH}'"),
-        ("", "backup.store s3://mine/a", "backup.s3 '{bucket: mine, prefix: a}'"),
+        ("", "backup.dir=/mnt", "write a space"),
+        ("", "backup.keep.last=90d", "write a space"),
+        ("", "backup.compress no", "true or false"),
+        ("", "cluster.unit 1", "must be a mapping"),
+        ("", "backup.keep 90d", "backup.keep.weekly"),
+        ("", "firewall true", "firewall.clients"),
+        ("firewall: {clients: []}\n", "firewall off", "--unset"),
+        ("", "pki.names a.example,b.example", "'[a, b]'"),
+        ("", "backup.sftp.host nas", "backup.sftp.path: is missing"),
+        ("", "backup.store s3://mine/a", "backup has dir, keep, s3"),
     ],
 )
 def test_rejected_command_changes_nothing_and_gives_a_hint(
@@ -432,14 +430,13 @@ def test_no_warning_if_the_old_store_is_empty_or_the_same(
 def test_intended_key_is_among_the_first_two_suggestions(
     user: User, typed: str, meant: str
 ) -> None:
-    assert [meant] in user.types(typed).commands[:2]
-    assert meant in [key for key, *_ in user.types(typed, "a b").commands[:2]]
+    assert meant in user.types(typed).settings[:2]
+    assert meant in user.types(typed, "a b").settings[:2]
 
 
 @pytest.mark.parametrize("key", KEYS)
-def test_rejected_value_becomes_a_placeholder(user: User, key: str) -> None:
-    ((_, value),) = user.types(key, "a\tb", into=BASE).commands
-    assert re.fullmatch(r"[A-Z\W]+", re.sub(r"\w+:", "", value))
+def test_rejected_value_describes_the_setting(user: User, key: str) -> None:
+    assert user.types(key, "a\tb", into=BASE).settings == [key]
 
 
 @pytest.mark.parametrize(
@@ -461,28 +458,12 @@ def test_guess_never_weakens_security(user: User, typed: str, unsafe: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("typed", "receivers"),
-    [
-        ("backup.server NEW", []),
-        ("tls.days 90", []),
-        ("etcd.port 9090", []),
-        ("metrics.port 9090", []),
-        ("port 9090", []),
-        ("backup.path /NEW", []),
-        ("data_dir /mnt/NEW", ["cluster.data_dir"]),
-        ("backup NEW", []),
-        ("ssh=NEW", []),
-        ("release.mirror s3://NEW/etcd", []),
-        ("etcd.log-level debug", ["cluster.settings.log-level"]),
-        ("ssh.usr NEW", ["ssh.user"]),
-    ],
+    "typed", ["etcd.port 9090", "data_dir /mnt/NEW", "backup NEW", "ssh.usr NEW"]
 )
-def test_value_is_suggested_only_for_a_setting_of_that_name(
-    user: User, typed: str, receivers: list[str]
-) -> None:
+def test_no_suggestion_contains_the_value(user: User, typed: str) -> None:
     said = user.types(*typed.split(), into=BASE + SFTP)
-    suggested = re.findall(r"inv config (\S+) .*(?:NEW|90|debug)", said.err)
-    assert (said.code, suggested) == (2, receivers)
+    assert said.code == 2
+    assert not re.search(r"inv config \S+ .*(NEW|90)", said.err)
 
 
 @pytest.mark.parametrize(
@@ -522,14 +503,14 @@ def test_next_step_replaces_a_release_that_loses_data(user: User) -> None:
 def test_descriptions_are_searched_only_without_a_value(
     user: User, word: str, key: str
 ) -> None:
-    assert [key] in user.types(word).commands
+    assert key in user.types(word).settings
     assert key not in user.types(word, "7").err
 
 
 def test_unsafe_setting_is_suggested_if_it_was_named(user: User) -> None:
-    assert ["cluster.tls", "false"] in user.types("tls", "off").commands
+    assert "cluster.tls" in user.types("tls", "off").settings
     flag = "cluster.settings.peer-skip-client-san-verification"
-    assert [flag] in user.types("peer-skip-client-san-verificaton").commands
+    assert flag in user.types("peer-skip-client-san-verificaton").settings
 
 
 @pytest.mark.parametrize("section", SECTIONS)
@@ -539,23 +520,41 @@ def test_a_section_lists_all_its_keys_for_a_plain_value(
     said = user.types(section, "90d", into=BASE)
     own = [key for key in KEYS if key.startswith(f"{section}.")]
     assert [key for key in own if key not in said.err] == []
-    assert [len(command) for command in said.commands] == [2] * len(own)
 
 
-@pytest.mark.exhaustive
-def test_every_suggestion_without_a_placeholder_is_accepted(user: User) -> None:
-    """Suggestions are collected by setting every key and section, also misspelled."""
-    text = BASE + SFTP
-    values = cycle(["90d", "true", "-7"])
-    commands = set()
-    for key in (*KEYS, *SECTIONS):
-        for spelling in (key, f"{key}s"):
-            said = user.types(spelling, next(values), into=text)
-            commands |= {tuple(command) for command in said.commands}
-    assert len(commands) > len(KEYS)
-    for command in commands:
-        if re.search("[A-Z]", command[-1]):
-            continue
-        said = user.types(*command, "--yes", into=text)
-        assert said.code == 0, (command, said.err)
-        load_config(user.path)
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "firewall.clients 10.0.8.0/24",
+        "firewall.clients 10.0.8.0/24,10.0.9.0/24",
+        "firewall.clients [10.0.8.0/99]",
+        "firewall.clients[1] 10.0.8.0/24",
+        "firewall.clients.add 10.0.8.0/24",
+        "firewall 10.0.8.0/24",
+        "--unset firewall.clients 10.0.8.0/24",
+        "--unset firewall.clients.0",
+    ],
+)
+def test_error_about_a_list_shows_what_a_new_list_replaces(
+    user: User, typed: str
+) -> None:
+    text = BASE + NAMES + "firewall: {clients: [10.0.0.0/24]}\n"
+    said = user.types(*typed.split(), into=text)
+    assert (said.code, user.text) == (2, text)
+    assert (
+        "a new list replaces the current value of firewall.clients, which is"
+        ' ["10.0.0.0/24"]'
+    ) in said.err
+    assert "a.example" not in said.err
+    assert "inv config firewall" not in said.err
+
+
+def test_list_in_brackets_replaces_the_value(user: User) -> None:
+    assert user.types("pki.names", "[c.example]", into=BASE + NAMES).code == 0
+    assert list(load_config(user.path).pki.names) == ["c.example"]
+
+
+def test_error_about_a_list_hides_its_secrets(user: User) -> None:
+    said = user.types("--unset", "cluster.unit.Service.Environment.0", into=SECRETS)
+    assert "a new list replaces" in said.err
+    assert "SECRET" not in said.err
