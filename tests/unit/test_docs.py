@@ -75,6 +75,35 @@ def test_page_states_the_supported_etcd_versions(name: str) -> None:
     assert supported in (ROOT / name).read_text(), f"write '{supported}' in {name}"
 
 
+@pytest.mark.parametrize(
+    ("pages", "budget"),
+    [(PAGES, 67_000), ([ROOT / "DESIGN.md"], 3_500)],
+    ids=["all", "design"],
+)
+def test_documents_fit_their_word_budget(pages: list[Path], budget: int) -> None:
+    words = sum(len(page.read_text().split()) for page in pages)
+    assert words <= budget, "remove repetition, or move a reason next to its code"
+
+
+def test_every_release_in_the_changelog_has_a_date() -> None:
+    headings = re.findall(r"(?m)^## (\d.*)", (ROOT / "CHANGELOG.md").read_text())
+    assert headings
+    for heading in headings:
+        assert re.fullmatch(r"\S+ \(\d{4}-\d\d-\d\d\)", heading), "add (YYYY-MM-DD)"
+
+
+def test_files_named_in_the_design_exist() -> None:
+    text = (ROOT / "DESIGN.md").read_text()
+    named = re.findall(r"`(\w[\w/-]*\.(?:py|sh))`", text)
+    sources = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.rglob("*.sh")]
+    missing = [
+        name
+        for name in named
+        if not (ROOT / name).exists() and not any(path.match(name) for path in sources)
+    ]
+    assert missing == [], "update the file name in DESIGN.md"
+
+
 def test_readme_links_to_every_page() -> None:
     readme, *pages = MANUAL
     index = readme.read_text().partition("## Documentation")[2]
@@ -122,10 +151,10 @@ def test_readme_commands_are_part_of_the_tutorial() -> None:
     assert [line for line in lines if line not in typed] == [], (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
-    assert lines[-2].startswith("etcdops init --from="), (
+    assert lines[-3].startswith("etcdops init --from="), (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
-    assert lines[-1] == "./inv restore latest", (
+    assert lines[-2:] == ["./inv restore latest", "./inv upkeep.schedule"], (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
 
@@ -237,20 +266,11 @@ def test_parser_accepts_every_documented_command(
     assert capsys.readouterr().err == "", "correct the command in the manual"
 
 
-def test_every_task_is_described_outside_the_command_list() -> None:
-    text = "".join(page.read_text() for page in PAGES if page.name != "commands.md")
+def test_every_task_is_described() -> None:
+    text = "".join(page.read_text() for page in PAGES if page.name != "CHANGELOG.md")
     described = set(re.findall(r"`(?:\./inv )?([\w.-]+)[` ]", text))
     assert TASKS - described == set(), (
         "describe the task on its subject's page in docs/"
-    )
-
-
-def test_command_reference_lists_every_task() -> None:
-    page = (ROOT / "docs" / "commands.md").read_text()
-    rows = [line.split("|")[1] for line in page.splitlines() if line.startswith("| [`")]
-    listed = set(re.findall(r"`([\w.-]+)`", " ".join(rows)))
-    assert {name for name in TASKS if "." not in name} - {"test"} <= listed, (
-        "add the task to docs/commands.md"
     )
 
 

@@ -163,7 +163,8 @@ def test_two_commands_recover_every_key_after_a_store_outage(
     The same archiver process must survive the outage, and its memory must not grow.
     """
     ((mkdir, init, *deploy),) = readme_commands("Deploy, back up and restore")
-    production, (init_from, restore) = readme_commands("Go to production")
+    # test_tutorial.py runs the last command, which schedules upkeep again.
+    production, (init_from, restore, _) = readme_commands("Go to production")
     *settings, schedule_backups, schedule_upkeep, status = production
     run(reader, mkdir, init)
     reader.uses_local_archive()
