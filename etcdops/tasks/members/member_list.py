@@ -79,6 +79,18 @@ class ClusterSurvey:
         ]
         return sorted(names, key=lambda other: not self.facts[other].view.is_leader)
 
+    def remaining_without(self, member: ClusterMember, name: str) -> list[str]:
+        """Return ``others(name)``, except for any host on which ``member`` runs.
+
+        When a member is renamed, the survey already lists its host under the new name.
+        """
+        return [
+            other
+            for other in self.others(name)
+            if not (status := self.facts[other].view.status)
+            or status.member_id != member.id
+        ]
+
 
 def healthy_ids(views: Views) -> set[int]:
     """Return the IDs of the members that have a quorum, regardless of alarms."""

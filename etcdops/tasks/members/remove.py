@@ -116,7 +116,8 @@ def leave_steps(
     steps = [Step([], lambda: require_still_removable(run, survey, member, name))]
     if host_facts and host_facts.view.is_leader:
         steps.append(member_list.leadership_transfer(old_run, name, leads=True))
-    return [*steps, member_list.removal(run, survey.others(name), member, name)]
+    remaining = survey.remaining_without(member, name)
+    return [*steps, member_list.removal(run, remaining, member, name)]
 
 
 def remove_member(run: Run, name: str) -> None:

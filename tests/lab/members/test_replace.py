@@ -269,3 +269,16 @@ def test_two_lost_members_of_five_are_replaced(
             ours.inv("add-member", "etcd05", f"--address={address('etcd05')}").ok()
     assert writer.lost() == {}
     is_whole(ours, five, *FIVE)
+
+
+@pytest.mark.slow
+def test_healthy_members_are_renamed_on_their_own_hosts(
+    ours: Project, five: Hosts
+) -> None:
+    """etcd03 is a follower when it is renamed, and etcd01 is the leader."""
+    ours.inv("put", "/kept", "yes").ok()
+    ours.inv("move-leader", "etcd01").ok()
+    ours.inv("replace-member", "etcd03", "db3", address("etcd03"), "--yes").ok()
+    ours.inv("replace-member", "etcd01", "db1", address("etcd01"), "--yes").ok()
+    is_whole(ours, five, "db1", "etcd02", "db3")
+    assert ours.etcdctl("etcd01", "get /kept --print-value-only") == "yes"

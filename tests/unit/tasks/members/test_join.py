@@ -421,6 +421,11 @@ def test_survey_lists_members_with_a_quorum_leader_first() -> None:
     assert survey.healthy_ids == {1, 2}
 
 
+def test_renamed_member_is_not_among_those_that_remain() -> None:
+    survey = survey_of(*map(runs, NAMES))
+    assert survey.remaining_without(survey.members[0], "old") == ["etcd02", "etcd03"]
+
+
 @pytest.mark.parametrize(
     ("answer", "outcome"),
     [
