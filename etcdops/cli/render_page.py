@@ -7,6 +7,8 @@ module, because Rich is slow to load.
 from __future__ import annotations
 
 import io
+import re
+import textwrap
 
 from rich.console import Console, ConsoleOptions, RenderResult
 from rich.markdown import CodeBlock, Heading, Markdown, TableElement
@@ -14,9 +16,12 @@ from rich.padding import Padding
 from rich.segment import Segment
 from rich.text import Text
 
+from etcdops.cli import manual
+
 # Stands in for the spaces in a command. Rich would break a line even at U+00A0.
 UNBREAKABLE_SPACE = "\ue000"
 MAX_INDENT = 6
+LINK = r"\[([^][]+)\]\(([^()]+)\)"
 
 
 class _Heading(Heading):
@@ -37,7 +42,9 @@ class _Code(CodeBlock):
     ) -> RenderResult:
         code = self.text.plain.rstrip()
         is_in_list = options.max_width < console.width  # where Rich crops long lines
-        yield Text(code) if is_in_list else Segment(f"{code}\n")
+        yield (
+            Text(code) if is_in_list else Segment(textwrap.indent(f"{code}\n", "    "))
+        )
 
 
 class _Table(TableElement):
@@ -66,9 +73,20 @@ class _Page(Markdown):
     }
 
 
+def _with_page_name(match: re.Match[str]) -> str:
+    """Append its target to a link to another page, as an argument for ``help``.
+
+    A command or setting needs none, because it has its own help.
+    """
+    text, target = match.groups()
+    if not manual.is_link(target) or text == target or re.fullmatch("`[^`]+`", text):
+        return match[0]
+    return f"{text} ({target})"
+
+
 def render(markdown: str, width: int) -> str:
     """Return ``markdown`` as plain text, with its prose wrapped to ``width``."""
-    page = _Page(markdown)
+    page = _Page(re.sub(LINK, _with_page_name, markdown))
     for block in page.parsed:
         for token in block.children or ():
             if token.type == "code_inline":

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 
 from invoke.collection import Collection
 from invoke.exceptions import Exit, ParseError
@@ -96,8 +97,8 @@ class _Explainer:
                     return f"unknown flag '{word}'", hint
             elif isinstance(context, TaskContext):
                 hint = f"usage: {task_name} {help_text.usage(context)}; see {hint}"
-            # Of the global flags, suggest only --config and --help after a task.
-            flags = [*context.flags, "--config", "--help"]
+            # Of the global flags, suggest only --help after a task.
+            flags = [*context.flags, "--help"]
             known = flags if task_name else self._program.initial_context.flags
             if matches := did_you_mean.similar_flags(word, known):
                 question = f"did you mean {', '.join(matches)}?"
@@ -112,6 +113,10 @@ class _Explainer:
             suggestion = self._suggest_for_phrase(task_name, word)
             suggestion = suggestion or did_you_mean.ARGUMENT_HINTS.get(task_name, "")
             return f"unexpected argument '{word}'", suggestion or hint
+        if ("help", word) in pairwise(self._argv):
+            pages = "to list the pages of the manual: `inv help`"
+            hint = self._suggest_task(word) or hint
+            return f"there is no page or task '{word}'", f"{hint}; {pages}"
         return f"unknown task '{word}'", self._suggest_task(word) or hint
 
     def _suggest_for_phrase(self, task_name: str, word: str) -> str:

@@ -30,3 +30,16 @@ def test_page_needs_no_suffix_unless_a_task_has_its_name(inv: Inv) -> None:
 def test_page_list_and_task_list_refer_to_each_other(inv: Inv) -> None:
     assert "inv --list lists the tasks" in inv("help").stdout
     assert "inv help lists the pages" in inv("--list").stdout
+
+
+def test_unknown_topic_points_to_the_list_of_pages(inv: Inv) -> None:
+    done = inv("help", "oncall")
+    assert done.returncode == 2
+    assert "there is no page or task 'oncall'" in done.stderr
+    assert done.stderr.endswith("inv help\n")
+    assert "did you mean backup" in inv("help", "bakup").stderr
+
+
+def test_usage_line_follows_an_unknown_flag(inv: Inv) -> None:
+    assert "usage: backup " in inv("backup", "--include-config").stderr
+    assert "[--keep=mine|theirs]" in inv("init", "--xyzzy").stderr

@@ -70,7 +70,7 @@ class AgeKeys:
         return Reason(
             f"{self._identity} has no secret key for any of backup.age.recipients, so"
             " it cannot decrypt new backups",
-            "add their secret key to this file; or to encrypt for the key in it:"
+            "add their secret key to this file; or to encrypt only for the key in it:"
             f" `inv config backup.age.recipients '[{own}]'`",
         )
 

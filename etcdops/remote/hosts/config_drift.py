@@ -24,7 +24,7 @@ LAST_MANAGED_VARIABLE = "ETCDOPS_STARTED_WITH"  # in etcd.conf
 MANAGED_VARIABLES = {LAST_MANAGED_VARIABLE, "ETCD_UNSUPPORTED_ARCH"}
 # These unit keys can change with the release of etcd or etcdops, so they are not drift.
 RELEASE_DEPENDENT_KEYS = re.compile("Description|Documentation|Assert.*")
-REMOVAL_NOTICE = "which is not in config.yaml and will be removed"
+REMOVAL_NOTICE = "which is not in config.yaml, so the next deploy removes it"
 
 
 def find(config: Config, facts: HostFacts) -> Iterator[Reason]:

@@ -87,9 +87,10 @@ class LocalUnits:
                 argv, stderr=subprocess.PIPE, timeout=10
             ):
                 return None
+        has_archiver = is_installed(self.archiver)
+        what = "upkeep and the WAL archiver run" if has_archiver else "upkeep runs"
         return Reason(
-            "lingering is off, so upkeep and the WAL archiver run only while you are"
-            " logged in",
+            f"lingering is off, so {what} only while you are logged in",
             f"to turn it on: `sudo loginctl enable-linger {user}`",
         )
 

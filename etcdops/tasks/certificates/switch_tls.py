@@ -203,9 +203,9 @@ def _apply_change(change: TlsChange) -> None:
 
     def show() -> None:
         if unfinished is None:
-            ui.result(
-                f"{outcome}: {len(config.names)} members use {tls_stage.final(tls)}"
-            )
+            size = len(config.names)
+            members_use = "1 member uses" if size == 1 else f"{size} members use"
+            ui.result(f"{outcome}: {members_use} {tls_stage.final(tls)}")
             return
         ui.result(f"{outcome}: {unfinished.message}")
         if tls:

@@ -33,6 +33,7 @@ def trust_ca(run: Run, source: str) -> None:
     )
     pki_cas = [ca for _, files in keystore.cas() if files for ca in files.bundle]
     steps = []
+    admits_clients = False
     for directory, candidates in cas.items():
         trusted = [*pki_cas, *extra_cas.read_all(keystore, directory)]
         for ca in dict.fromkeys(candidates):
@@ -40,6 +41,12 @@ def trust_ca(run: Run, source: str) -> None:
                 name = f"{directory}/{extra_cas.file_name(ca)}"
                 line = f"here  write {run.config.pki.dir}/{name}"
                 steps.append(Step([line], partial(_write_ca, run, name, ca)))
+                admits_clients |= directory == FOR_CLIENTS
+    if admits_clients:
+        run.ui.line(
+            "any certificate from this CA with the CN root will have full access, even"
+            " with authentication on"
+        )
     if execute_plan(run, steps, effects=()) is None:
         return
     if steps:

@@ -49,6 +49,8 @@ def schedule(run: Run) -> None:
             "backup.keep is not set, so no backup is ever deleted, and the store will"
             " fill up"
         )
+    if not config.backup.continuous:
+        run.ui.line("WAL archiving is off, because backup.continuous is not set")
     if not SYSTEMD.is_dir():
         run.ui.warn(
             "this machine has no systemd; to use cron instead, add this with crontab"
@@ -78,7 +80,7 @@ def schedule(run: Run) -> None:
     every = format_duration(config.upkeep.every)
     run.ui.result(
         f"{'done' if steps else NOTHING_TO_DO}: upkeep runs every {every}; to see its"
-        f" log: {units.journal(units.service)}"
+        f" log: `{units.journal(units.service)}`"
     )
     _test_unattended(run, program, units)
     if needs_archiver(config):
@@ -194,7 +196,7 @@ def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> N
 
     If this run has started the service, ignore attempts that ended before ``started``.
     """
-    journal = f"to see its log: {units.journal(units.archiver)}"
+    journal = f"to see its log: `{units.journal(units.archiver)}`"
     for _ in range(FIRST_ATTEMPT_TIMEOUT):
         last = ArchiverRecord.read(run.config)
         if last and (not started or started < last.ended <= datetime.now(UTC)):

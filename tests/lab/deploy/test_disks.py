@@ -78,7 +78,7 @@ def test_unit_guard_does_not_follow_the_wal_link(
     hosts.put("etcd01", paths.UNIT, earlier, 0o644)
     hosts.sh("etcd01", "rm /etc/etcd/written.sha256")  # earlier releases had none
     plan = ours.inv("deploy", "--dry-run").ok()
-    assert phrase("and will be removed") not in plan.stderr
+    assert phrase("so the next deploy removes it") not in plan.stderr
     assert ours.inv("deploy", "--json").ok().json()["restarted"] == []
     assert hosts.sh("etcd01", f"cat {paths.UNIT}") == unit
     ours.inv("verify", "--", "-k", "data_is_gone").ok()

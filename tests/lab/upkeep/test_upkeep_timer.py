@@ -64,6 +64,8 @@ def test_timer_runs_upkeep_and_unschedule_leaves_no_files(
     before = hosts.sh(OPERATOR, TRACES)
     said = sh(f"{operator} upkeep.schedule 2>&1")
     assert "6 h" in said
+    assert phrase("WAL archiving is off") in said
+    assert phrase("the WAL archiver") not in said
     for text in (said, sh(f"{operator} status 2>&1 || :")):
         assert (phrase("lingering is off") in text) == bool(option)
     assert NOTHING_TO_DO in sh(f"{operator} upkeep.schedule")

@@ -88,10 +88,15 @@ def test_page_is_rendered_without_breaking_commands() -> None:
         "    inv a command that is longer than a line\n"
     )
     assert help_text.format_page(page, 26) == (
-        "# Title\n\nSee the page, run\n`inv start now`.\n\n"
+        "# Title\n\nSee the page (a.md), run\n`inv start now`.\n\n"
         "a\n    Fix: b\n\nc\n    Fix: d\n\n"
-        "inv a command that is longer than a line"
+        "    inv a command that is longer than a line"
     )
+
+
+def test_only_prose_links_to_other_pages_show_their_target() -> None:
+    page = "[a\nb](c.md#d), [`status`](status.md), [e](#e), [f.md](f.md)"
+    assert help_text.format_page(page, 80) == "a b (c.md#d), `status`, e, f.md"
 
 
 def test_the_version_has_the_name_of_the_product(

@@ -111,8 +111,9 @@ def test_a_host_as_deployed_has_no_edits() -> None:
 def test_a_setting_is_shown_with_its_value_and_the_command_that_keeps_it() -> None:
     assert edits("ETCD_MAX_TXN_OPS=1024") == [
         (
-            "etcd.conf has max-txn-ops=1024, which is not in config.yaml and will be"
-            " removed; to keep it: `inv config cluster.settings.max-txn-ops 1024`"
+            "etcd.conf has max-txn-ops=1024, which is not in config.yaml, so the next"
+            " deploy removes it; to keep it:"
+            " `inv config cluster.settings.max-txn-ops 1024`"
         )
     ]
     assert edits("ETCD_MAX_TXN_OPS=1024", settings={"max-txn-ops": 1024}) == []

@@ -93,7 +93,7 @@ def test_deploy_is_suggested_only_if_a_ca_was_added(run: Run) -> None:
         run.ui = Mock()
         trust_file(run, A)
         assert ("`inv deploy`" in run.ui.result.call_args.args[0]) is is_new
-        run.ui.line.assert_not_called()
+    run.ui.line.assert_called_once()  # the remark about root
 
 
 def test_unknown_source_is_refused(run: Run) -> None:
@@ -145,3 +145,11 @@ def test_member_of_a_different_cluster_is_refused(
         ("etcd02", "pki-of-other-cluster")
     ]
     assert trusted(run) == [[], []]
+
+
+def test_access_of_root_is_mentioned_only_for_a_new_ca(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for expected in (1, 0):
+        trust_file(run, A, B)
+        assert capsys.readouterr().err.count("CN root will have full") == expected

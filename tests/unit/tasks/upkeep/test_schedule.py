@@ -50,6 +50,17 @@ def test_schedule_warns_if_no_retention_is_configured(
         assert ("backup.keep is not set" in capsys.readouterr().err) == (not keep)
 
 
+def test_schedule_says_whether_archiving_is_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(schedule, "SYSTEMD", tmp_path / "none")
+    run = run_of(FakeFleet())  # type: ignore[arg-type]
+    for backup in ({}, {"continuous": {"keep": "7d", "every": "6h"}}):
+        run.config = config_with(tmp_path, **backup)
+        schedule.schedule(run)
+        assert ("archiving is off" in capsys.readouterr().err) == (not backup)
+
+
 def test_inaccessible_unit_directory_has_no_units(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
