@@ -2,6 +2,9 @@
 
 Each task below replaces the manual step in its comment. The README maps these steps to
 their templates, scripts and checks, and docs/invoke.md shows how to add your own task.
+
+Importing the tasks patches Invoke's command line (etcdops/cli/invoke_hooks.py). They
+connect with Fabric, but open their own SSH channels instead of calling its run().
 """
 
 from pathlib import Path
@@ -37,6 +40,7 @@ from etcdops.cli.tasks.health import status  # etcdctl endpoint status
 from etcdops.cli.tasks.members import move_leader  # etcdctl move-leader
 # isort: on
 
-# Collect the tasks above, plus those that go beyond the guide, such as `upgrade`.
-ns = build_collection(globals())
+# The guide's steps come only from the imports above. This adds the tasks that go beyond
+# the guide, such as `upgrade`.
+ns = build_collection(globals(), add_guide_steps=False)
 add_developer_tasks(ns, Path(__file__).parent)  # `test` and `dev.*`

@@ -127,6 +127,8 @@ def format_task_list(
     for title, names in groups.items():
         lines += ["", title]
         for name in names.split():
+            if name not in descriptions:  # its import was removed from tasks.py
+                continue
             line = f"  {name:{NAME_COLUMN_WIDTH}}{descriptions[name]}"
             lines.append(_wrap(line, width, indent=2 + NAME_COLUMN_WIDTH))
     footer = (

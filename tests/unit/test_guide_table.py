@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 import tasks
-from etcdops.cli.tasks import GROUPS, tasks_in
+from etcdops.cli.help_text import format_task_list
+from etcdops.cli.tasks import GROUPS, build_collection, ns, tasks_in
 from etcdops.paths import ROOT
 from tests.support.guide_table import links, table_rows
 
@@ -44,3 +45,20 @@ def test_table_links_to_existing_files_and_checks():
             assert f"def {name}(" in (ROOT / path).read_text(), (
                 "correct the link in the guide's table"
             )
+
+
+def test_guide_steps_come_from_the_imports_in_tasks_py():
+    source = (ROOT / "tasks.py").read_text()
+    imports = r"(?m)^(from etcdops\.cli\.tasks\.|add_developer_tasks).*"
+    names = {}
+    exec(re.sub(imports, "", source), names)
+    remaining = names["ns"].task_names
+    assert {*ns.task_names} - {*remaining} == {*STEPS}
+    listed = format_task_list(GROUPS, dict.fromkeys(remaining, ""), "inv", 80).split()
+    assert "upgrade" in listed
+    assert "gen-ca" not in listed
+
+
+def test_earlier_tasks_py_has_every_task_whatever_it_imports():
+    earlier = build_collection({"deploy": tasks.deploy})
+    assert {*STEPS} < {*earlier.task_names} == {*ns.task_names} < {*tasks.ns.task_names}

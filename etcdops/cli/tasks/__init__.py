@@ -67,6 +67,7 @@ GROUPS = {
         "lab.up lab.status lab.off lab.on lab.cut lab.heal lab.down lab.box"
     ),
 }
+GUIDE_STEPS = {"deploy", *GROUPS["Deploy step by step"].split()}
 
 
 class UpkeepGroup(Collection):
@@ -84,13 +85,17 @@ def tasks_in(names: Mapping[str, object]) -> list[Task[Any]]:
     return [value for value in names.values() if isinstance(value, Task)]
 
 
-def build_collection(names: Mapping[str, object]) -> Collection:
-    """Return a collection of all built-in tasks plus any tasks in ``names``."""
-    collection = Collection(
-        *(task for module in MODULES for task in tasks_in(vars(module))),
-        upkeep.upkeep,
-        *tasks_in(names),
-    )
+def build_collection(
+    names: Mapping[str, object], *, add_guide_steps: bool = True
+) -> Collection:
+    """Return a collection of the built-in tasks plus any tasks in ``names``.
+
+    Without ``add_guide_steps``, it has only the guide's steps that are in ``names``.
+    """
+    built_in = [task for module in MODULES for task in tasks_in(vars(module))]
+    if not add_guide_steps:
+        built_in = [task for task in built_in if task.name not in GUIDE_STEPS]
+    collection = Collection(*built_in, upkeep.upkeep, *tasks_in(names))
     # Bypass add_collection(), which rejects a name that a task already has.
     collection.collections.update({group.name: group for group in SUBCOLLECTIONS})
     return collection
