@@ -32,7 +32,8 @@ LOCK = "requirements.lock"
 EXTRAS_LOCK = "requirements/extras.lock"
 WITHOUT_AGE_LOCK = "requirements/without-age.lock"  # pyrage has no wheel for musl
 MUTANTS_LOCK = "requirements/mutants.lock"
-LOCKS = (LOCK, EXTRAS_LOCK, DEV_LOCK, WITHOUT_AGE_LOCK, MUTANTS_LOCK)
+VERIFY_LOCK = "requirements/verify.lock"
+LOCKS = (LOCK, EXTRAS_LOCK, DEV_LOCK, WITHOUT_AGE_LOCK, MUTANTS_LOCK, VERIFY_LOCK)
 # The supported platforms, in uv's notation. Each needs a wheel of every package,
 # because few users can compile one.
 PLATFORMS = (
@@ -169,6 +170,8 @@ def _resolve(work: Path, upgrade: bool) -> None:
     call([*product, *extras, "-c", EXTRAS_LOCK, "-o", WITHOUT_AGE_LOCK])
     mutants = ["--group=mutants", "--no-annotate"]
     call([*compile_, *mutants, "-c", DEV_LOCK, "-o", MUTANTS_LOCK])
+    verify = ["--group=verify", "--no-annotate"]
+    call([*compile_, *verify, "-c", EXTRAS_LOCK, "-o", VERIFY_LOCK])
 
 
 def _require_wheels(work: Path) -> None:

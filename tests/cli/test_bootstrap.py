@@ -11,18 +11,27 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.machine import REAL, SET_UP, Machine
+from tests.support.machine import REAL, SET_UP, UV, Machine
 
 
 def test_only_the_first_run_sets_up_the_venv(machine: Machine) -> None:
     words = ["get", "two words", "", 'quo"te', "$HOME *"]
     assert machine.inv(*words) == (0, "|".join(words) + "\n", SET_UP)
     assert len(machine.said("uv venv")) == 1
-    (install,) = machine.said("uv pip")
+    install, verify = machine.said("uv pip")
+    assert verify.endswith(f"-hashes -r {machine.root}/requirements/verify.lock")
     assert install.endswith(f"--no-deps --require-hashes -r {machine.lock}")
     machine.log.write_text("")
     assert machine.inv(*words) == (0, "|".join(words) + "\n", "")
     assert machine.log.read_text() == ""
+
+
+def test_venv_works_without_the_packages_for_verify(machine: Machine) -> None:
+    machine.put("uv", f'case "$*" in *verify.lock) exit 1 ;; esac{UV}')
+    code, out, err = machine.inv("x")
+    assert (code, out) == (0, "x\n")
+    assert "could not install pytest and testinfra" in err
+    assert machine.inv("x") == (0, "x\n", "")
 
 
 def test_inv_works_through_a_symlink(machine: Machine) -> None:

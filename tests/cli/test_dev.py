@@ -199,7 +199,7 @@ def test_lock_files_are_written_with_chained_constraints(
 ) -> None:
     dev.lock(run, upgrade)
     assert {path.read_text() for path in checkout} == {"new\n"}
-    first, second, third, fourth, fifth = [
+    first, second, third, fourth, fifth, sixth = [
         call for call in tools.calls if "--universal" in call
     ]
     assert fourth[-3:] == [
@@ -208,7 +208,8 @@ def test_lock_files_are_written_with_chained_constraints(
         "requirements/without-age.lock",
     ]
     assert fifth[-3:] == ["requirements/dev.lock", "-o", "requirements/mutants.lock"]
-    for call in (first, second, third, fourth, fifth):
+    assert sixth[-3:] == ["requirements/extras.lock", "-o", "requirements/verify.lock"]
+    for call in (first, second, third, fourth, fifth, sixth):
         assert call[2:5] == ["uv", "pip", "compile"]
         assert {
             "--universal",
