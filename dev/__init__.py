@@ -21,10 +21,18 @@ from etcdops.cli.task import Run, exit_on_failure, task
         ),
         "journal": "Record results in this file outside the clone, and resume from it",
         "retry": "For CI: accept a few failed tests if each then passes on its own",
+        "coverage": "Measure branch coverage, and add it to that of earlier runs",
+        "python": "Run the unit and CLI tests with this Python version, such as 3.14",
     },
 )
 def test(
-    run: Run, tier: str = "", part: str = "", journal: str = "", retry: bool = False
+    run: Run,
+    tier: str = "",
+    part: str = "",
+    journal: str = "",
+    retry: bool = False,
+    coverage: bool = False,
+    python: str = "",
 ) -> None:
     """Run the etcdops test suite (for developers).
 
@@ -36,7 +44,10 @@ def test(
     """
     from .testing import test
 
-    exit_on_failure(test(run, tier, part, journal=journal, retry=retry))
+    code = test(
+        run, tier, part, journal=journal, retry=retry, coverage=coverage, python=python
+    )
+    exit_on_failure(code)
 
 
 @task(help={"upgrade": "Use the newest versions that pyproject.toml allows."})

@@ -20,7 +20,7 @@ from etcdops.atomic_file import file_errors
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
 
-from . import needs
+from . import branch_coverage, needs, other_python
 from .journal import current_commit, read_results
 from .needs import Machine, SkippedTests
 from .packages import install
@@ -93,7 +93,7 @@ class Selection:
 
     def packages(self, extra_args: Sequence[str]) -> list[str]:
         """Return the system packages to install before the tests start."""
-        if self == DEFAULT or _selects_tests(extra_args):
+        if self in (DEFAULT, OTHER_PYTHON) or _selects_tests(extra_args):
             return needs.QUICK_PACKAGES
         extras = (needs.TIER_PACKAGES.get(tier, []) for tier in self.tiers)
         return list(chain(needs.QUICK_PACKAGES, *extras))
@@ -107,6 +107,7 @@ class Selection:
 SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
 EXHAUSTIVE = Selection(WITHOUT_HOSTS, marks=["exhaustive"])
 DEFAULT = Selection(QUICK, marks=["not exhaustive"])
+OTHER_PYTHON = Selection(("unit", "cli"), marks=["not exhaustive"])
 
 
 def _selects_tests(extra_args: Sequence[str]) -> bool:
@@ -121,7 +122,14 @@ def _marks(conditions: Sequence[str]) -> list[str]:
 
 
 def test(
-    run: Run, tier: str, part: str, *, journal: str = "", retry: bool = False
+    run: Run,
+    tier: str,
+    part: str,
+    *,
+    journal: str = "",
+    retry: bool = False,
+    coverage: bool = False,
+    python: str = "",
 ) -> int:
     """Run the quick tests, one tier or one part, and return pytest's exit code."""
     if tier and part:
@@ -131,6 +139,11 @@ def test(
     if journal and retry:
         raise UsageError(
             "--journal and --retry cannot be combined", hint="pass only one of them"
+        )
+    if python and (tier or part or retry or coverage):
+        raise UsageError(
+            "--python cannot be combined with --tier, --part, --retry or --coverage",
+            hint="to select other tests, pass their paths after --",
         )
     commit = current_commit()
     options = []
@@ -143,9 +156,18 @@ def test(
     rotation = int(commit, 16)
     for name in SEEDS:  # so that CI and a local run of one commit test the same cases
         os.environ.setdefault(name, str(rotation % 10**6 + 1))
+    if python:
+        arguments = _prepare(run, OTHER_PYTHON)
+        with other_python.checkout_with(run, python) as copy:
+            return _pytest(run, [*options, *arguments], copy)
     arguments = _select(run, tier, part, rotation)
+    if coverage:
+        branch_coverage.start()
     start = _pytest_with_retry if retry else _pytest
     code = start(run, [*options, *arguments])
+    if coverage:
+        run.ui.step("Write the coverage report")
+        run.ui.result(branch_coverage.report())
     if not (tier or part or run.words):
         _list_other_tiers(run)
     return code
@@ -243,12 +265,13 @@ def _prepare(run: Run, selection: Selection) -> list[str]:
     return selection.arguments(skipped_tests, run.words)
 
 
-def _pytest(run: Run, arguments: Sequence[str]) -> int:
+def _pytest(run: Run, arguments: Sequence[str], checkout: Path = ROOT) -> int:
     """Run pytest and wait for it, even after Ctrl-C, so it can delete its hosts."""
     run.ui.step(shlex.join(["pytest", *arguments]))
     # Without a bytecode cache, each of the many subprocesses recompiles its imports.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    pytest = subprocess.Popen([sys.executable, "-m", "pytest", *arguments], cwd=ROOT)
+    python = sys.executable if checkout == ROOT else checkout / ".venv/bin/python"
+    pytest = subprocess.Popen([python, "-m", "pytest", *arguments], cwd=checkout)
     # The terminal sends Ctrl-C to pytest as well.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, lambda *_: pytest.send_signal(signal.SIGINT))

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from dev import go_modules, needs
+from dev import branch_coverage, go_modules, needs
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import debian, image, network
@@ -401,6 +401,7 @@ class Project:
             "ETCDOPS_CONFIG": str(self.directory / "config.yaml"),
             # Without credentials, boto3 would query the cloud's metadata service.
             "AWS_EC2_METADATA_DISABLED": "true",
+            **branch_coverage.environment(),
             **self.env,
         }
 

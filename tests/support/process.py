@@ -18,6 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from dev import branch_coverage
+
 MARKUP = re.compile(r"`(?:sudo )?(?:\./)?inv .*")
 
 
@@ -166,7 +168,11 @@ class Launcher:
                     next(tests.rglob("launcher.py")),  # its place varies by release
                     str(theirs.fileno()),
                 ],
-                env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8"},
+                env={
+                    "PATH": os.environ["PATH"],
+                    "LANG": "C.UTF-8",
+                    **branch_coverage.environment(),
+                },
                 stdin=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
