@@ -7,9 +7,17 @@ from datetime import datetime, timedelta
 from etcdops.pki.extra_cas import certificates_in
 from etcdops.pki.read_certificate import CertInfo, inspect, signed_by, to_pem
 
+# upkeep fails while a renewal is due that it cannot do, which hides other failures.
+MAX_RENEWAL_MARGIN = timedelta(days=90)
+
 
 def renew_from(info: CertInfo) -> datetime:
-    """Return the time from which the certificate is due for renewal.
+    """Return the time from which the certificate is due for renewal."""
+    return max(near_expiry_from(info), info.not_after - MAX_RENEWAL_MARGIN)
+
+
+def near_expiry_from(info: CertInfo) -> datetime:
+    """Return the time from which little of the certificate's lifetime is left.
 
     The margin before expiry is a tenth of the lifetime (five weeks for a one-year
     certificate). It is at least a day, because some users run the task daily, but never

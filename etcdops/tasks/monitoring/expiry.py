@@ -20,7 +20,7 @@ from etcdops.formats.etcd.runtime import Runtime
 from etcdops.pki import extra_cas
 from etcdops.pki.layout import CLIENT_CA, CLIENTS, PEER_CA
 from etcdops.pki.read_certificate import CertInfo, PemError, inspect, to_pem
-from etcdops.pki.renewal import issuers_of, renew_from
+from etcdops.pki.renewal import issuers_of, near_expiry_from, renew_from
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.hosts.tls_stage import STAGE, TlsStage
@@ -67,6 +67,12 @@ class Certificate:
     def is_needed_by_members(self) -> bool:
         return self.kind in {"ca", "member"}
 
+    @property
+    def warn_from(self) -> datetime:
+        """When warnings start. For a CA, allow time to give every client new files."""
+        is_ca = self.kind in {"ca", "extra ca"}
+        return near_expiry_from(self.info) if is_ca else renew_from(self.info)
+
     def has_expired(self, now: datetime) -> bool:
         return self.info.not_after <= now
 
@@ -81,12 +87,12 @@ class Certificate:
 
 
 def expiring(certificates: Sequence[Certificate], now: datetime) -> list[Certificate]:
-    """Return the certificates that have expired or are due for renewal.
+    """Return the certificates that have expired or deserve a warning.
 
     If a CA is due, omit the certificates that last as long as it does, and all of them
     once it has expired: only a new CA helps, and that replaces them too.
     """
-    due = [item for item in certificates if now >= renew_from(item.info)]
+    due = [item for item in certificates if now >= item.warn_from]
     cas = [item for item in due if item.kind == "ca"]
     if not cas:
         return due

@@ -26,6 +26,7 @@ from etcdops.formats.etcd.quota_and_defrag import (
     describe_members_near_quota,
 )
 from etcdops.output import count, format_duration
+from etcdops.pki.renewal import renew_from
 from etcdops.recovery.lost_writes.rollback import RECORD
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.timeline import Timeline
@@ -223,7 +224,8 @@ def expiring_due(state: UpkeepState) -> str:
     # The "certificates" job has failed, and has already reported why.
     if any(item.action == "renew" for item in state.pki_items):
         return ""
-    due = state.expiring("ca", "member", "operator", "extra ca", "api server")
+    expiring = state.expiring("ca", "member", "operator", "extra ca", "api server")
+    due = [item for item in expiring if state.now >= renew_from(item.info)]
     return _require_operator(certificate.reason(state.now) for certificate in due)
 
 

@@ -925,7 +925,7 @@ def test_inspect_refuses_an_invalid_certificate() -> None:
 @pytest.mark.parametrize(
     ("lifetime", "left"),
     [
-        (timedelta(days=3650), timedelta(days=365)),
+        (timedelta(days=3650), timedelta(days=90)),
         (timedelta(days=365), timedelta(days=36.5)),
         (timedelta(days=7), timedelta(days=1)),
         (timedelta(hours=1), timedelta(minutes=30)),

@@ -90,6 +90,16 @@ def test_only_the_cas_are_reported_if_renewing_cannot_help(
     assert advice(run, age) == {"ca": ["rotate-ca"], "peer-ca": ["rotate-ca"]}
 
 
+def test_no_certificate_is_due_with_more_than_90_days_left(tmp_path: Path) -> None:
+    run = deployed(tmp_path, 5 * YEAR)
+    for days_left, is_due in ((91, False), (89, True)):
+        age = 5 * YEAR - days_left * DAY
+        assert advice(run, age).keys() == ({*LEAVES, *OF_CLIENTS} if is_due else set())
+        items = plan_leaves(run.keystore, run.config.members, NOW + age)
+        assert any(item.action == "renew" for item in items) == is_due
+        assert bool(certificate.plan_all(run.keystore, NOW + age)["shop"]) == is_due
+
+
 def test_ca_that_is_due_does_not_hide_an_earlier_expiry(tmp_path: Path) -> None:
     due = advice(deployed(tmp_path), 9.5 * YEAR)
     assert due.keys() == {"ca", "peer-ca", *LEAVES, *OF_CLIENTS}

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, get_args
 from unittest.mock import Mock
 
 import pytest
@@ -13,6 +15,7 @@ from etcdops.errors import NeedsAttention, OpsError, Reason, Unhealthy
 from etcdops.host_results import HostResults
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
+from etcdops.pki.read_certificate import inspect
 from etcdops.recovery.plan.catalog import Listing
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository.last_seen import FellBehind
@@ -21,6 +24,7 @@ from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.certificates.rotate_ca import CaRotation
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
+from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import due_jobs
 from etcdops.tasks.upkeep.due_jobs import (
@@ -223,6 +227,20 @@ def test_expiry_that_upkeep_cannot_fix_is_reported() -> None:
         assert (
             due_jobs.expiring_due(look(cluster={**known, "pki_items": renewed})) == ""
         )
+
+
+@pytest.mark.parametrize("kind", get_args(expiry.Kind))
+@pytest.mark.parametrize("days_left", [600, 91, 89, 3])
+def test_only_the_last_90_days_fail_a_job(kind: expiry.Kind, days_left: int) -> None:
+    lifetime = timedelta(days=7300)
+    issued = NOW - lifetime + timedelta(days=days_left)
+    info = inspect(CA.create("a", "ecdsa-p256", lifetime, issued).certificate_pem)
+    state = replace(look(), certificates=[expiry.Certificate(kind, "a.pem", info, "")])
+    is_due = days_left < 90
+    assert bool(state.expiring(kind)) == (is_due or kind in {"ca", "extra ca"})
+    with pytest.raises(Unhealthy, match="expires on") if is_due else nullcontext():
+        for job in due_jobs.CLUSTER_JOBS:
+            job.due(state)
 
 
 def full(
