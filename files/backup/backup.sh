@@ -60,8 +60,8 @@ if [ "$turn" != "$me" ]; then
     # Not `endpoint health`: that says no under an alarm such as NOSPACE, too.
     # shellcheck disable=SC2086 # the words of $SECURE
     if said=$(timeout 15 etcdctl --endpoints="$turn_url" $SECURE get etcdops --keys-only --write-out=fields 2>/dev/null); then
-        verdict=$(data_verdict "$statuses" "$(echo "$said" | field Revision)" "$(echo "$said" | field MemberID)")
-        [ "$verdict" = differs ] || pass "it is $turn_name's turn"
+        is_missing_writes "$statuses" "$(echo "$said" | field Revision)" "$(echo "$said" | field MemberID)" ||
+            pass "it is $turn_name's turn"
         echo "$turn_name, whose turn it is, holds different data: this member stands in"
     else
         [ "$leader" = "$me" ] || pass "it is $turn_name's turn"
@@ -86,11 +86,8 @@ alarms=$(client endpoint status --write-out=fields 2>/dev/null) || fail 'its etc
 case $(echo "$alarms" | grep '^"Errors"') in
 *alarm:CORRUPT*) fail 'the alarm CORRUPT is on: its members differ, and the backups stay as they are; inv status' ;;
 esac
-verdict=$(data_verdict "$statuses" "$asked" "$(echo "$status" | field MemberID)")
-case $verdict in
-differs) fail 'this member holds different data from the others; inv check-data' ;;
-disputed) echo 'no majority of members has the same data, so no backups are deleted; inv check-data' ;;
-esac
+! is_missing_writes "$statuses" "$asked" "$(echo "$status" | field MemberID)" ||
+    fail 'this member holds different data from the others; inv check-data'
 
 dir=$ETCDOPS_DIR
 [ -d "$dir" ] || fail "$dir is not there"
@@ -112,7 +109,6 @@ cluster_id=$(printf %x "$(echo "$status" | field ClusterID)")
 token=$(sed -n 's/^ETCD_INITIAL_CLUSTER_TOKEN="\(.*\)"$/\1/p' /etc/etcd/etcd.conf 2>/dev/null)
 today=$(date -u -d "@$now" +%Y%m%d%H%M%S)
 prune() {
-    [ "$verdict" != disputed ] || return 0
     left=$1
     ids=" $cluster_id "
     set -- # newest first
@@ -203,7 +199,6 @@ name=$ETCDOPS_CLUSTER-$(date -u -d "@$now" +%Y%m%dT%H%M%SZ)-r$revision
     recorded_times "$(echo "$status" | field ClusterID)" | grep -aEx '[0-9TZ:-]+ [0-9]+' | sed -e 's/.*/    "&"/' -e '$!s/$/,/'
     echo '  ],'
     echo '  "scheduled": true,'
-    [ "$verdict" != disputed ] || echo '  "disputed": true,'
     echo "  \"size\": $size,"
     echo "  \"sha256\": \"$sum\","
     echo "  \"tool_version\": $(json "$ETCDOPS_VERSION"),"

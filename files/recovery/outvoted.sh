@@ -30,30 +30,31 @@ is_outvoted() (
     [ "$against" -gt 0 ] && [ $((2 * against)) -ge "$members" ]
 )
 
-# STATUSES REVISION MEMBER_ID: prints "differs" if that member is missing writes or a
-# majority has another hash, "disputed" if no hash has a majority, or else nothing.
-# REVISION must come from a linearizable read on that member after STATUSES, so that it
-# is at least as high as any of them if the member is intact.
-data_verdict() (
-    echo "$1" | is_outvoted revision -gt "$2" && echo differs && return
-    # Hashes are comparable only within one release, and after the same compaction.
-    version=$(echo "$1" | of_member "$3" | grep -o '"version":"[^"]*"') || return
-    urls=$(echo "$1" | grep -F "$version" | cut -d '"' -f 4 | tr '\n' ,)
-    case ${urls%,} in *,*) ;; *) return 1 ;; esac # there is nothing to compare with
-    # shellcheck disable=SC2086,SC2154 # client.sh sets $SECURE to a list of flags
-    hashes=$(etcdctl --endpoints="${urls%,}" $SECURE --command-timeout=60s \
-        endpoint hashkv --rev="$2" --write-out=json 2>/dev/null | split_endpoints)
-    own=$(echo "$hashes" | of_member "$3") || return
-    compaction=$(echo "$own" | grep -o '"compact_revision":[-0-9]*[,}]') || return
-    hashes=$(echo "$hashes" | grep -F "$compaction")
-    has_majority() {
-        ! echo "$hashes" | is_outvoted hash -ne "$(echo "$1" | number hash)"
-    }
-    has_majority "$own" && return
-    echo "$hashes" | {
-        while read -r other; do
-            has_majority "$other" && echo differs && exit
-        done
-        echo disputed
-    }
+# INDEX: prints, for each status on standard input, the lowest revision that its member
+# can have had at this Raft index. Each entry raises the revision by at most one.
+revisions_at() (
+    while read -r line; do
+        applied=$(echo "$line" | number raftAppliedIndex)
+        revision=$(echo "$line" | number revision)
+        [ "${applied:-0}" -le "$1" ] || revision=$((revision - (applied - $1)))
+        echo "\"member_id\":$(echo "$line" | number member_id),\"revision\":$revision"
+    done
+)
+
+# STATUSES REVISION MEMBER_ID: succeeds if that member is missing writes. REVISION must
+# come from a linearizable read on that member after STATUSES, so that it is at least as
+# high as any of them if the member is intact. Hashes would pause the members' writes.
+is_missing_writes() (
+    echo "$1" | is_outvoted revision -gt "$2" && return
+    # Writes since STATUSES can hide a gap, so also query the member before the others.
+    urls=$({ echo "$1" | of_member "$3" && echo "$1"; } | cut -d '"' -f 4 | tr '\n' ,)
+    [ -n "$urls" ] || return
+    for _ in 1 2 3; do # etcd does not read its revision and its index atomically
+        # shellcheck disable=SC2086,SC2154 # client.sh sets $SECURE to a list of flags
+        sample=$(etcdctl --endpoints="${urls%,}" $SECURE endpoint status \
+            --write-out=json 2>/dev/null </dev/null | split_endpoints)
+        own=$(echo "$sample" | of_member "$3") || return
+        echo "$sample" | revisions_at "$(echo "$own" | number raftAppliedIndex)" |
+            is_outvoted revision -gt "$(echo "$own" | number revision)" || return
+    done
 )

@@ -25,12 +25,16 @@ def minimum_revision(status: EndpointStatus, *others: EndpointStatus) -> int:
     return max(revisions, default=0)
 
 
-def minority_behind(views: Views) -> set[str]:
-    """Return the members that are behind, unless they are the majority."""
+def members_behind(views: Views) -> set[str]:
     statuses = statuses_of(views)
-    behind = {
+    return {
         name
         for name, status in statuses.items()
         if status.revision < minimum_revision(status, *statuses.values())
     }
+
+
+def minority_behind(views: Views) -> set[str]:
+    """Return the members that are behind, unless they are the majority."""
+    behind = members_behind(views)
     return behind if len(behind) < quorum(len(views.names)) else set()

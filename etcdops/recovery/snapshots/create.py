@@ -16,7 +16,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
-from etcdops.formats.etcd.revision_gaps import minority_behind
+from etcdops.formats.etcd.revision_gaps import members_behind, minority_behind
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.recovery.snapshots.take_snapshot import take
 from etcdops.recovery.store import revision_times
@@ -35,7 +35,7 @@ def warn_about_v2_keys(run: Run) -> None:
 def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     """Save a verified snapshot of the cluster to ``path``.
 
-    If one member fails, or its data differs from the majority's, try the next.
+    If one member fails, or has skipped writes, try the next.
     """
     require_one_cluster(views)
     names = (
@@ -112,8 +112,9 @@ def snapshot_member(
 ) -> Manifest:
     """Save a verified snapshot of member ``name`` to ``path``.
 
-    See ``take`` for the meaning of ``quorum``. With it, also raise ``HostError`` if a
-    majority has different data.
+    See ``take`` for the meaning of ``quorum``. With it, if the members' revisions
+    disagree, compare their hashes, and raise ``HostError`` if a majority has different
+    data. Otherwise only this member is hashed, because hashing pauses its writes.
     """
     status = views[name].status
     size = status.db_size if status else 0
@@ -133,10 +134,7 @@ def snapshot_member(
     if not results:
         raise results.errors[name]
     manifest = results[name]
-    serving = [
-        other for other, view in views.items() if view.has_quorum and view.status
-    ]
-    names = serving if quorum else [name]
+    names = _members_to_hash(run, views, name) if quorum else [name]
     by_member = compare_data.query_at(run, views, manifest.revision, names)
     comparable = compare_data.without_incomparable_hashes(views, by_member)
     result = compare_data.compare(comparable, manifest.revision)
@@ -159,6 +157,15 @@ def snapshot_member(
             "disputed": bool(result.bad) and name not in result.good,
         }
     )
+
+
+def _members_to_hash(run: Run, views: Views, source: str) -> list[str]:
+    """Return ``source``, or all serving members if their revisions disagree."""
+    serving = [name for name, view in views.items() if view.has_quorum and view.status]
+    # Always check the source: ongoing writes may have hidden its gap in ``views``.
+    suspects = {source, *members_behind(views)}
+    has_gap = any(compare_data.stays_behind(run, views, name) for name in suspects)
+    return serving if has_gap else [source]
 
 
 def _undamaged_members(run: Run, views: Views) -> list[str]:

@@ -1,7 +1,8 @@
 """Check that all members hold the same data, by comparing hashes at one revision.
 
 A running etcd does not notice corruption by default: a member with a flipped byte stays
-healthy and serves that byte.
+healthy and serves that byte. However, a member applies no writes while it computes a
+hash, so routine tasks compare hashes only if a member ``stays_behind``.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host, timeout_for_size
 
 DIFFERS_HINT = "do not change anything yet; see docs/runbook.md#check-data-consistency"
+# On a busy cluster, a single sample can show a gap that does not exist.
+GAP_SAMPLES = 3
 SCRIPT = r"""
 [ "$pid" != 0 ] || exit 0 # etcdctl would keep waiting for a stopped member
 seconds=60
@@ -246,18 +249,33 @@ def without_incomparable_hashes(views: Views, by_member: DataByMember) -> DataBy
     return HostResults({**unhashed, **kept, **by_member.errors})
 
 
-def find_skipped_writes(run: Run, views: Views) -> Reason | None:
-    """Return a reason that names the members that have skipped writes, if any.
+def stays_behind(run: Run, views: Views, name: str) -> bool:
+    """Return whether repeated statuses show that member ``name`` is missing writes.
 
-    Hashing reads every database, so do it only if two statuses in a row suggest this.
+    The member is queried before the others, because new writes would otherwise hide
+    the gap. Their earlier statuses count too, since logins also add Raft entries.
     """
-    suspects = minority_behind(views)
-    if not suspects:
+    others = statuses_of(views.without([name]))
+    if not others:
+        return False
+    seen = [*others.values()]
+    for _ in range(GAP_SAMPLES):
+        own = statuses_of(query_members(run, [name], "status")).get(name)
+        if not own:
+            return False
+        others = statuses_of(query_members(run, others, "status"))
+        seen += others.values()
+        if own.revision >= minimum_revision(own, *seen):
+            return False
+    return True
+
+
+def find_skipped_writes(run: Run, views: Views) -> Reason | None:
+    """Return a reason that names the members that have skipped writes, if any."""
+    if not any(stays_behind(run, views, name) for name in minority_behind(views)):
         return None
     current = query_members(run, list(views), queries="health status")
     views = HostResults({**current, **current.errors, **views.errors})
-    if suspects.isdisjoint(minority_behind(views)):
-        return None
     data = _query_all(run, views)
     result = compare(without_incomparable_hashes(views, data.by_member), data.revision)
     return Reason(result.reason, DIFFERS_HINT) if result.bad else None

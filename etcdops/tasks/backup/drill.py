@@ -98,12 +98,14 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
     Return True if the hashes match and False if they cannot be compared. Raise
     ``Unhealthy`` if they differ.
     """
-    names = [
-        name
+    statuses = {
+        name: view.status
         for name, view in query_members(run).items()
         if view.healthy and view.status
         if f"{view.status.cluster_id:x}" == manifest.cluster_id
-    ]
+    }
+    # Hashing pauses a member's writes, so spare the leader.
+    names = sorted(statuses, key=lambda name: statuses[name].is_leader)
     results = run.fleet.try_all(
         lambda host: compare_data.query_member_data(
             host, manifest.revision, manifest.size

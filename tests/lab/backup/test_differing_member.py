@@ -1,4 +1,4 @@
-"""One member has different data from the other two, and etcd raises no alarm."""
+"""Backups avoid a member that has skipped writes, without hashing healthy members."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
+from tests.support.clients.writer import Writer
 from tests.support.cluster import scheduled_backups
-from tests.support.cluster.alarms import FLIP, UNLIKE
+from tests.support.cluster.hashes import hash_counts
 from tests.support.cluster.skipped_writes import SKIPPED, skip_writes
-from tests.support.hosts import Hosts
+from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
 
 DIFFERS = f"etcd01 holds {phrase('different data from the majority')}"
@@ -27,6 +28,15 @@ def scheduled_backup_source(hosts: Hosts, turn: str) -> str:
         assert phrase("holds different data") in scheduled_backups.said(hosts, turn)
     hosts.each(f"mv {paths.BACKUP}.orig {paths.BACKUP}; systemctl reset-failed")
     return source
+
+
+def make_etcd01_leader(cluster: Project) -> None:
+    (status,) = json.loads(cluster.etcdctl("etcd01", "endpoint status -w json"))
+    id_ = status["Status"]["header"]["member_id"]
+    for name in ("etcd02", "etcd03"):  # only the leader accepts this
+        cluster.etcdctl(name, f"move-leader {id_:x} || true")
+    (status,) = json.loads(cluster.etcdctl("etcd01", "endpoint status -w json"))
+    assert status["Status"]["leader"] == id_
 
 
 @pytest.mark.slow
@@ -67,31 +77,31 @@ def test_member_that_skipped_writes_is_named_until_it_is_replaced(
 
 
 @pytest.mark.slow
-def test_member_with_a_flipped_byte_is_not_backed_up(
+def test_busy_cluster_is_compared_only_after_skipped_writes(
     project: NewProject, hosts: Hosts
 ) -> None:
     cluster = project()
-    cluster.config["cluster"]["settings"] = UNLIKE
-    cluster.write()
     cluster.inv("deploy").ok()
-    scheduled_backups.schedule_only(cluster)
-    cluster.etcdctl("etcd02", "put /a the-truth-and")
-    hosts.sh("etcd01", FLIP)
+    make_etcd01_leader(cluster)
+    before = hash_counts(cluster)
+    with Writer(cluster):
+        scheduled_backups.schedule_only(cluster)
+        source = cluster.inv("backup", "--json").ok().json()["member"]
+        for turn in NAMES:
+            assert scheduled_backup_source(hosts, turn) == turn
+        cluster.inv("status").ok()
+        assert hash_counts(cluster) - before == {source: 1}
+        assert len(cluster.inv("snapshot.list", "--json").ok().json()["on_hosts"]) == 3
+        verified = cluster.inv("snapshot.verify", "latest").ok()
+        assert phrase("a newer backup than") in verified.stderr
+        cluster.inv("upkeep").ok()  # its test restore hashes one member
+        hashed = hash_counts(cluster) - before
+        assert (hashed.total(), hashed["etcd01"]) == (2, 0)
 
-    assert DIFFERS in cluster.inv("backup").ok().stderr
-    assert cluster.inv("get", "/a", "--snapshot=latest").ok().lines == ["the-truth-and"]
-    assert scheduled_backup_source(hosts, "etcd01") != "etcd01"
-    assert scheduled_backup_source(hosts, "etcd02") == "etcd02"
-    assert len(cluster.inv("snapshot.list", "--json").ok().json()["on_hosts"]) == 2
-    assert (
-        phrase("a newer backup than")
-        in cluster.inv("snapshot.verify", "latest").ok().stderr
-    )
-
-    (status,) = json.loads(cluster.etcdctl("etcd01", "endpoint status -w json"))
-    id_ = status["Status"]["header"]["member_id"]
-    for name in ("etcd02", "etcd03"):  # only the leader accepts this
-        cluster.etcdctl(name, f"move-leader {id_:x} || true")
-    (status,) = json.loads(cluster.etcdctl("etcd01", "endpoint status -w json"))
-    assert status["Status"]["leader"] == id_
-    assert scheduled_backup_source(hosts, "etcd01") != "etcd01"
+    skip_writes(hosts, "etcd01", partial(cluster.etcdctl, "etcd02"))
+    with Writer(cluster) as writer:
+        writer.goes_on()
+        assert cluster.inv("backup", "--json").ok().json()["member"] != "etcd01"
+        assert scheduled_backup_source(hosts, "etcd01") != "etcd01"
+        make_etcd01_leader(cluster)
+        assert scheduled_backup_source(hosts, "etcd01") != "etcd01"

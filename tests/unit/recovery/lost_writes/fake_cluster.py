@@ -78,7 +78,7 @@ class FakeCluster:
         )
 
     def _query(self, host: Any, queries: str, also: Probes) -> View:
-        assert {"health", "status"} <= set(queries.split())
+        assert queries == "status" or {"health", "status"} <= set(queries.split())
         full = _result(self.views[host.name])
         known = {**full.probed, WALS: self._wals[host.name]}
         probed = {probe: known[probe] for probe in also if probe in known}

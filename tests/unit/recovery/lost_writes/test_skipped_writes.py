@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,25 @@ def skipped(cluster: FakeCluster, data: dict[str, MemberData]) -> FakeCluster:
     cluster.views["etcd02"] = view("etcd02", status=status("etcd02", revision=38))
     data["etcd02"] = replace(INTACT, revision=38)
     return cluster
+
+
+@pytest.fixture
+def gap(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the revisions disagree, so that a backup compares the hashes."""
+    monkeypatch.setattr(compare_data, "stays_behind", lambda *_: True)
+
+
+def keep_writing(monkeypatch: pytest.MonkeyPatch, *gaps: int) -> None:
+    """Apply ten writes before each query, and lower etcd02's revisions by ``gaps``."""
+    writes, remaining = count(10, 10), iter(gaps)
+
+    def query(host, *_):
+        written = next(writes)
+        missing = next(remaining, 0) if host.name == "etcd02" else 0
+        applied, revision = status().applied + written, 41 + written - missing
+        return view(status=status(host.name, applied=applied, revision=revision))
+
+    monkeypatch.setattr("etcdops.remote.cluster.query_members.query_member", query)
 
 
 def backup_source(cluster: FakeCluster, directory: Path) -> str:
@@ -107,12 +127,39 @@ def test_only_the_differing_member_may_be_replaced(skipped) -> None:
         last_copy.refuse_if_last_copy(skipped.run, "etcd03")
 
 
+@pytest.mark.parametrize("gaps", [(), (1,), (1, 1)])
+def test_busy_cluster_hashes_one_follower(cluster, data, tmp_path, monkeypatch, gaps):
+    del data["etcd01"], data["etcd03"]
+    keep_writing(monkeypatch, *gaps)
+    views = HostResults(cluster.views)
+    taken = create.snapshot_cluster(cluster.run, views, tmp_path / "db")
+    assert (taken.member, taken.hash, taken.disputed) == ("etcd02", 1, False)
+    assert not cluster.warnings
+
+
+def test_new_writes_do_not_hide_a_skipped_one(cluster, data, tmp_path, monkeypatch):
+    data["etcd02"] = replace(INTACT, hash=2)
+    keep_writing(monkeypatch, *[1] * 10)
+    views = HostResults(cluster.views)
+    taken = create.snapshot_cluster(cluster.run, views, tmp_path / "db")
+    assert taken.member == "etcd03"
+
+
+def test_member_that_stops_responding_is_not_hashed(skipped, data, tmp_path) -> None:
+    views = query_members(skipped.run)
+    skipped.views["etcd02"] = view("etcd02", status=None)
+    del data["etcd01"], data["etcd02"]
+    assert create.snapshot_cluster(skipped.run, views, tmp_path / "db").hash
+
+
+@pytest.mark.usefixtures("gap")
 def test_snapshot_with_a_minority_hash_is_discarded(cluster, data, tmp_path) -> None:
     data["etcd02"] = replace(INTACT, hash=2)
     assert backup_source(cluster, tmp_path) == "etcd03"
     assert DIFFERS in cluster.warnings[-1]
 
 
+@pytest.mark.usefixtures("gap")
 def test_backup_only_warns_if_no_majority_agrees(cluster, data, tmp_path) -> None:
     data |= {"etcd02": replace(INTACT, hash=2), "etcd03": replace(INTACT, hash=3)}
     assert backup_source(cluster, tmp_path) == "etcd02"
@@ -120,6 +167,7 @@ def test_backup_only_warns_if_no_majority_agrees(cluster, data, tmp_path) -> Non
 
 
 @pytest.mark.parametrize("cause", ["compaction", "upgrade", "no hash"])
+@pytest.mark.usefixtures("gap")
 def test_incomparable_hashes_are_no_difference(cluster, data, tmp_path, cause) -> None:
     data["etcd02"] = replace(INTACT, hash=2)
     if cause == "compaction":
@@ -134,6 +182,7 @@ def test_incomparable_hashes_are_no_difference(cluster, data, tmp_path, cause) -
 
 
 @pytest.mark.parametrize("differs", [False, True])
+@pytest.mark.usefixtures("gap")
 def test_remaining_hashes_are_still_compared(cluster, data, tmp_path, differs) -> None:
     data["etcd01"] = replace(INTACT, hash=7, compact_revision=30)
     data["etcd02"] = replace(INTACT, hash=2 if differs else 1)

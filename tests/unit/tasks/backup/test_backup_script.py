@@ -75,12 +75,12 @@ def test_leader_takes_the_backup_if_the_due_member_is_down(
     assert json.loads(next(leader.dir.glob("*.json")).read_text())["member"] == "etcd03"
 
 
-def set_hashes(member: Member, *hashes: int) -> None:
-    """Give each member a data hash, and let the first respond to the others."""
-    usual = {"cluster_id": 0xC1, "revision": 41, "version": "3", "compact_revision": 1}
+def set_revisions(member: Member, *revisions: int) -> None:
+    """Give each member a revision, and let the first respond to the others."""
+    usual = {"cluster_id": 0xC1, "raftAppliedIndex": 50}
     endpoints = [
-        {"Endpoint": f"url{id_}", "Status": {"member_id": id_, **usual, "hash": hash_}}
-        for id_, hash_ in zip(IDS, hashes, strict=True)
+        {"Endpoint": f"url{id_}", "Status": {"member_id": id_, **usual, "revision": n}}
+        for id_, n in zip(IDS, revisions, strict=True)
     ]
     member.set_answer("endpoints", json.dumps(endpoints, separators=(",", ":")))
     member.set_answer("first", f'"MemberID" : {IDS[0]}\n"Revision" : 41\n')
@@ -98,22 +98,11 @@ def test_deputy_stands_in_only_for_an_outvoted_member(
     tmp_path: Path, leader: int
 ) -> None:
     deputy = Member(tmp_path, 1, leader)
-    for hashes in ((5, 5, 5), (5, 6, 5), (5, 6, 7)):
-        set_hashes(deputy, *hashes)
+    for revisions in ((41, 41, 41), (41, 44, 41), (41, 38, 38)):
+        set_revisions(deputy, *revisions)
         deputy.skips("it is etcd01's turn")
-    set_hashes(deputy, 6, 5, 5)
+    set_revisions(deputy, 38, 41, 41)
     assert "holds different data" in deputy.backs_up()
-
-
-def test_backup_without_a_majority_deletes_nothing(tmp_path: Path) -> None:
-    member = Member(tmp_path)
-    for day in (1, 2, 3):
-        member.add_backup(f"etcd-cluster-2020010{day}T000000Z-r1")
-    set_hashes(member, 5, 6, 7)
-    member.backs_up()
-    *older, newest = sorted(member.dir.glob("*.json"))
-    assert len(older) == 3
-    assert Manifest.read(newest).disputed
 
 
 def test_unstarted_members_and_learners_have_no_turn(tmp_path: Path) -> None:
