@@ -1,5 +1,4 @@
-# This workflow has never run on GitHub. tests/lab/packaging/test_workflow.py checks it with
-# actionlint. .ci/run itself has only run on Debian 12, for which GitHub has no runner.
+# MAINTAINING.md#what-is-tested says how far this workflow has been tested.
 name: CI
 
 on:

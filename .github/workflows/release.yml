@@ -1,5 +1,4 @@
-# This workflow has never run on GitHub. tests/lab/packaging/test_workflow.py checks it with
-# actionlint, and tests/support/machines/single_file.py runs the commands of the job "build".
+# tests/support/machines/single_file.py runs the commands of the job "build".
 name: Release
 
 on:

@@ -3,6 +3,10 @@
 A bbolt file has two meta pages, so it holds two *commits*: the latest transaction and
 the one before it. After a power cut, either may be damaged. A *suspect* is a record
 whose value shows signs of a lost disk write.
+
+A commit never overwrites its predecessor's pages, so the previous commit survives if
+the latest was only partly written. However, an unfinished commit after the latest may
+have overwritten it. The two share every page that the latest did not change.
 """
 
 from __future__ import annotations

@@ -1,4 +1,17 @@
-"""Infer timeline history for stores written before etcdops kept timeline records."""
+"""Infer timeline history for stores written before etcdops kept timeline records.
+
+Timelines are sorted by the time in their token, or else by their first backup. For each
+one without a record, timeline_history.py applies the first rule that matches:
+
+- It is chosen if no earlier timeline has stored writes.
+- It is not chosen if it has no stored writes, or only rescue backups.
+- It is chosen if it was restored, but in doubt if its predecessor has newer files.
+- It is not chosen if it follows a timeline that a record has chosen.
+- Otherwise, it is in doubt.
+
+A backup with an unreadable manifest counts as stored writes if the revision in its name
+is above 1.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,10 @@ Timestamps cannot decide this, because an old cluster that comes back writes the
 files. Instead, ``deploy``, ``restore`` and ``recover`` each leave a record in the
 store, and this module processes those records in order. legacy_stores.py handles
 timelines that have no record.
+
+Records are append-only, so they work in a bucket that forbids overwrites. A record in a
+copy of the store cannot stop production, so later files on a replaced timeline make
+``latest`` ambiguous, but never select that timeline.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The model is fast and needs no etcd binary. It is used only to inspect past states,
 never to write data to a cluster.
+
+It also knows which request caused each change. A real etcd would have to stop between
+clients to reveal that, which makes ``snapshot.changes`` about eight times slower.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Access a cluster's store, its catalog, and this machine's records of it."""
+"""Access a cluster's store, its catalog, and this machine's records of it.
+
+Store failures are handled here. A store that cannot be listed appears empty unless the
+task calls ``require_store``, so that a restore can still use its other sources. The
+store is listed on first use, and again only after a write.
+"""
 
 from __future__ import annotations
 

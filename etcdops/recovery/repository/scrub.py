@@ -1,6 +1,10 @@
 """Scrub the store: read its files to find damage before a restore needs them.
 
 The results are saved on this machine, in a ``ScrubRecord``.
+
+They only reduce what ``status`` reports as restorable, and a restore never trusts them.
+If they were kept in the store, one machine with the wrong key could make all others
+skip intact files.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Each observation is a *witness*. One that pairs a revision with a WAL entry can show
 that a replay is wrong, but not that it is right. Only etcd's HashKV or the keys of a
 later snapshot can verify the data.
+
+etcd does not read its revision and its index atomically, so a single sample that
+differs from the replay is inconclusive.
 """
 
 from __future__ import annotations

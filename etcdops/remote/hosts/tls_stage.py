@@ -3,6 +3,9 @@
 A client port can serve http and https at the same time, but a peer URL has only one
 scheme. Switching a running cluster therefore takes several stages, each with one
 rolling restart. Clients can switch schemes at any time while both are served.
+
+``cluster.tls`` changes once all members serve both, so that a member that joins during
+the switch can reach the others.
 """
 
 from __future__ import annotations

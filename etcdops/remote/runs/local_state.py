@@ -1,4 +1,7 @@
-"""Per-cluster state on the control machine, kept in .etcdops/ next to config.yaml."""
+"""Per-cluster state on the control machine, kept in .etcdops/ next to config.yaml.
+
+Different processes write these records, so each kind has its own file.
+"""
 
 from __future__ import annotations
 

@@ -18,6 +18,9 @@ A run requests the lock on all hosts at once, and each host responds with one li
 
 A heartbeat is a single byte: a comma while the run is acquiring hosts, and a dot once
 it is confirmed.
+
+A run needs the lock on every reachable host, so it can work when only a minority is
+left. A majority merely breaks the tie between two runs that start at the same time.
 """
 
 from __future__ import annotations
