@@ -20,7 +20,7 @@ A heartbeat is a single byte: a comma while the run is acquiring hosts, and a do
 it is confirmed.
 
 A run needs the lock on every reachable host, so it can work when only a minority is
-left. A majority merely breaks the tie between two runs that start at the same time.
+left.
 """
 
 from __future__ import annotations
