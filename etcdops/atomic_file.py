@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, BinaryIO
 
+from etcdops import local_files
 from etcdops.errors import DiskFull, OpsError, Refused
 from etcdops.tolerated import tolerate
 
@@ -91,7 +92,7 @@ def outdated(files: Iterable[NewFile]) -> list[NewFile]:
     return [
         file
         for file in files
-        if not file.path.exists() or file.path.read_bytes() != file.data
+        if not local_files.exists(file.path) or file.path.read_bytes() != file.data
     ]
 
 
@@ -116,7 +117,7 @@ def create_private_dir(path: Path, *, needs_chmod: bool = True) -> None:
     Existing directories keep their mode. Clear ``needs_chmod`` to accept a file system
     that rejects chmod(), such as a network share that has its own access control.
     """
-    if path.is_dir():
+    if local_files.is_dir(path):
         return
     create_private_dir(path.parent, needs_chmod=needs_chmod)
     with file_errors(path):
@@ -139,11 +140,16 @@ def create_secret_dir(path: Path, *, needs_chmod: bool = True) -> None:
     create_private_dir(path, needs_chmod=needs_chmod)
     ignore = path / ".gitignore"
     parent_ignore = path.parent / ".gitignore"
-    if any((path / name).exists() for name in (ignore.name, ".git", "config.yaml")):
+    if any(
+        local_files.exists(path / name) for name in (ignore.name, ".git", "config.yaml")
+    ):
         return
     # If the directory is not writable, writing the first secret reports the error.
     with tolerate(OSError, OpsError):
-        if not parent_ignore.exists() or parent_ignore.read_bytes() != IGNORE_ALL:
+        if (
+            not local_files.exists(parent_ignore)
+            or parent_ignore.read_bytes() != IGNORE_ALL
+        ):
             write([NewFile(ignore, IGNORE_ALL, 0o644)])
 
 
@@ -255,13 +261,13 @@ def ownership_hint(path: Path) -> str:
     """
     user = os.geteuid()
     path = Path(os.path.realpath(path))
-    # Unlike Path.exists(), this does not raise if a parent cannot be searched.
+    # Unlike local_files.exists, this does not raise if a parent cannot be searched.
     places = list(filter(os.path.exists, (path, *path.parents)))
     own = [place for place in places if place.stat().st_uid == user]
     for place in places:
         above = [directory for directory in own if directory in place.parents]
         if above and place not in own:
-            projects = (top for top in above if (top / "config.yaml").exists())
+            projects = (top for top in above if local_files.exists(top / "config.yaml"))
             owner = place.stat().st_uid
             chown = ["sudo", "chown", "-hR", str(user), str(next(projects, place))]
             return (

@@ -32,6 +32,7 @@ METAVARS = {
     "every": "DURATION",
     "for": "PROGRAM",
     "hosts": "IP",
+    "init keep": "mine|theirs",
     "keep": "N",
     "lab.up hosts": "N",
     "limit": "N",

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo
 
-from etcdops import paths
+from etcdops import local_files, paths
 from etcdops.formats.etcd.releases import (
     DEFAULT_MINOR,
     LATEST_PATCHES,
@@ -363,7 +363,7 @@ def _exists(file: Path | None, value: str) -> bool:
     remain valid.
     """
     with suppress(OSError):  # the name is too long
-        return file is not None and (file.parent / value).exists()
+        return file is not None and local_files.exists(file.parent / value)
     return False
 
 

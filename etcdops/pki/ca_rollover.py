@@ -26,7 +26,7 @@ from typing import Literal
 
 from cryptography import x509
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import COMMON_NAMES, FileAction, Keystore
@@ -43,11 +43,11 @@ CA_STEMS = (PEER_CA, CLIENT_CA)
 
 def current_stage(directory: Path) -> RolloverStage:
     """Return the stage of the rotation in ``directory``, or '' if there is none."""
-    if any((directory / NEXT).glob("*ca-key.pem")):
+    if local_files.glob(directory / NEXT, "*ca-key.pem"):
         return "trust"
-    if any((directory / NEXT).glob("*ca.pem")):
+    if local_files.glob(directory / NEXT, "*ca.pem"):
         return "leaves"
-    return "retire" if any((directory / OLD).glob("*ca.pem")) else ""
+    return "retire" if local_files.glob(directory / OLD, "*ca.pem") else ""
 
 
 class CaRollover:
@@ -66,7 +66,7 @@ class CaRollover:
     def old_ca_expired(self, now: datetime) -> bool:
         """Return whether an old CA has expired, invalidating its certificates."""
         # The client CA is copied last, so its presence means that old/ is complete.
-        is_copied = self._old.certificate(CLIENT_CA).exists()
+        is_copied = local_files.exists(self._old.certificate(CLIENT_CA))
         directory = self._old if is_copied else self._files
         for _, ca in directory.cas():
             if ca and all(issuer.not_valid_after_utc <= now for issuer in ca.issuers):
@@ -94,7 +94,7 @@ class CaRollover:
             for stem in CA_STEMS:
                 self._copy_old_ca(stem)
             for stem in CA_STEMS:
-                if self._next.key(stem).exists():
+                if local_files.exists(self._next.key(stem)):
                     self._write_both_cas(stem)
         return [
             FileAction(f"{NEXT}/{item.path}", item.action, item.why)
@@ -107,9 +107,11 @@ class CaRollover:
 
         The certificate is written last, so its presence marks the copy as complete.
         """
-        if self._old.certificate(stem).exists():
+        if local_files.exists(self._old.certificate(stem)):
             return
-        source = stem if self._files.certificate(stem).exists() else CLIENT_CA
+        source = (
+            stem if local_files.exists(self._files.certificate(stem)) else CLIENT_CA
+        )
         certificate = self._files.certificate(source).read_bytes()
         key = self._files.read(self._files.key(source))
         atomic_file.write(self._old.pair(stem, certificate, key))
@@ -126,7 +128,7 @@ class CaRollover:
         key = self._old.read(self._old.key(stem))
         # If a single user-supplied CA served both roles, the peer CA has no key file
         # yet.
-        if key is not None and not self._files.key(stem).exists():
+        if key is not None and not local_files.exists(self._files.key(stem)):
             files.append(NewFile(self._files.key(stem), key, 0o600))
         atomic_file.write(files)
 
@@ -152,7 +154,7 @@ class CaRollover:
         return retired
 
     def _move(self, path: Path, to: Path) -> None:
-        if path.exists():
+        if local_files.exists(path):
             with atomic_file.locked(self.directory):
                 atomic_file.move(path, to)
 

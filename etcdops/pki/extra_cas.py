@@ -29,7 +29,7 @@ _BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----
 
 
 def files_in(pki: PkiDir, directory: str) -> list[Path]:
-    files = sorted((pki.directory / directory).glob("[!.]*"))
+    files = pki.glob(directory, "[!.]*")
     return [path for path in files if path.suffix in {".pem", ".crt"}]
 
 

@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
@@ -399,7 +399,7 @@ class Keystore(PkiDir):
         This is common after the key was copied with cp or scp.
         """
         key = self.key(stem)
-        mode = key.stat().st_mode & 0o777 if key.exists() else 0
+        mode = key.stat().st_mode & 0o777 if local_files.exists(key) else 0
         if not mode & 0o077:
             return []
         why = f"other users can access it, so mode {mode:04o} becomes 0600"
@@ -422,7 +422,7 @@ class Keystore(PkiDir):
         if certificate_pem:
             with self.pem_errors(stem):
                 inspect(certificate_pem)
-        if csr_path.exists():
+        if local_files.exists(csr_path):
             raise UsageError(
                 f"{certificate}: {why}",
                 hint=f"have your CA sign {csr_path}, and save the result as that .pem",

@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki.ca import CA
@@ -54,11 +54,19 @@ KNOWN_FILE_NAMES = re.compile(
 
 def _may_be_misnamed(path: Path, stem: str) -> bool:
     """Return whether ``path`` could be the certificate ``stem`` under a wrong name."""
-    if KNOWN_FILE_NAMES.fullmatch(path.name) or not path.is_file():
+    if KNOWN_FILE_NAMES.fullmatch(path.name) or not local_files.is_file(path):
         return False
     if stem == CLIENT_CA:
         return "peer" not in path.name.lower()
     return Path(stem).name.removesuffix("-ca") in path.name.lower()
+
+
+def _unreadable(path: Path, error: OSError) -> UsageError:
+    return UsageError(
+        f"{path}: {error.strerror}",
+        hint=atomic_file.ownership_hint(path)
+        or "fix that, then run the same command again",
+    )
 
 
 class CaFiles(NamedTuple):
@@ -93,7 +101,7 @@ class PkiDir:
             # A dangling link is an error, since a new file would take its target's
             # place.
             for link in (path, *path.parents):
-                if link.is_symlink() and not link.exists():
+                if link.is_symlink() and not local_files.exists(link):
                     raise UsageError(
                         f"{link}: is a link to {link.readlink()}, which does not exist",
                         hint="mount or restore the link's target, or delete the link",
@@ -101,11 +109,14 @@ class PkiDir:
             return None
         except OSError as error:
             culprit = path.parent if isinstance(error, NotADirectoryError) else path
-            raise UsageError(
-                f"{culprit}: {error.strerror}",
-                hint=atomic_file.ownership_hint(path)
-                or "fix that, then run the same command again",
-            ) from None
+            raise _unreadable(culprit, error) from None
+
+    def glob(self, directory: str | Path, pattern: str) -> list[Path]:
+        """Return the matches in a subdirectory; none if it is missing."""
+        try:
+            return local_files.glob(self.directory / directory, pattern)
+        except OSError as error:
+            raise _unreadable(Path(error.filename), error) from None
 
     def request(self, stem: str) -> Path:
         """Return the path of the signing request for an external CA."""
@@ -121,7 +132,7 @@ class PkiDir:
         requested = self.requested_key(stem)
         if (
             certificate
-            and requested.exists()
+            and local_files.exists(requested)
             and self.read_pair(stem, certificate)[1] == self.read(requested)
         ):
             atomic_file.move(requested, self.key(stem))
@@ -176,7 +187,7 @@ class PkiDir:
 
     @property
     def _members_have_certificates(self) -> bool:
-        return any((self.directory / MEMBERS).glob("*/*"))
+        return any(self.glob(member, "*") for member in self.glob(MEMBERS, "*"))
 
     @property
     def peers_trust_client_ca(self) -> bool:
@@ -213,7 +224,7 @@ class PkiDir:
         """
         certificate = self.certificate(stem)
         what = "the CA" if stem in (CLIENT_CA, PEER_CA) else "the certificate"
-        for path in sorted(certificate.parent.glob("*")):
+        for path in self.glob(certificate.parent, "*"):
             if _may_be_misnamed(path, stem) and has_certificate(self.read(path) or b""):
                 raise UsageError(
                     f"{path}: {what} must be named {certificate.name}, and its key"
@@ -228,9 +239,9 @@ class PkiDir:
         """Return whether a killed run wrote a new CA's key but not its certificate."""
         certificate = self.certificate(stem)
         return (
-            self.key(stem).exists()
-            and not certificate.exists()
-            and atomic_file.temporary_path(certificate).exists()
+            local_files.exists(self.key(stem))
+            and not local_files.exists(certificate)
+            and local_files.exists(atomic_file.temporary_path(certificate))
         )
 
     def pair(

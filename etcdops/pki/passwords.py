@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.pki.layout import CLIENTS
 
@@ -28,7 +28,7 @@ def known_passwords(pki: Path, name: str) -> set[bytes]:
         for directory in directories
         for file in (PASSWORD, FORMER_PASSWORDS)
     ]
-    contents = [file.read_bytes() for file in files if file.exists()]
+    contents = [file.read_bytes() for file in files if local_files.exists(file)]
     return {line for content in contents for line in content.splitlines() if line}
 
 

@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki.layout import MEMBERS, REVOKED
@@ -88,7 +88,9 @@ def revoked_only_on_host(on_host: bytes, local: bytes | None) -> frozenset[int]:
 def read(directory: Path) -> frozenset[int]:
     """Return the serial numbers on the CRL in pki.dir."""
     path = directory / REVOKED
-    return parse(path.read_bytes(), str(path)) if path.exists() else frozenset()
+    return (
+        parse(path.read_bytes(), str(path)) if local_files.exists(path) else frozenset()
+    )
 
 
 def is_revoked(directory: Path, certificate_pem: bytes) -> bool:
@@ -112,7 +114,7 @@ def add(
     # Hold the lock while reading too, so that a concurrent run's additions are kept.
     with atomic_file.locked(directory):
         listed = read(directory)
-        was_for_members = path.exists() and is_for_members(path.read_bytes())
+        was_for_members = local_files.exists(path) and is_for_members(path.read_bytes())
         if listed.issuperset(serials) and was_for_members >= for_members:
             return
         new = build_crl(
@@ -169,7 +171,7 @@ def serials_in(directory: Path) -> frozenset[int]:
 
 
 def _read_serials(path: Path) -> set[int]:
-    recorded = path.read_bytes().split() if path.exists() else []
+    recorded = path.read_bytes().split() if local_files.exists(path) else []
     return {int(serial, 16) for serial in recorded}
 
 
@@ -181,7 +183,7 @@ def issued_in(directory: Path) -> frozenset[int]:
     """
     serials = _read_serials(directory / SERIALS)
     for certificate in (directory / name for name in LEAVES):
-        if certificate.exists():
+        if local_files.exists(certificate):
             serials.update(serials_of(certificate.read_bytes()))
     return frozenset(serials)
 
@@ -201,7 +203,7 @@ def in_use(pki: Path, without: str = "") -> frozenset[int]:
     """
     members = (
         directory
-        for directory in (pki / MEMBERS).glob("*")
+        for directory in local_files.glob(pki / MEMBERS, "*")
         if directory.name != without
     )
     return frozenset(

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import revocation
@@ -123,7 +123,7 @@ def _action(
             return None
         why = f"the certificate expires on {info.not_after:%Y-%m-%d}"
     written = keystore.read(keystore.request(stem)) or b""
-    is_pending = keystore.requested_key(stem).exists() and matches_request(
+    is_pending = local_files.exists(keystore.requested_key(stem)) and matches_request(
         written, request
     )
     return FileAction(f"{stem}.csr", "keep" if is_pending else "make", why)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 
@@ -18,7 +19,7 @@ def _is_key_prefix(word: str) -> bool:
     from etcdops.recovery.data_dir.files import find_member_dirs
 
     try:
-        return not (Path(word).is_file() or find_member_dirs(Path(word)))
+        return not (local_files.is_file(Path(word)) or find_member_dirs(Path(word)))
     except OSError:  # too long to be a path
         return True
 

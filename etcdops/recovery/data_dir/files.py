@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
+from etcdops import local_files
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd_files.damaged_database import is_database
 from etcdops.formats.etcd_files.file_damage import DamagedFile
@@ -43,12 +44,12 @@ class MemberFiles:
     def of_member(cls, member: Path) -> MemberFiles:
         database = member / "snap/db"
         wal = member / "wal"
-        files = sorted(wal.iterdir()) if wal.is_dir() else []
+        files = sorted(wal.iterdir()) if local_files.is_dir(wal) else []
         snapshots = (
             RECEIVED_SNAPSHOT.fullmatch(file.name) for file in member.glob("snap/*")
         )
         return cls(
-            database if database.is_file() else None,
+            database if local_files.is_file(database) else None,
             [file for file in files if FILE_NAME.fullmatch(file.name)],
             {int(match[1], 16): match[0] for match in snapshots if match},
         )
@@ -108,12 +109,12 @@ def open_data_dir(path: Path, work: Path) -> Iterator[MemberFiles]:
 
 
 def _find_files(path: Path, work: Path) -> MemberFiles:
-    if not path.exists():
+    if not local_files.exists(path):
         raise UsageError(f"{path}: No such file or directory")
     directory = member_directory(path)
-    if directory.is_dir():
+    if local_files.is_dir(directory):
         members = find_member_dirs(directory)
-    elif path.is_file() and unpack.is_compressed(path):
+    elif local_files.is_file(path) and unpack.is_compressed(path):
         members = _unpack(path, work)
     else:
         members = []
@@ -121,11 +122,14 @@ def _find_files(path: Path, work: Path) -> MemberFiles:
         raise _multiple_dirs_error(path, *members)
     if members:
         return MemberFiles.of_member(members[0])
-    database = path / "db" if path.is_dir() else path
-    if database.is_file() and is_database(database):
+    database = path / "db" if local_files.is_dir(path) else path
+    if local_files.is_file(database) and is_database(database):
         return MemberFiles(database, [])
+    # The search skips unreadable subdirectories, such as lost+found. Since it found
+    # nothing, raise the error for such a directory, which may hold the data.
+    local_files.glob(directory, "*/member")
     hint = f"pass etcd's data directory, {EXAMPLES}, or a tar, tar.gz or zip file of it"
-    if path.is_file():
+    if local_files.is_file(path):
         try:
             refuse_other_files(path)
         except DamagedFile as other:
@@ -162,7 +166,7 @@ def _unpack(archive: Path, work: Path) -> list[Path]:
 
     def note_hard_link(name: str, first_name: str) -> None:
         target = target_of(name)
-        if target and not target.exists():
+        if target and not local_files.exists(target):
             linked_targets[first_name] = target
 
     unpack.extract(archive, work, lambda name, _: target_of(name), note_hard_link)

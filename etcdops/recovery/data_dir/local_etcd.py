@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 
+from etcdops import local_files
 from etcdops.atomic_file import create_private_dir, file_errors
 from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
@@ -159,9 +160,11 @@ class LocalEtcdLocator(EtcdLocator):
         """The path and version of the etcd given as --etcd; '' for each if unknown."""
         argument = os.path.expanduser(self.program or "")  # noqa: PTH111 - keeps a ./
         path = Path(argument)
-        if path.is_file() and unpack.is_compressed(path):
+        if local_files.is_file(path) and unpack.is_compressed(path):
             path = self._unpack(path)
-        program = shutil.which(path / "etcd" if path.is_dir() else argument) or ""
+        program = (
+            shutil.which(path / "etcd" if local_files.is_dir(path) else argument) or ""
+        )
         return program, program and _version_of(program)
 
     def _unpack(self, archive: Path) -> Path:
@@ -173,7 +176,7 @@ class LocalEtcdLocator(EtcdLocator):
 
             def target_of(name: str, start: bytes) -> Path | None:
                 target = Path(new, PurePosixPath(name).name)
-                is_wanted = target.name in BINARIES and not target.exists()
+                is_wanted = target.name in BINARIES and not local_files.exists(target)
                 return target if is_wanted else None
 
             unpack.extract(archive, directory, target_of)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_errors
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS, minor
@@ -92,7 +93,9 @@ def parse_path_argument(argument: str, flag: str) -> Path:
         raise UsageError(f"{flag} is empty")
     path = Path(argument).expanduser() if argument.startswith("~/") else Path(argument)
     with file_errors(path, "read"):
-        path.exists()  # raises if the name is too long or permission is denied
+        local_files.exists(
+            path
+        )  # raises if the name is too long or permission is denied
     return path
 
 

@@ -12,6 +12,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO
 
+from etcdops import local_files
 from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
@@ -226,7 +227,7 @@ def _was_repaired(file: Path) -> bool:
     etcd keeps the original file, which shows whether more than that record was lost.
     """
     original = file.with_name(file.name + BROKEN)
-    if not original.is_file():
+    if not local_files.is_file(original):
         return False
     before = ScannedWal.read([original])
     with file.open("rb") as stream:

@@ -10,6 +10,7 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import create_private, file_errors
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.file_damage import report_damage_as
@@ -104,7 +105,7 @@ class Backups:
         is_backup = FILE_NAME.fullmatch(f"{backup}.json")
         if is_backup and (on_host := self._from_host(backup)):
             return on_host
-        if Path(name).is_dir():
+        if local_files.is_dir(Path(name)):
             raise is_directory_error(name, Path(name))
         self.repository.require_store()
         if is_backup:
@@ -164,7 +165,7 @@ class Backups:
         is_plain = not (manifest.compressed or manifest.encrypted)
         if backup.s3 or backup.sftp or not is_plain or not os.access(path, os.R_OK):
             path = self.work / f"{manifest.name}.db"
-            if not path.exists():  # a run may need the same backup twice
+            if not local_files.exists(path):  # a run may need the same backup twice
                 with self.run.ui.transfer("fetch") as progress:
                     store.fetch(manifest, path, progress)
         info = verify_snapshot(path)

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from enum import Enum
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.errors import DamagedData, OpsError, UsageError
 from etcdops.formats.etcd_files.bbolt import PAGE_SIZES, NotADatabase
@@ -67,7 +68,7 @@ def read_file(
         with report_damage_as(path, database):
             info = _verify(ui, file, database, tolerates)
     except DamagedData as damage:
-        if not database.exists():
+        if not local_files.exists(database):
             raise NotADatabase(damage.message, hint=damage.hint) from None
         if tolerates is not Tolerance.DAMAGE or not is_database(database):
             raise
@@ -129,7 +130,7 @@ def find_manifest(ui: Reporter, path: Path) -> Manifest | None:
     manifest_file = manifest_path(
         path.with_suffix("") if unpack.is_compressed(path) else path
     )
-    if manifest_file == path or not manifest_file.is_file():
+    if manifest_file == path or not local_files.is_file(manifest_file):
         return None
     try:
         return Manifest.read(manifest_file)
@@ -150,7 +151,7 @@ def is_encrypted(file: LocalFile) -> bool:
 
 
 def require_file(file: LocalFile) -> None:
-    if not file.path.exists():
+    if not local_files.exists(file.path):
         raise OpsError(
             f"{file.word}: No such file or directory",
             hint=(
@@ -158,9 +159,9 @@ def require_file(file: LocalFile) -> None:
                 " `inv restore-keys PREFIX`"
             ),
         )
-    if file.path.is_dir():
+    if local_files.is_dir(file.path):
         raise is_directory_error(file.word, file.path)
-    if not file.path.is_file():
+    if not local_files.is_file(file.path):
         raise UsageError(
             f"{file.word} is a pipe or a device",
             hint="save the snapshot to a regular file",
@@ -177,7 +178,7 @@ def is_directory_error(word: str, directory: Path) -> OpsError:
     snapshots = [
         path
         for path in (*directory.glob("[!.]*"), directory / "member/snap/db")
-        if os.access(path, os.R_OK) and path.is_file()
+        if os.access(path, os.R_OK) and local_files.is_file(path)
         if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
     ]
     # Prefer uncompressed files, because OpenShift writes
@@ -207,7 +208,7 @@ def require_unchanged(path: Path) -> Iterator[None]:
     try:
         yield
     finally:
-        if path.exists() and path.stat().st_mtime_ns != before:
+        if local_files.exists(path) and path.stat().st_mtime_ns != before:
             raise OpsError(
                 f"{path}: changed while it was being read",
                 hint="if etcd is using this file, read a copy or a snapshot instead",

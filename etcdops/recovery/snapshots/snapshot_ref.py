@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.errors import OpsError, UsageError
 
 
@@ -53,7 +54,7 @@ def parse_snapshot_ref(word: str, *, raw: bool = False) -> SnapshotRef:
         return Latest()
     try:
         path = Path(word).expanduser()
-        is_file = path.is_file() or "/" in word
+        is_file = local_files.is_file(path) or "/" in word
         return LocalFile(word, path, raw) if is_file else Backup(word)
     except PermissionError as error:
         raise OpsError(f"{word}: cannot be read: {error.strerror}") from None

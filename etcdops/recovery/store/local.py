@@ -10,7 +10,7 @@ from collections.abc import Container, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import OpsError
 from etcdops.output import Progress
@@ -100,7 +100,7 @@ class LocalStore(Store):
         return files
 
     def exists(self) -> bool:
-        return self._directory.is_dir()
+        return local_files.is_dir(self._directory)
 
     def read(self, name: str) -> Iterator[bytes]:
         path = self._directory / name
@@ -116,7 +116,7 @@ class LocalStore(Store):
         path = self._directory / name
         part = self._directory / unique_part_name(name)
         with file_errors(path):
-            if not path.parent.is_dir():
+            if not local_files.is_dir(path.parent):
                 self._require_backup()
                 atomic_file.create_private_dir(path.parent, needs_chmod=False)
             try:
@@ -179,7 +179,7 @@ class LocalStore(Store):
                 self._locked(manifest),
             ):
                 self._delete_unfinished()
-                if document.exists():
+                if local_files.exists(document):
                     document.replace(part_path(document))
                     self._delete_unfinished()
                     atomic_file.sync(self._directory)
@@ -226,7 +226,7 @@ class LocalStore(Store):
             name = FILE_NAME.fullmatch(final.name)
             if not name:
                 continue
-            if name["kind"] == "json" and not final.exists():
+            if name["kind"] == "json" and not local_files.exists(final):
                 final.with_suffix(".db").unlink(missing_ok=True)
                 final.with_suffix(".db.age").unlink(missing_ok=True)
                 # NAME.db.gz may be a copy that an operator compressed, so delete it

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
@@ -117,8 +117,8 @@ def _create_locked_dir(directory: Path, lock: ExitStack) -> Path:
         try:
             lock.enter_context(atomic_file.locked(path, LOCK_TIMEOUT))
         except OpsError:
-            if path.exists():
+            if local_files.exists(path):
                 path.rmdir()
                 raise
-        if path.exists():
+        if local_files.exists(path):
             return path

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from pathlib import Path
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file, local_files, paths
 from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.pki import inherited, revocation
 from etcdops.pki.layout import MEMBERS, REVOKED
@@ -53,7 +53,7 @@ def refuse_stale_crl(run: Run, others: Facts) -> None:
     Pushing it would make revoked certificates valid again.
     """
     keystore = run.keystore
-    if run.config.cluster.tls and keystore.directory.exists():
+    if run.config.cluster.tls and local_files.exists(keystore.directory):
         local_crl = keystore.read(REVOKED)
         preflight.refuse_hosts(
             others, lambda fact: preflight.tls.revocation_list_lost(fact, local_crl)

@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from etcdops import file_encoding
+from etcdops import file_encoding, local_files
 from etcdops.atomic_file import (
     NewFile,
     create_private_dir,
@@ -119,10 +119,10 @@ class ReleaseArchives:
     def _in_cache(self, url: str, sha256: str) -> Path | None:
         """Return the cached archive, or None if it is missing or cannot be verified."""
         checksum_file = self._cached_checksum_path(url)
-        if not sha256 and checksum_file.exists():
+        if not sha256 and local_files.exists(checksum_file):
             sha256 = checksum_file.read_text().strip()
         path = self._cache / sha256 / _file_name(url)
-        return path if path.is_file() and sha256_of(path) == sha256 else None
+        return path if local_files.is_file(path) and sha256_of(path) == sha256 else None
 
     def _local(self, version: str, arch: str) -> Archive:
         path = self._resolve(
@@ -233,7 +233,7 @@ def _adjacent_checksum(path: Path) -> str:
     sums = path.with_name("SHA256SUMS")
     return (
         _find_checksum(path.name, file_encoding.decode(sums.read_bytes()), str(sums))
-        if sums.exists()
+        if local_files.exists(sums)
         else ""
     )
 

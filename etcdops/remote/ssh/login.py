@@ -32,6 +32,7 @@ from paramiko.common import cMSG_USERAUTH_REQUEST
 from paramiko.message import Message
 from paramiko.pkey import PublicBlob
 
+from etcdops import local_files
 from etcdops.errors import HostError
 from etcdops.remote.ssh.ssh_config import expand_path
 from etcdops.remote.ssh.transport import BannerTransport
@@ -130,7 +131,7 @@ class KeyAuthStrategy:
             if path.suffix == ".pub":
                 tried.append(f"{_shorten_path(path)} (is a public key)")
                 continue  # a public key only selects one of the agent's keys
-            if not path.exists():
+            if local_files.is_missing(path):
                 if self._configured:
                     tried.append(f"{_shorten_path(path)} (does not exist)")
                 continue

@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_errors, sync
 from etcdops.errors import (
     NeedsAttention,
@@ -203,7 +204,7 @@ def _resolve_output_path(run: Run, name: str) -> Path:
         if name.endswith("/") or not path.suffix:
             path.mkdir(mode=0o700, exist_ok=True)
             sync(path.parent)
-        if path.is_dir():
+        if local_files.is_dir(path):
             path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
         if run.config.backup.age:  # use the suffixes of the encrypted file in the store
             stem = path.name.removesuffix(".age")

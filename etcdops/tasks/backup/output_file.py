@@ -10,7 +10,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.errors import UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.data_dir.source import parse_path_argument
@@ -32,7 +32,7 @@ def require_new_file(path: Path, hint_if_exists: str) -> None:
     """Raise ``UsageError`` if ``path`` exists or its parent directory does not."""
     if os.path.lexists(path):
         raise UsageError(f"{path} already exists", hint=hint_if_exists)
-    if not path.parent.is_dir():
+    if not local_files.is_dir(path.parent):
         hint = "create this directory first"
         raise UsageError(f"{path.parent} does not exist", hint=hint)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file, local_files, paths
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import extra_cas
@@ -64,7 +64,7 @@ def trust_ca(run: Run, source: str) -> None:
 
 def _cas_from_file(path: Path) -> CasByDirectory:
     with atomic_file.file_errors(path, "read"):
-        is_file = path.is_file()
+        is_file = local_files.is_file(path)
     if not is_file:
         raise UsageError(
             f"{path} is neither a local file nor a member name",

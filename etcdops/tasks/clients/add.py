@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import passwords
@@ -158,9 +158,9 @@ def _read_request(run: Run, name: str, directory: Path) -> bytes:
         ) from None
     read_key(request, str(path))
     key = directory / "client-key.pem"
-    if key.exists() and key in run.sync.lost:
+    if local_files.exists(key) and key in run.sync.lost:
         atomic_file.remove(key)  # the operator had deleted it, as the hint below asks
-    if key.exists():
+    if local_files.exists(key):
         raise UsageError(
             f"{key}: this application already has a key that was generated here",
             hint="delete this file first",

@@ -14,7 +14,7 @@ from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.config.types import Name, PlainText
@@ -282,7 +282,16 @@ def write(keystore: Keystore, files: Sequence[NewFile]) -> None:
         atomic_file.write(files)
 
 
+def require_readable(keystore: Keystore) -> None:
+    """Raise ``OSError`` if ``read_all`` would skip an application."""
+    local_files.glob(keystore.directory / CLIENTS, f"*/{APPLICATION}")
+
+
 def read_all(keystore: Keystore) -> list[Application]:
+    """Return the applications, except those in a directory that cannot be read.
+
+    Such a directory must not block tasks for the cluster itself, such as a restore.
+    """
     names = sorted(
         path.parent.name
         for path in (keystore.directory / CLIENTS).glob(f"*/{APPLICATION}")

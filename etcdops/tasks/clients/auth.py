@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.formats.etcd import credentials
@@ -40,7 +40,7 @@ client --command-timeout=10s user delete {RESCUE_USER} || :
 
 
 def _delete_rescue_file(run: Run) -> None:
-    if (path := _rescue_file(run)).exists():
+    if local_files.exists(path := _rescue_file(run)):
         atomic_file.remove(path)
 
 
@@ -171,7 +171,7 @@ def _disable_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
 
 def _detect_interrupted_lockout(run: Run) -> credentials.Denied | None:
     """Return the login error if an interrupted run has left etcdops locked out."""
-    if _rescue_file(run).exists() and auth_state.is_on(run):
+    if local_files.exists(_rescue_file(run)) and auth_state.is_on(run):
         try:
             _test_access(run)
         except credentials.Denied as error:

@@ -35,6 +35,7 @@ def renew(run: Run, name: str = "") -> None:
         clients = [application.find(keystore, name)]
         keystore = replace(keystore, since=now)  # renew regardless of age
     else:
+        application.require_readable(keystore)
         clients = application.read_all(keystore)
     pki = run.config.display_path(run.config.pki.dir)
 

@@ -20,6 +20,7 @@ def list_(run: Run) -> None:
     If the cluster does not respond, show the local records anyway, then raise the
     error. It is only a warning if there are no applications.
     """
+    application.require_readable(run.keystore)
     clients = application.read_all(run.keystore)
     access: Access | None = None
     query_error: OpsError | None = None

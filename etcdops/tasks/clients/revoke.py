@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from functools import partial
 
-from etcdops import paths
+from etcdops import local_files, paths
 from etcdops.errors import HostError, HostsFailed, Refused, UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS
 from etcdops.pki import revocation
@@ -213,7 +213,7 @@ def _verify_revoked(run: Run, name: str) -> str:
     directory = application.client_dir(run.keystore, name)
     revoked = directory / "client"
     valid = run.keystore.directory / "client"
-    has_key = (directory / "client-key.pem").exists()
+    has_key = local_files.exists(directory / "client-key.pem")
 
     def errors(host: Host) -> Iterator[str]:
         endpoint = host.member.client_endpoint

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.config.settings import BackupSection, Config, S3Section, SftpSection
 from etcdops.recovery.store.address import store_address, with_login
 
@@ -23,7 +24,7 @@ def leaves_backups_behind(old: Config, new: Config) -> bool:
         return False
     if directory := _local_store_dir(old):
         with suppress(OSError):
-            return any(directory.glob("*.json"))
+            return bool(local_files.glob(directory, "*.json"))
     return True
 
 

@@ -338,6 +338,9 @@ def collect(run: Run, *also: Probe[Any]) -> Inspection:
         return _with_pki(run, state)
     except OpsError as error:
         return replace(state, pki_error=error)
+    except PermissionError as error:
+        unreadable = OpsError(f"{error.filename}: {error.strerror}")
+        return replace(state, pki_error=unreadable)
 
 
 def _with_pki(run: Run, state: Inspection) -> Inspection:

@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from etcdops import paths
+from etcdops import local_files, paths
 from etcdops.errors import Refused
 from etcdops.extras import missing_extra_error
 from etcdops.output import spinner
@@ -26,7 +26,7 @@ def verify(run: Run) -> int:
             "verify", "verify needs the Python packages pytest and testinfra"
         )
     ca_file = run.config.resolve(run.config.pki.dir) / f"{CLIENT_CA}.pem"
-    if run.config.cluster.tls and not ca_file.exists():
+    if run.config.cluster.tls and not local_files.exists(ca_file):
         raise Refused(
             f"{ca_file} is missing, and the checks compare the certificates on the"
             " hosts with those in pki.dir",

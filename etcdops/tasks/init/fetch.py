@@ -15,7 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.config.edit_config import Draft
 from etcdops.config.settings import Config
@@ -118,11 +118,16 @@ def without_missing_key(run: Run, draft: Draft) -> Draft:
     key = draft.valid_config.ssh.key
     if not key or os.access(draft.valid_config.resolve(key), os.F_OK):
         return draft
+    problem = _why_unavailable(draft.valid_config.resolve(key))
     run.ui.warn(
-        f"ssh.key is omitted, because {key} does not exist on this machine; unless your"
+        f"ssh.key is omitted, because {key} {problem} on this machine; unless your"
         " SSH agent or default key can log in: `inv config ssh.key FILE`"
     )
     return draft.without("ssh.key")
+
+
+def _why_unavailable(path: Path) -> str:
+    return "does not exist" if local_files.is_missing(path) else "cannot be read"
 
 
 def _config_exists_refusal(run: Run, why: str) -> Refused:
@@ -181,8 +186,8 @@ def report(run: Run, source: StoredProject) -> None:
 def warn_of_missing_files(run: Run) -> None:
     for key, path in missing_files(run.config):
         run.ui.warn(
-            f"{key} refers to {path}, which does not exist on this machine; copy it"
-            " here, or change the setting"
+            f"{key} refers to {path}, which {_why_unavailable(path)} on this machine;"
+            " copy it here, or change the setting"
         )
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from etcdops import file_encoding
+from etcdops import file_encoding, local_files
 from etcdops.config.load import (
     ConfigError,
     check_backup_section,
@@ -137,7 +137,7 @@ def _create_store(path: Path, settings: dict[str, Any]) -> Store:
 
 def existing_config(path: Path) -> Config | None:
     """Return the configuration at ``path``; None if it is missing or the sample."""
-    has_config = path.exists() and not is_sample_config(path.read_bytes())
+    has_config = local_files.exists(path) and not is_sample_config(path.read_bytes())
     return load_config(path) if has_config else None
 
 

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_lock
 from etcdops.errors import OpsError
 from etcdops.tasks.lab import debian
@@ -75,7 +76,7 @@ def _ensure_conf() -> Path:
         "another run has been updating the lab's package lists for"
         f" {UPDATE_TIMEOUT:.0f} s",
     ):
-        if not stamp.exists() or time.time() - stamp.stat().st_mtime > DAY:
+        if not local_files.exists(stamp) or time.time() - stamp.stat().st_mtime > DAY:
             _update(conf)
             stamp.touch()
     return conf

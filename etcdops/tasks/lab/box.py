@@ -14,7 +14,7 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import Refused
 from etcdops.remote.runs.run import Run
@@ -149,7 +149,7 @@ def _check_prerequisites() -> None:
             hint="to start practice hosts in containers: `inv lab.demo`",
             kind="unsupported-machine",
         )
-    if not Path("Vagrantfile").exists():
+    if not local_files.exists(Path("Vagrantfile")):
         raise Refused(
             f"{Path.cwd()} has no Vagrantfile",
             hint="run this command in a clone of etcdops",

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_lock
 from etcdops.tasks.lab import overlay
 
@@ -49,12 +50,12 @@ def create_once(
         create: Takes an empty work directory, and returns the file or directory to
             rename to ``path``. The result must be complete and synced to disk.
     """
-    if path.exists():
+    if local_files.exists(path):
         return path
     directory = path.parent
     busy_message = f"another run has been creating {what} for {timeout:.0f} s"
     with locked_dir(directory, timeout, busy_message):
-        if path.exists():
+        if local_files.exists(path):
             return path
         for unfinished in directory.glob("making-*"):  # left by a killed run
             overlay.remove(unfinished)

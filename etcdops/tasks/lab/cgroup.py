@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.errors import OpsError
 
 KILL_TIMEOUT = 10
@@ -54,7 +55,7 @@ class ControlGroup:
         A process joins it by writing 0 to ``cgroup.procs`` in ``directory``.
         """
         self.directory.mkdir(parents=True, exist_ok=True)
-        if not (self.directory / "cgroup.kill").exists():
+        if not local_files.exists(self.directory / "cgroup.kill"):
             raise OpsError(
                 "this kernel cannot kill a control group",
                 hint="the lab needs Linux 5.14 or newer",
@@ -85,7 +86,7 @@ class ControlGroup:
         deadline = time.monotonic() + KILL_TIMEOUT
         while self.is_populated():
             payload = self.directory / "payload"
-            group = payload if payload.exists() else self.directory
+            group = payload if local_files.exists(payload) else self.directory
             with contextlib.suppress(OSError):  # the group is already gone
                 (group / "cgroup.kill").write_text("1")
             if time.monotonic() > deadline:
@@ -103,7 +104,7 @@ class ControlGroup:
         deadline = time.monotonic() + REMOVE_TIMEOUT
         for hierarchy in _mounted_hierarchies():
             top = hierarchy / self.path
-            while top.exists():
+            while local_files.exists(top):
                 try:
                     # Reverse order puts children before their parents.
                     for directory in sorted((top, *top.rglob("*/")), reverse=True):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import platform
 import shutil
 
+from etcdops import local_files
 from etcdops.errors import Refused, UsageError
 from etcdops.tasks.lab.containers import Docker, Podman
 from etcdops.tasks.lab.engine import Engine
@@ -56,7 +57,9 @@ def _candidates(name: str) -> list[Engine]:
             hint=f"supported engines: {', '.join(engines)}",
         )
     available = [engine for engine in in_order if engine.is_available()]
-    in_use = next((engine for engine in available if engine.owner_file.exists()), None)
+    in_use = next(
+        (engine for engine in available if local_files.exists(engine.owner_file)), None
+    )
     if in_use is None:
         return [engines[name]] if name else available
     if name and name != in_use.name:

@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 from etcdops.tolerated import report_tolerated
@@ -95,7 +96,7 @@ def install_missing(
         for program, package in programs.items()
         if not shutil.which(program, path=path)
     ]
-    if not Path(KEYRING).exists():
+    if not local_files.exists(Path(KEYRING)):
         missing.append("debian-archive-keyring")
     install(missing, report)
 

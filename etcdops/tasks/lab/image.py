@@ -14,6 +14,7 @@ import platform
 from collections.abc import Callable
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.tasks.lab import debian
 from etcdops.tasks.lab.cache import CACHE, create_once
 from etcdops.tasks.lab.host_kind import ENTERPRISE
@@ -180,7 +181,9 @@ def bootstrap(codename: str, packages: str, customize: str, work: Path) -> Path:
     }
     for name, text in files.items():
         (work / name).write_text(text)
-    merge = [f"--hook-directory={_MERGED_USR}"] if _MERGED_USR.is_dir() else []
+    merge = (
+        [f"--hook-directory={_MERGED_USR}"] if local_files.is_dir(_MERGED_USR) else []
+    )
     argv: list[str | Path] = [
         *_ISOLATION_PREFIX,
         "mmdebstrap",

@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file, local_files, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.load import load_config
 from etcdops.errors import Refused
@@ -37,7 +37,7 @@ def open_lab(run: Run, engine: str = "") -> Lab:
 
     ``engine`` is an engine name, or '' to choose one automatically.
     """
-    if paths.LAB.exists() and not os.access(paths.LAB, os.W_OK):
+    if local_files.exists(paths.LAB) and not os.access(paths.LAB, os.W_OK):
         raise Refused(
             f"{paths.LAB} belongs to another user, such as root, who created this lab",
             kind="lab-of-other-user",
@@ -99,7 +99,7 @@ def _up(
     run.ui.step(f"Start the lab with {lab.engine.name}")
     is_new_lab = not lab.status()
     hosts = lab.up(count, releases, ["plain"] if plain else KINDS)
-    if is_new_lab or not CONFIG.exists():
+    if is_new_lab or not local_files.exists(CONFIG):
         _write_config(run, hosts[:count])
     # Upkeep errors from an earlier lab would make status, and thus the demo, fail.
     if is_new_lab:
@@ -200,8 +200,10 @@ def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
 def _replace_config(run: Run, content: bytes) -> None:
     """Write config.yaml, first setting the old file aside if the user edited it."""
     original = CONFIG.with_name(".config.yaml.original")
-    generated = {content, original.read_bytes()} if original.exists() else {content}
-    if CONFIG.exists() and CONFIG.read_bytes() not in generated:
+    generated = (
+        {content, original.read_bytes()} if local_files.exists(original) else {content}
+    )
+    if local_files.exists(CONFIG) and CONFIG.read_bytes() not in generated:
         saved_path = CONFIG.with_name(
             f"config.yaml.before-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
         )

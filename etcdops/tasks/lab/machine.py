@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
+from etcdops import local_files
 from etcdops.errors import OpsError
 from etcdops.tasks.lab import host_kind, image, network, overlay
 from etcdops.tasks.lab.cgroup import ControlGroup
@@ -81,7 +82,7 @@ class Machine(LabHost):
     def kind(self) -> str:
         file = self.directory / "kind"
         # Hosts created by earlier etcdops releases do not have this file.
-        return file.read_text() if file.exists() else "plain"
+        return file.read_text() if local_files.exists(file) else "plain"
 
     @property
     def console_hint(self) -> str:
@@ -187,7 +188,7 @@ class Machine(LabHost):
         overlay.remove(self.directory)
 
     def _mount(self) -> None:
-        if not self._base.is_dir():
+        if not local_files.is_dir(self._base):
             raise OpsError(
                 f"its base image {self._base} no longer exists",
                 host=self.name,
@@ -220,7 +221,7 @@ def new_ssh_key(comment: str) -> tuple[str, str]:
 
 def _make_dir(directory: Path) -> None:
     """Create a directory and any missing parents with mode 0755, ignoring the umask."""
-    if not directory.exists():
+    if not local_files.exists(directory):
         _make_dir(directory.parent)
         directory.mkdir()
         directory.chmod(0o755)

@@ -12,6 +12,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+from etcdops import local_files
 from etcdops.errors import OpsError, Refused
 from etcdops.tasks.lab.process import ENVIRONMENT, run
 from etcdops.tolerated import report_tolerated, tolerate
@@ -46,7 +47,7 @@ def has_ipv6() -> bool:
 def _kernel_setting(name: str) -> str:
     """Return a network sysctl value, or '' if the kernel does not have it."""
     path = Path("/proc/sys/net", name)
-    return path.read_text().strip() if path.exists() else ""
+    return path.read_text().strip() if local_files.exists(path) else ""
 
 
 def _ip(command: str) -> str:

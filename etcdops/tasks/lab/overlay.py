@@ -9,6 +9,7 @@ import shutil
 import time
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_errors
 from etcdops.errors import OpsError
 from etcdops.tasks.lab.process import run
@@ -20,7 +21,7 @@ def mounts_below(directory: Path) -> list[Path]:
     """Return the mount points at or below ``directory``, most recent mount first."""
     table = Path("/proc/self/mountinfo")
     # macOS has no mountinfo, and the lab does not mount anything there.
-    mounts = table.read_text().splitlines() if table.exists() else []
+    mounts = table.read_text().splitlines() if local_files.exists(table) else []
     points = [Path(mount.split()[4]) for mount in reversed(mounts)]
     return [point for point in points if point.is_relative_to(directory.resolve())]
 
@@ -53,7 +54,7 @@ def remove(directory: Path) -> None:
 
     Unmounting is retried, because a container that just exited may still be using it.
     """
-    if not directory.exists():
+    if not local_files.exists(directory):
         return
     deadline = time.monotonic() + UNMOUNT_TIMEOUT
     while points := mounts_below(directory):

@@ -7,7 +7,6 @@ certificates with ``in_use``, and report what ``expiring`` returns.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
@@ -115,7 +114,7 @@ def in_use(run: Run, views: Views) -> list[Certificate]:
         if _uses_tls(view, is_configured=run.config.cluster.tls):
             certificates += _on_host(run, name, view)
     if run.config.cluster.tls:
-        with suppress(OSError):
+        with tolerate(OSError, UsageError):
             # Empty or unreachable hosts report no CA.
             if not any(item.kind == "ca" for item in certificates):
                 for stem in (CLIENT_CA, PEER_CA):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from datetime import datetime
 from pathlib import Path
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file, local_files, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
@@ -85,7 +85,9 @@ def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
     another machine.
     """
     certificate_dir = application.client_dir(keystore, PROMETHEUS)
-    if (certificate_dir / "client.pem").exists() or not keystore.directory.exists():
+    if local_files.exists(certificate_dir / "client.pem") or not local_files.exists(
+        keystore.directory
+    ):
         return
     with atomic_file.locked(keystore.directory):
         atomic_file.write(
@@ -94,7 +96,7 @@ def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
                     certificate_dir / original, (directory / name).read_bytes(), mode
                 )
                 for name, original, mode in CERTIFICATE_FILES
-                if (directory / name).exists()
+                if local_files.exists(directory / name)
             ]
         )
 
@@ -104,7 +106,7 @@ def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
 
     Otherwise --dir=/etc/prometheus would overwrite the configuration there.
     """
-    if not path.exists():
+    if not local_files.exists(path):
         return
     with atomic_file.file_errors(path, "read"):
         # Ignore hidden files, which a killed run may leave behind.
@@ -112,7 +114,7 @@ def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
     title = readme.partition(b"\n")[0]
     existing_readme = path / README
     if names and not (
-        existing_readme.exists()
+        local_files.exists(existing_readme)
         and existing_readme.read_bytes().startswith(title + b"\n")
     ):
         raise Refused(
@@ -192,7 +194,7 @@ def _is_used(config: Config, keystore: Keystore) -> bool:
 
     Older releases kept the certificate only in the monitoring directory.
     """
-    if (application.client_dir(keystore, PROMETHEUS) / "client.pem").exists():
+    if local_files.exists(application.client_dir(keystore, PROMETHEUS) / "client.pem"):
         return True
     copy = keystore.read(config.resolve(f"{DEFAULT_DIR}/{PROMETHEUS}.pem"))
     return copy is not None and not revocation.is_revoked(keystore.directory, copy)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.recovery_target import PointTarget, parse_point_target
 from etcdops.recovery.snapshots.snapshot_ref import (
@@ -59,7 +60,7 @@ def parse_source(
     if wanted:
         return wanted
     assert stored  # the task requires at least one of word, at and revision
-    if stored.word in run.names and not Path(stored.word).is_file():
+    if stored.word in run.names and not local_files.is_file(Path(stored.word)):
         return MemberSource(stored.word)
     return stored
 
@@ -69,4 +70,6 @@ def _is_file_name(word: str) -> bool:
 
     RKE, for example, writes snapshots named 2026-12-26T04:00:00Z_etcd.
     """
-    return word.endswith(("_etcd", ".db", ".gz", ".zip")) or Path(word).exists()
+    return word.endswith(("_etcd", ".db", ".gz", ".zip")) or local_files.exists(
+        Path(word)
+    )

@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from itertools import groupby
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.errors import UsageError
 from etcdops.remote.runs.record import Event, records_dir
 from etcdops.remote.runs.run import Run
@@ -42,7 +43,7 @@ class PastRun:
 
 def past_runs(directory: Path) -> list[PastRun]:
     """Return all recorded runs, newest first."""
-    paths = sorted(directory.glob("*.jsonl"), reverse=True)
+    paths = reversed(local_files.glob(directory, "*.jsonl"))
     return [recorded_run for path in paths if (recorded_run := past_run(path))]
 
 

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from etcdops import paths
+from etcdops import local_files, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config
@@ -51,7 +51,7 @@ def schedule(run: Run) -> None:
         )
     if not config.backup.continuous:
         run.ui.line("WAL archiving is off, because backup.continuous is not set")
-    if not SYSTEMD.is_dir():
+    if not local_files.is_dir(SYSTEMD):
         run.ui.warn(
             "this machine has no systemd; to use cron instead, add this with crontab"
             " -e:"

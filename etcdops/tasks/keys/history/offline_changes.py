@@ -9,6 +9,7 @@ import shlex
 from dataclasses import replace
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.atomic_file import file_errors
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import as_argument
@@ -47,7 +48,7 @@ def parse_data_dir_flags(
     if argument:
         path = parse_path_argument(argument, "--snapshot")
         with file_errors(path, "read"):
-            if has_wal(path) if path.is_file() else find_member_dirs(path):
+            if has_wal(path) if local_files.is_file(path) else find_member_dirs(path):
                 return DataDirFlags(argument, base, etcd)
     if base is not None or etcd is not None:
         raise UsageError("--base and --etcd work only with a data directory")
@@ -57,7 +58,9 @@ def parse_data_dir_flags(
 def standalone_file(run: Run, stored: SnapshotRef) -> LocalFile | None:
     """Return ``stored`` if it is a local file to read without the store or hosts."""
     file = plain_file(run, stored)
-    is_backup = file and run.has_config and manifest_path(file.path).is_file()
+    is_backup = (
+        file and run.has_config and local_files.is_file(manifest_path(file.path))
+    )
     return None if is_backup else file
 
 

@@ -76,7 +76,7 @@ def test_file_with_a_leaf_certificate_adds_nothing(run: Run, extensions: list) -
     assert trusted(run) == [[], []]
 
 
-@pytest.mark.parametrize("method", ["is_file", "read_bytes"])
+@pytest.mark.parametrize("method", ["stat", "read_bytes"])
 def test_unreadable_file_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:
@@ -93,7 +93,7 @@ def test_deploy_is_suggested_only_if_a_ca_was_added(run: Run) -> None:
         run.ui = Mock()
         trust_file(run, A)
         assert ("`inv deploy`" in run.ui.result.call_args.args[0]) is is_new
-    run.ui.line.assert_called_once()  # the remark about root
+    assert run.ui.line.call_count == is_new  # the remark about root
 
 
 def test_unknown_source_is_refused(run: Run) -> None:
