@@ -10,7 +10,7 @@ import json
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from etcdops.remote.firewall.rules import (
     ALL_PORTS,
@@ -52,6 +52,17 @@ class FirewallZone:
     def sources(self) -> list[Network]:
         return [network for text in self["sources"] for network in parse_source(text)]
 
+    @property
+    def managed_rules(self) -> list[str]:
+        return [
+            rule for rule in self.rich_rules if rule.startswith(MANAGED_RULE_PREFIX)
+        ]
+
+    def without_managed_rules(self) -> FirewallZone:
+        managed = self.managed_rules
+        others = [rule for rule in self.rich_rules if rule not in managed]
+        return replace(self, rich_rules=others)
+
     def bans(self, source: Network) -> bool:
         """Return whether this zone acts as a blocklist for ``source``.
 
@@ -59,9 +70,7 @@ class FirewallZone:
         looks the same, so a zone that has the default target and covers all of
         ``source`` is assumed to be meant for our rules instead.
         """
-        unmanaged_rules = [
-            rule for rule in self.rich_rules if not rule.startswith(MANAGED_RULE_PREFIX)
-        ]
+        unmanaged_rules = self.without_managed_rules().rich_rules
         accepts = any("accept" in rule.split() for rule in unmanaged_rules)
         if (
             accepts
@@ -141,16 +150,28 @@ class Firewalld(Firewall):
             "firewall-cmd --permanent": self.permanent,
         }
 
+    def managed_rules(self) -> list[Rule]:
+        zones = [*self.running.values(), *self.permanent.values()]
+        text = "\n".join(rule for zone in zones for rule in zone.managed_rules)
+        found = re.findall(r'source address="([^"]+)" port port="(\d+)"', text)
+        return [
+            Rule(parse_source(source)[0], int(port))
+            for source, port in dict.fromkeys(found)
+        ]
+
+    def without_managed_rules(self) -> Firewalld:
+        running, permanent = (
+            {name: zone.without_managed_rules() for name, zone in zones.items()}
+            for zones in (self.running, self.permanent)
+        )
+        return replace(self, running=running, permanent=permanent)
+
     def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
         add: list[str] = []
         remove: list[str] = []
         for program, zones in self._configurations.items():
             for name, zone in zones.items():
-                current = [
-                    rule
-                    for rule in zone.rich_rules
-                    if rule.startswith(MANAGED_RULE_PREFIX)
-                ]
+                current = zone.managed_rules
                 needed = [
                     _rich_rule(rule)
                     for rule in wanted

@@ -10,10 +10,11 @@ from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, Reason, Refused, reason_lines
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.host_results import HostResults
-from etcdops.remote.firewall import closed_ports, host_ports
+from etcdops.remote.firewall import closed_ports, host_ports, rules_in_use
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.firewall.host_ports import HostPorts
 from etcdops.remote.firewall.rules import RuleCommands, pending_commands
+from etcdops.remote.firewall.rules_in_use import KEEP_CLIENTS_HINT, RuleInUse
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
@@ -33,11 +34,12 @@ class RuleChanges:
     """The steps that update the firewall rules.
 
     ``add`` runs before a task's other changes, and ``remove`` runs once no member needs
-    the old rules.
+    the old rules. ``in_use`` lists the removed rules that connected clients need.
     """
 
     add: Step = EMPTY_STEP
     remove: Step = EMPTY_STEP
+    in_use: Sequence[RuleInUse] = ()
 
     def without_unsafe_removals(
         self,
@@ -197,13 +199,19 @@ def _warn_on_failure(run: Run) -> Iterator[None]:
         )
 
 
-def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
+def plan_rules(
+    run: Run, names: Collection[str], member: str = "", *, may_lock_out: bool = False
+) -> RuleChanges:
     """Plan the steps that bring the firewalls of ``names`` in line with config.yaml.
 
     After adding rules, the step tests the ports. ``member`` limits that test to ports
     that affect that member.
+
+    A rule that a connected client needs is kept, with a warning, because the --yes of a
+    restore or a membership change does not cover a lockout. With ``may_lock_out``, it
+    is removed, and the caller must have ``RuleChanges.in_use`` confirmed.
     """
-    rules = _pending_rules(run, names)
+    rules = _pending_rules(run, names, may_lock_out=may_lock_out)
 
     def add_and_test() -> None:
         rules.add.do()
@@ -213,7 +221,9 @@ def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChange
     return replace(rules, add=add)
 
 
-def _pending_rules(run: Run, names: Collection[str]) -> RuleChanges:
+def _pending_rules(
+    run: Run, names: Collection[str], *, may_lock_out: bool = False
+) -> RuleChanges:
     if not run.config.firewall:
         return NO_CHANGES
     hosts = read_firewalls(run, names)
@@ -223,6 +233,19 @@ def _pending_rules(run: Run, names: Collection[str]) -> RuleChanges:
         for name, host in hosts.items()
     }
     adding = _step(run, "Open ports on", {name: pending[name].add for name in pending})
+    losing = {name: hosts[name] for name in pending if pending[name].remove}
+    in_use = rules_in_use.find(run, losing)
+    if may_lock_out or not in_use:
+        return RuleChanges(adding, _removal(run, pending), in_use)
+    for name, host in losing.items():
+        keep = [used.rule for used in in_use if used.host == name]
+        pending[name] = pending_commands(
+            run.config, name, host.firewall, host.resolved, keep
+        )
+    hint = f"{KEEP_CLIENTS_HINT}; otherwise, to lock them out: `inv deploy`"
+    kept = [Reason(f"keeping {used}", hint, used.host) for used in in_use]
+    for line in reason_lines(kept):
+        run.ui.warn(line)
     return RuleChanges(adding, _removal(run, pending))
 
 

@@ -27,6 +27,9 @@ class Rule:
     port: int
     is_for_peers: bool = field(default=False, compare=False)
 
+    def admits(self, client: Network, port: int) -> bool:
+        return port == self.port and is_within(client, [self.source])
+
 
 @dataclass(frozen=True)
 class Allowance:
@@ -61,6 +64,14 @@ class Firewall(ABC):
     @abstractmethod
     def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
         """Return the commands that make our rules match ``wanted``, persistently."""
+
+    @abstractmethod
+    def managed_rules(self) -> list[Rule]:
+        """Return the rules that etcdops has added."""
+
+    @abstractmethod
+    def without_managed_rules(self) -> Firewall:
+        """Return this firewall with only the operator's own rules."""
 
     @abstractmethod
     def command_to_open(self, port: int) -> str:
@@ -115,6 +126,12 @@ def addresses_of(member: Member, resolved: Resolved) -> Iterator[Network]:
         yield from map(ip_network, sorted(addresses))
 
 
+def client_ports(config: Config, name: str) -> tuple[int, int]:
+    """Return a member's client port and gateway port, which are usually the same."""
+    gateway = HostPort.of(config.gateway_urls[config.names.index(name)])
+    return config.member(name).client_endpoint.port, gateway.port
+
+
 def wanted_rules(config: Config, name: str, resolved: Resolved) -> list[Rule]:
     """Return the rules that the host of the member ``name`` needs.
 
@@ -131,22 +148,28 @@ def wanted_rules(config: Config, name: str, resolved: Resolved) -> list[Rule]:
     ]
     networks = [*map(ip_network, config.firewall.clients)]
     clients = networks + [peer for peer in peers if not overlap([peer], networks)]
-    gateway = HostPort.of(config.gateway_urls[config.names.index(name)])
     rules = [Rule(peer, member.peer_endpoint.port, is_for_peers=True) for peer in peers]
-    for port in (member.client_endpoint.port, gateway.port):
+    for port in client_ports(config, name):
         rules += [Rule(client, port) for client in clients]
     return [*dict.fromkeys(rules)]
 
 
 def pending_commands(
-    config: Config, name: str, firewall: Firewall | None, resolved: Resolved
+    config: Config,
+    name: str,
+    firewall: Firewall | None,
+    resolved: Resolved,
+    keep: Iterable[Rule] = (),
 ) -> RuleCommands:
-    """Return the commands that bring a member's firewall in line with config.yaml."""
+    """Return the commands that bring a member's firewall in line with config.yaml.
+
+    The rules in ``keep`` count as wanted.
+    """
     if not (config.firewall and firewall):
         return RuleCommands()
     wanted = [
         rule
-        for rule in wanted_rules(config, name, resolved)
+        for rule in (*wanted_rules(config, name, resolved), *keep)
         if rule.source.version == 4 or firewall.has_ipv6
     ]
     commands = firewall.commands(wanted)

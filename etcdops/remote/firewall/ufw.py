@@ -21,6 +21,7 @@ from etcdops.remote.firewall.rules import (
 from etcdops.remote.hosts.script_report import Report
 
 COMMENT = "etcdops"  # marks our rules
+HEX_COMMENT = COMMENT.encode().hex()
 # In /etc/ufw/user.rules:
 # ### tuple ### allow tcp 2380 0.0.0.0/0 any 10.0.0.12 in comment=657463646f7073
 ALLOW_RULE = re.compile(
@@ -38,6 +39,7 @@ class Ufw(Firewall):
     name = "ufw"
 
     text: str  # the concatenated configuration files
+    interfaces: Sequence[str] = ()  # those with the member's addresses, if known
 
     @property
     def has_ipv6(self) -> bool:
@@ -56,17 +58,34 @@ class Ufw(Firewall):
             elif re.search(r" -s | -i (?!lo )", rule):
                 yield Allowance()
 
-    def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
-        comments = {
+    def _comments(self) -> dict[Rule, str]:
+        return {
             Rule(parse_source(source)[0], int(port)): comment
             for port, source, comment in SIMPLE_TCP_RULE.findall(self.text)
         }
-        managed = [
-            rule for rule in comments if comments[rule] == COMMENT.encode().hex()
+
+    def managed_rules(self) -> list[Rule]:
+        return [rule for rule, text in self._comments().items() if text == HEX_COMMENT]
+
+    def without_managed_rules(self) -> Ufw:
+        """Also omit the rules for other interfaces, such as one that opens a VPN."""
+        lines = [
+            line
+            for line in self.text.splitlines()
+            if not line.endswith(f" comment={HEX_COMMENT}")
+            and not self._is_for_other_interface(line)
         ]
+        return Ufw("\n".join(lines))
+
+    def _is_for_other_interface(self, line: str) -> bool:
+        named = re.search(r" in_([^\s+]+)(?: |$)", line)  # "+" is a wildcard
+        return bool(named and self.interfaces and named[1] not in self.interfaces)
+
+    def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
+        existing = self._comments()
         # Skip rules that the operator already has, because ufw would overwrite them.
-        missing = [rule for rule in wanted if rule not in comments]
-        old = [rule for rule in managed if rule not in wanted]
+        missing = [rule for rule in wanted if rule not in existing]
+        old = [rule for rule in self.managed_rules() if rule not in wanted]
         return RuleCommands(
             add=[f"ufw {_rule_spec(rule)} comment {COMMENT}" for rule in missing],
             remove=[f"ufw delete {_rule_spec(rule)}" for rule in old],
@@ -83,4 +102,5 @@ def _rule_spec(rule: Rule) -> str:
 def parse(report: Report) -> Ufw | None:
     """Parse firewall.sh's report, or return None if ufw is not enabled."""
     texts = report.texts("ufw")
-    return Ufw("".join(texts.values())) if texts else None
+    interfaces = [interface for interface, _ in report.of_kind("interface")]
+    return Ufw("".join(texts.values()), interfaces) if texts else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from typing import NamedTuple
 
 from etcdops import host_scripts
 from etcdops.remote.hosts.probe import Probe
@@ -44,6 +45,25 @@ def parse(report: Report) -> set[str]:
 
 
 CONNECTED = Probe(parse, host_scripts.CONNECTIONS)
+
+
+class Socket(NamedTuple):
+    """An established TCP connection, with the host's own address and port."""
+
+    local: str
+    port: int
+    remote: str
+
+
+def parse_sockets(report: Report) -> list[Socket]:
+    """Return the connections that access.sh reports."""
+    sockets = []
+    for local, remote in report.of_kind("client"):
+        address, _, port = local.partition(":")
+        sockets.append(
+            Socket(decode_address(address), int(port, 16), decode_address(remote))
+        )
+    return sockets
 
 
 def decode_address(text: str) -> str:

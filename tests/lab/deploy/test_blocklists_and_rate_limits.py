@@ -14,6 +14,7 @@ from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
 from tests.support.hosts import START_FIREWALLD, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.scenarios import guide
 
 pytestmark = pytest.mark.slow
 
@@ -54,6 +55,49 @@ def test_deploy_keeps_a_blocklisted_address_blocked(
     assert with_firewall.inv(*dry_run).ok().json()["plan"] == []
     with_firewall.inv("config", "firewall.clients", "[10.9.0.0/16]").ok()
     assert "10.9.0.0/16" in str(with_firewall.inv(*dry_run).ok().json()["plan"])
+
+
+@pytest.mark.parametrize("firewall", ["firewalld", "ufw"])
+def test_rule_of_a_connected_client_is_removed_only_if_confirmed(
+    with_firewall: Project, hosts: Hosts, firewall: str
+) -> None:
+    ours = with_firewall
+    client = network.address(1)
+    other = network.address(2)
+    if firewall == "ufw":
+        enable = "ufw allow 22/tcp && ufw allow in on wg0 && ufw --force enable"
+        hosts.sh(NAME, f"systemctl disable --now firewalld && {enable}")
+    ours.inv("config", "cluster.tls", "false").ok()
+    ours.inv("deploy").ok()
+    ours.inv("backup").ok()
+    etcdctl = guide.root(hosts, "etcd01") / "root/etcdctl"
+    shutil.copy(guide.root(hosts, NAME) / "opt/etcd/current/etcdctl", etcdctl)
+    watch = f"/root/etcdctl --endpoints={ADDRESS}:2379 watch /a"
+
+    def allow(*sources: str) -> None:
+        ours.inv("config", "firewall.clients", f"[{', '.join(sources)}]").ok()
+        hosts.eventually(lambda: client in hosts.sh(NAME, "ss -Htn sport = 2379"))
+
+    hosts.sh("etcd01", f"systemd-run -qG -u test-client -p Restart=always {watch}")
+    try:
+        # Narrow the network, add a source, remove it unused, and widen again.
+        for sources in ([client], [client, other], [client], [NETWORK]):
+            allow(*sources)
+            assert phrase("connected now") not in ours.inv("deploy").ok().stderr
+        allow(other)
+        assert client in ours.inv("deploy", "--dry-run").ok().stderr
+        ours.inv("deploy").failed(3, client, "firewall.clients")
+        assert [*ours.refusal_kinds()] == ["no-terminal"]
+        restored = ours.inv("restore", "latest", "--yes").ok()
+        assert phrase("the firewall rule for") in restored.stderr
+        assert hosts.sh("etcd01", CONNECT) == "open"
+
+        allow(other)
+        print(restored.stderr, ours.inv("deploy", "--yes").ok().stderr)
+        assert hosts.sh("etcd01", CONNECT, check=False) == ""
+        assert hosts.sh("etcd02", CONNECT) == "open"
+    finally:
+        hosts.sh("etcd01", "systemctl stop test-client; rm /root/etcdctl")
 
 
 def test_reboot_succeeds_under_ufw_rate_limit(

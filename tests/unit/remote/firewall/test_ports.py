@@ -39,6 +39,7 @@ class Hosts:
         self.run.config = keeping(config())
         monkeypatch.setattr(ports, "read_firewalls", self._read)
         monkeypatch.setattr(ports, "pending_commands", self._pending)
+        monkeypatch.setattr(ports.rules_in_use, "find", lambda *_: [])
         for name in ("check", "require_open"):
             monkeypatch.setattr(
                 ports, name, lambda *args, name=name: self.log.append((name, *args))

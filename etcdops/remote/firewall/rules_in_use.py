@@ -1,0 +1,87 @@
+"""Find the obsolete firewall rules that connected clients still need.
+
+An open connection survives the removal of its rule, so the client would fail only when
+it next connects, long after the task has succeeded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from ipaddress import ip_network
+from typing import NamedTuple
+
+from etcdops import host_scripts
+from etcdops.config.settings import Config
+from etcdops.remote.firewall.host_ports import HostPorts
+from etcdops.remote.firewall.rules import Rule, client_ports, is_within, wanted_rules
+from etcdops.remote.hosts.connected_clients import Socket, parse_sockets
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+
+KEEP_CLIENTS_HINT = "if they need access, add them to firewall.clients in config.yaml"
+
+
+class RuleInUse(NamedTuple):
+    """An obsolete rule on ``host``, without which ``clients`` cannot connect."""
+
+    host: str
+    rule: Rule
+    clients: Sequence[str]
+
+    def __str__(self) -> str:
+        return (
+            f"the firewall rule for {self.rule.source} on port {self.rule.port}"
+            f" (connected now: {', '.join(self.clients)})"
+        )
+
+
+def find(run: Run, hosts: Mapping[str, HostPorts]) -> list[RuleInUse]:
+    """Query the connections of ``hosts``, and return the rules that they need."""
+    if not hosts:
+        return []
+    sockets = run.fleet.all(
+        lambda host: parse_sockets(Report(host.run(host_scripts.ACCESS, "").stdout)),
+        hosts,
+    )
+    return [*compare(run.config, hosts, sockets)]
+
+
+def compare(
+    config: Config,
+    hosts: Mapping[str, HostPorts],
+    sockets: Mapping[str, Sequence[Socket]],
+) -> Iterator[RuleInUse]:
+    """Yield the rules in use. A client of any member needs all of them for failover."""
+    clients = {
+        socket.remote
+        for name in hosts
+        for socket in sockets[name]
+        if socket.port in client_ports(config, name)
+        and not ip_network(socket.remote).is_loopback
+    }
+    for name, host in hosts.items():
+        # A firewall does not filter the connections from its own host.
+        own = {socket.local for socket in sockets[name]}
+        yield from _needed_on(config, name, host, clients - own)
+
+
+def _needed_on(
+    config: Config, name: str, host: HostPorts, clients: Collection[str]
+) -> Iterator[RuleInUse]:
+    assert host.firewall
+    wanted = wanted_rules(config, name, host.resolved)
+    unmanaged = host.firewall.without_managed_rules()
+
+    def needs(address: str, rule: Rule) -> bool:
+        client = ip_network(address)
+        is_wanted = any(other.admits(client, rule.port) for other in wanted)
+        has_operators_rule = all(
+            is_within(client, unmanaged.allowed_sources(rule.port, after_boot=boot))
+            for boot in (False, True)
+        )
+        return rule.admits(client, rule.port) and not (is_wanted or has_operators_rule)
+
+    for rule in host.firewall.managed_rules():
+        needing = sorted(client for client in clients if needs(client, rule))
+        if needing and rule.port in client_ports(config, name):
+            yield RuleInUse(name, rule, needing)

@@ -1,0 +1,77 @@
+"""Which obsolete firewall rules the connected clients still need."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops.host_results import HostResults
+from etcdops.remote.firewall import ports, rules_in_use
+from etcdops.remote.firewall.host_ports import HostPorts
+from etcdops.remote.firewall.ufw import HEX_COMMENT, Ufw
+from etcdops.remote.hosts.connected_clients import Socket
+from tests.unit.build import config
+from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
+
+OLD = "192.0.2.0/24"
+HERE = "192.0.2.11"
+CLIENT = Socket(HERE, 2379, "192.0.2.50")
+RICH = [rich_rule(OLD, port) for port in (2379, 2380)]
+OPEN = zone(*RICH, ports="2379/tcp")
+
+
+def ufw(*others):
+    ours = [
+        f"tcp {port} 0.0.0.0/0 any {OLD} in comment={HEX_COMMENT}"
+        for port in (2379, 2380)
+    ]
+    lines = [f"### tuple ### allow {rule}" for rule in (*ours, *others)]
+    return Ufw("\n".join(lines), ["eth0"])
+
+
+def needing(firewall, socket=CLIENT, clients=()):
+    """Return the hosts whose old rule is needed if only etcd01 has a connection."""
+    sockets = {"etcd01": [socket], "etcd02": []}
+    hosts = dict.fromkeys(sockets, HostPorts(firewall=firewall))
+    found = rules_in_use.compare(keeping(config(), *clients), hosts, sockets)
+    return [used.host for used in found]
+
+
+@pytest.mark.parametrize("firewall", [ufw(), firewalld(zone(*RICH))])
+def test_rule_is_needed_only_by_a_client_that_no_other_rule_admits(firewall):
+    assert needing(firewall, clients=["10.0.8.0/24"]) == ["etcd01", "etcd02"]
+    for source in (OLD, "192.0.0.0/16", CLIENT.remote):
+        assert not needing(firewall, clients=[source])
+    for remote in (HERE, "192.0.2.13", "127.0.0.1", "10.9.9.9", "fd00::1"):
+        assert not needing(firewall, CLIENT._replace(remote=remote))
+    for port in (22, 2380):
+        assert not needing(firewall, CLIENT._replace(port=port))
+
+
+@pytest.mark.parametrize(
+    ("firewall", "is_needed"),
+    [
+        (ufw("tcp 2379 0.0.0.0/0 any 192.0.2.50 in"), False),
+        (ufw("tcp 2379 0.0.0.0/0 any 192.0.2.51 in"), True),
+        (ufw("any any 0.0.0.0/0 any 0.0.0.0/0 in_eth0"), False),
+        (ufw("any any 0.0.0.0/0 any 0.0.0.0/0 in_wg0"), True),
+        (firewalld(OPEN), False),
+        (firewalld(OPEN, permanent=zone(*RICH)), True),
+        (firewalld(zone(*RICH), permanent=OPEN), True),
+    ],
+)
+def test_operators_own_rule_can_replace_ours(firewall, is_needed):
+    assert bool(needing(firewall)) == is_needed
+
+
+@pytest.mark.parametrize("may_lock_out", [False, True])
+def test_needed_rule_is_kept_unless_the_caller_asks(monkeypatch, may_lock_out):
+    hosts = HostResults({"etcd01": HostPorts(firewall=ufw())})
+    monkeypatch.setattr(ports, "read_firewalls", lambda *_: hosts)
+    run = Mock(config=keeping(config()))
+    run.fleet.all.return_value = {"etcd01": [CLIENT]}
+    rules = ports.plan_rules(run, hosts, may_lock_out=may_lock_out)
+    removed = [line.split()[-1] for line in rules.remove.lines]
+    assert removed == (["2379", "2380"] if may_lock_out else ["2380"])
+    assert bool(rules.in_use) == may_lock_out != run.ui.warn.called
