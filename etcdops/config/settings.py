@@ -22,6 +22,9 @@ from etcdops.formats.etcd.flags import format_flag_value
 from etcdops.formats.etcd.releases import minor
 
 LOOPBACK = "127.0.0.1"
+# The pki.leaf_lifetime that is written to every new config.yaml: ten years. The default
+# stays at one year, so that existing files keep their meaning.
+NEW_LIFETIME_HOURS = 87600
 EXAMPLE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 # Flags that cluster.settings must not contain, because etcdops controls them.
 MANAGED_SETTINGS = re.compile(

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
-from etcdops.config.settings import PkiSection
+from etcdops.config.settings import NEW_LIFETIME_HOURS, PkiSection
 from etcdops.config.types import ANY_ADDRESS, certificate_name
 from etcdops.errors import Refused
 from etcdops.pki import revocation
@@ -198,14 +198,16 @@ def extra_sans(member: RunningMember, members: Sequence[RunningMember]) -> list[
 
 
 def lifetime_settings(
-    members: Sequence[RunningMember], pki: PkiSection
+    members: Sequence[RunningMember], pki: PkiSection, *, is_new: bool
 ) -> dict[str, str]:
     """Return the settings with which new certificates last as long as the members'.
 
     A setting is omitted if its default is long enough, or if config.yaml has a value
-    other than the ten years that ``init`` writes.
+    other than the ten years that ``init`` writes. If the file ``is_new``, they last at
+    least those ten years, or as long as its CAs.
     """
-    days = 0
+    usual = NEW_LIFETIME_HOURS // 24
+    days = min(usual, pki.ca_lifetime.days) if is_new else 0
     for member in members:
         for certificate, _ in CERTIFICATE_SETTINGS.values():
             with tolerate(PemError):
@@ -217,7 +219,7 @@ def lifetime_settings(
         f"pki.{key}": f"{days * 24}h"
         for key in ("leaf_lifetime", "ca_lifetime")
         if days > (current := getattr(pki, key).days)
-        and (key not in pki.model_fields_set or current == 3650)
+        and (key not in pki.model_fields_set or current == usual)
     }
 
 

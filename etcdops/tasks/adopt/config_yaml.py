@@ -153,9 +153,11 @@ def describe(
             for problem in error.problems
         ]
         raise Refused("nothing was changed", reasons=reasons, kind="summary") from None
-    if lifetimes := certificates.lifetime_settings(running, config.pki):
+    # A file without members, such as one with only SSH settings, has never been used.
+    is_new = not old.has("members")
+    if lifetimes := certificates.lifetime_settings(running, config.pki, is_new=is_new):
         draft = Draft.parse(text.encode(), old.path).with_values(lifetimes)
-        text = draft.render("keep the certificates' lifetime").decode()
+        text = draft.render("set the certificates' lifetime").decode()
         config = draft.valid_config
     return text, config
 

@@ -220,6 +220,8 @@ def _apply_change(change: TlsChange) -> None:
             )
         ui.result(unfinished.hint)
 
+    if tls and not is_done:
+        certificates.show_expiry(change.run)
     change.run.emit(document, show)
 
 

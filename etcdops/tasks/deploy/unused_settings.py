@@ -7,11 +7,12 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
 from ipaddress import ip_network
 from pathlib import Path
 
 from etcdops import paths
-from etcdops.config.settings import Config, MemberDefaults
+from etcdops.config.settings import NEW_LIFETIME_HOURS, Config, MemberDefaults
 from etcdops.errors import OpsError, Reason
 from etcdops.output import format_duration
 from etcdops.remote.cluster import auth_state
@@ -83,7 +84,11 @@ def unused_in_config(config: Config) -> Iterator[UnusedSetting]:
     """Yield the settings that other settings override or make irrelevant."""
     cluster = config.cluster
     if not cluster.tls:
-        keys = [f"pki.{key}" for key in sorted(config.pki.model_fields_set - {"dir"})]
+        given = config.pki.model_fields_set - {"dir"}
+        # Every new file has this value, in case TLS is enabled later.
+        if config.pki.leaf_lifetime == timedelta(hours=NEW_LIFETIME_HOURS):
+            given.discard("leaf_lifetime")
+        keys = [f"pki.{key}" for key in sorted(given)]
         for_tls = filter(ONLY_WITH_TLS.fullmatch, cluster.settings)
         keys += [f"cluster.settings.{name}" for name in for_tls]
         if any(member.names for member in config.members) and not config.firewall:

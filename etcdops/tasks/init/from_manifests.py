@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from etcdops import paths
+from etcdops.config.settings import NEW_LIFETIME_HOURS
 from etcdops.config.types import LOCAL_ADDRESSES
 from etcdops.config.yaml_edit import format_yaml
 from etcdops.formats.etcd_files.verify import RecordedMember
@@ -40,7 +41,7 @@ def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str
         "members:",
         *(f"  - {json.dumps(member)}" for member in _members(members)),
         "pki:",
-        "  leaf_lifetime: 87600h  # ten years, as for a new cluster",
+        f"  leaf_lifetime: {NEW_LIFETIME_HOURS}h  # ten years, as for a new cluster",
         "backup:",
         "  dir: backups",
         *(

@@ -12,6 +12,7 @@ from jinja2 import Template
 
 from etcdops import atomic_file, paths
 from etcdops.config.load import ConfigError, parse_config
+from etcdops.config.settings import NEW_LIFETIME_HOURS
 from etcdops.config.yaml_edit import format_yaml
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES
@@ -117,6 +118,7 @@ def render_initial_config(
         name=format_yaml(name),
         version=LATEST_PATCHES[DEFAULT_MINOR],
         members=members,
+        lifetime=NEW_LIFETIME_HOURS,
         user=format_yaml(common_user or "root"),
         # Clusters that share a directory need separate keys and backups.
         suffix="" if path.name == "config.yaml" else f"-{path.stem}",

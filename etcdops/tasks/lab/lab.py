@@ -15,6 +15,7 @@ from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
+from etcdops.config.settings import NEW_LIFETIME_HOURS
 from etcdops.errors import OpsError, UsageError
 from etcdops.tasks.lab import debian, network
 from etcdops.tasks.lab.cache import locked_dir
@@ -42,7 +43,7 @@ release:
   archive: "{archive}"
 pki:
   dir: pki
-  leaf_lifetime: 87600h       # ten years
+  leaf_lifetime: {lifetime}h       # ten years
 backup:
   dir: backups
 """
@@ -220,7 +221,12 @@ def config_text(hosts: Iterable[LabHost], version: str, archive: Path) -> str:
     members = "\n".join(map(_member_line, hosts))
     # The {version} placeholder lets an upgrade find the other cached archives.
     archive_pattern = str(archive.absolute()).replace(version, "{version}")
-    return _CONFIG.format(version=version, members=members, archive=archive_pattern)
+    return _CONFIG.format(
+        version=version,
+        members=members,
+        archive=archive_pattern,
+        lifetime=NEW_LIFETIME_HOURS,
+    )
 
 
 def _member_line(host: LabHost) -> str:

@@ -18,7 +18,7 @@ from etcdops.tasks.adopt.running_etcd import RunningMember
 from tests.unit.build import NAMES, config
 from tests.unit.certificates import IS_CA, certificate
 from tests.unit.keystore import DAY, NOW, YEAR
-from tests.unit.tasks.adopt.found_etcd import _CA, FILE, FILES, SSL, running
+from tests.unit.tasks.adopt.found_etcd import _CA, FILE, FILES, NEW, SSL, running
 
 WITH_COMMENT = "pki:\n  dir: keys  # mine\n"
 
@@ -39,13 +39,14 @@ def files_lasting(lifetime: timedelta) -> dict[str, bytes]:
 @pytest.mark.parametrize(
     ("found", "old", "leaf", "ca"),
     [
-        (90 * DAY, "", YEAR, 10 * YEAR),
-        (YEAR + timedelta(minutes=5), "", YEAR, 10 * YEAR),
+        (90 * DAY, "", 10 * YEAR, 10 * YEAR),
+        (YEAR, "pki: {ca_lifetime: 365d}\n", YEAR, YEAR),
+        (YEAR + timedelta(minutes=5), NEW, YEAR, 10 * YEAR),
         (10 * YEAR, "", 10 * YEAR, 10 * YEAR),
         (100 * YEAR, WITH_COMMENT, 100 * YEAR, 100 * YEAR),
         (10 * YEAR, "pki: {leaf_lifetime: 30d}\n", 30 * DAY, 10 * YEAR),
     ],
-    ids=["short", "backdated", "the guide", "Kubespray", "configured"],
+    ids=["short", "short CA", "existing file", "the guide", "Kubespray", "configured"],
 )
 def test_lifetime_is_shortened_only_by_the_operator(
     found: timedelta, old: str, leaf: timedelta, ca: timedelta
