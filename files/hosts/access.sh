@@ -1,6 +1,7 @@
 # Reports who uses the etcd on this host. It only reads.
 #   $1  the account that etcd runs as
 #   the rest: files and directories to search for certificates and keys
+#   OLD_UNIT  if set, the unit whose address filter is about to be dropped
 # Output:
 #   client     LOCAL_ADDRESS:PORT REMOTE_ADDRESS, in hexadecimal, for each connection
 #   pem        PATH, for each certificate or key
@@ -8,6 +9,8 @@
 #   reader     ACCOUNT PATH, for each account other than root and etcd's own
 #   unchecked  ACCOUNT, if its access could not be tested
 #   directory  PATH MODE OWNER:GROUP GROUPS_OF_OWNER
+#   acl        PATH, for each of those directories that has an ACL
+#   address_filter  yes, if OLD_UNIT has one
 # shellcheck disable=SC2154 # common.sh sets $tab and $newline
 etcd_account=$1
 shift
@@ -76,6 +79,7 @@ report_pem_files() { # PATH ...
         [ -d "$path" ] || continue
         groups=$(id -Gn "$(stat -L -c %U -- "$path")")
         report directory "$(stat -L -c "%n$tab%a$tab%U:%G" -- "$path")$tab$groups"
+        case $(ls -dlL -- "$path") in ??????????+*) report acl "$path" ;; esac
     done
     files=$(find -L "$@" -maxdepth 3 \( -name member -o -name "*$tab*" \) -prune -o \
         -type f -size -128 -exec grep -l -- '^-----BEGIN ' {} + | sort -u)
@@ -92,7 +96,14 @@ report_pem_files() { # PATH ...
     [ $# = 0 ] || report_readers "$@"
 }
 
+report_address_filter() {
+    denied=$(systemctl show --property=IPAddressDeny --value -- "$OLD_UNIT")
+    # Match a network, since an old systemctl may print a placeholder instead.
+    case $denied in */*) report address_filter yes ;; esac
+}
+
 {
     report_clients
+    [ -z "${OLD_UNIT:-}" ] || report_address_filter
     [ $# = 0 ] || report_pem_files "$@"
 } 2>/dev/null || :

@@ -19,7 +19,7 @@ from etcdops import atomic_file, file_encoding, host_scripts, output, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
-from etcdops.errors import OpsError, Refused, UsageError, reason_lines
+from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
@@ -39,6 +39,7 @@ from etcdops.tasks.adopt import (
     inferred_config,
     preflight,
     previous_installer,
+    report,
     split_cluster,
 )
 from etcdops.tasks.adopt.certificates import DiscoveredCertificates
@@ -51,7 +52,7 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from etcdops.tasks.deploy import access_changes, client_access, deploy
+from etcdops.tasks.deploy import client_access, deploy
 from etcdops.tasks.deploy.access_changes import AccessChange, Harm
 from etcdops.tasks.init.new_config import is_sample_config
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
@@ -92,7 +93,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
     changes, access, deploy_error = _preview_deploy(run, plan)
     plan = replace(plan, access=access)
     document = plan.document(changes, dry_run=run.dry_run)
-    run.emit(plain_document(document), lambda: _show(run, plan, changes))
+    run.emit(plain_document(document), lambda: _show(run, plan))
     if deploy_error:
         run.ui.warn(f"deploy would refuse to run now: {deploy_error}")
 
@@ -157,6 +158,7 @@ class Adoption:
         yield from self.ca_key_lines()
         if not self.manager:
             yield previous_installer.advice(self.members)
+            yield previous_installer.PACKAGE_WARNING
 
     def ca_key_lines(self) -> Iterator[str]:
         """Yield advice on each CA key that is missing or was found on a host."""
@@ -179,8 +181,7 @@ class Adoption:
                 yield (
                     f"the key of the CA for {purpose} is now in {key}, and still in"
                     f" {', '.join(on_hosts)}; delete it there only if no other tool"
-                    " uses it: without it, Kubespray creates a new CA and locks its"
-                    " clients out"
+                    " uses it"
                 )
 
     def document(
@@ -612,11 +613,11 @@ def _write_record(host: Host, content: bytes) -> None:
 def _find_access_changes(run: Run, plan: Adoption) -> list[AccessChange]:
     """Return the changes of access that are known without a plan for the deploy."""
     transitions = {
-        member.name: differences.transition(member, plan.config.member(member.name))
+        member.name: differences.transition(plan.config, member)
         for member in plan.members
         if not (member.is_ours or member.manager)
     }
-    return access_changes.find(run.with_members(plan.config.members), transitions)
+    return client_access.compare(run.with_config(plan.config), transitions)
 
 
 def _preview_deploy(
@@ -636,31 +637,31 @@ def _preview_deploy(
     return {**here, **deploy_plan.host_lines()}, access, ""
 
 
-def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> None:
+def _show(run: Run, plan: Adoption) -> None:
     if run.dry_run:
         for line in plan.lines() or ["nothing to do"]:
             run.ui.result(line)
         for line in plan.text.splitlines():
             run.ui.data(f"    {line}")
-    if difference_lines := output.group_by_line(plan.differences):
-        run.ui.result("removed or different after the first deploy:")
-        for line in difference_lines:
-            run.ui.result(f"    {line}")
-    for line in plan.notes():
+    for line in report.wrapped(_report_lines(plan, dry_run=run.dry_run)):
         run.ui.result(line)
-    if changes:
-        run.ui.result("the first deploy will change:")
-        for line in output.group_by_line(changes):
-            run.ui.result(f"    {line}")
+
+
+def _report_lines(plan: Adoption, *, dry_run: bool) -> Iterator[str]:
+    if difference_lines := report.difference_lines(plan.differences):
+        yield "removed or different after the first deploy:"
+        yield from difference_lines
+    yield from plan.notes()
+    if not (plan.manager or dry_run):
+        yield "deploy --dry-run lists the files that the first deploy will change"
     if plan.access:
         asks = any(change.harm is Harm.OBSERVED for change in plan.access)
         note = ", and will ask first" if asks else ""
-        run.ui.result("")
-        run.ui.result(f"the first deploy will change who can reach etcd{note}:")
-        for line in reason_lines(plan.access):
-            run.ui.result(f"    {line}")
-        run.ui.result("")
-    if not run.dry_run:
+        yield ""
+        yield f"the first deploy will change who can reach etcd{note}:"
+        yield from report.member_lines(plan.access, plan.config.names)
+        yield ""
+    if not dry_run:
         outcome = "adopted" if plan.written else "nothing to do: already adopted"
         cluster = plan.config.cluster
         size = output.count(len(plan.members), "member")
@@ -673,4 +674,4 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
             else f"to take it over{newer}: `inv deploy`"
         )
         steps = "; ".join([*plan.alarm_hints.values(), next_step])
-        run.ui.result(f"{outcome}: {cluster.name}, {size}, etcd {version}; {steps}")
+        yield f"{outcome}: {cluster.name}, {size}, etcd {version}; {steps}"

@@ -1,6 +1,7 @@
 """List what the first deploy will change about each adopted member, and why.
 
-adopt prints the list so that the operator sees every difference in advance.
+adopt prints the list so that the operator sees every difference in advance. Changes
+of access belong in ``deploy.client_access`` instead, where deploy also sees them.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ from etcdops.config.settings import (
     LISTEN_SETTINGS,
     MANAGED_SETTINGS,
     Config,
-    Member,
 )
 from etcdops.config.types import ANY_ADDRESS
 from etcdops.formats.etcd import api_v2, flag_values
@@ -41,12 +41,18 @@ from etcdops.tasks.adopt.running_etcd import (
 from etcdops.tasks.deploy.access_changes import CLIENT_URLS, PEER_URLS, Transition
 
 # Unit settings that the etcdops unit replaces with its own values. The variables in
-# Environment are compared separately.
+# Environment are compared separately, and an address filter is a change of access.
 REPLACED_UNIT_KEYS = re.compile(
     "Unit (Description|Documentation|After|Wants)"
     "|Service (Type|User|Group|ExecStart|EnvironmentFile|Restart|RestartSec"
     "|TimeoutStartSec|TimeoutStopSec|TimeoutSec|WorkingDirectory|StateDirectory"
-    "|NotifyAccess|KillSignal|UMask|Environment)"
+    "|NotifyAccess|KillSignal|UMask|Environment|IPAddressAllow|IPAddressDeny)"
+    # The sandbox in etcd.service.j2
+    "|Service (NoNewPrivileges|CapabilityBoundingSet|Private(Tmp|Devices)|RemoveIPC"
+    "|Protect(System|Home|Clock|Hostname|ControlGroups|Kernel.*|Proc)|LockPersonality"
+    "|Restrict(AddressFamilies|Namespaces|Realtime|SUIDSGID)|MemoryDenyWriteExecute"
+    "|SystemCall(Architectures|Filter|ErrorNumber)|StateDirectoryMode)"
+    "|(Unit|Service) StartLimit(Interval|IntervalSec|Burst)"
     "|Install WantedBy"
 )
 SET_BY_SYSTEMD = {
@@ -70,6 +76,7 @@ SET_BY_SYSTEMD = {
     "CREDENTIALS_DIRECTORY",
 }
 COMPACTION = "auto-compaction-retention"
+ADDED_DEFAULT = "set by deploy; for other values use cluster.settings"
 Pair = tuple[str, str]  # the fields of a Difference
 
 
@@ -109,11 +116,11 @@ def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterato
     defaults = default_settings(newest_version(members))
     added = [f"{name} {value}" for name, value in defaults.items() if name not in given]
     if added:
-        yield ", ".join(added), "set by deploy; for other values use cluster.settings"
+        yield ", ".join(added), ADDED_DEFAULT
     if COMPACTION not in given:
         yield (
             f"{COMPACTION} {defaults[COMPACTION]}",
-            "old revisions of keys will be deleted after the first deploy; to keep"
+            "old revisions of keys will be deleted; to keep"
             f' them, set {COMPACTION}: "0" in cluster.settings',
         )
 
@@ -139,8 +146,6 @@ def _setting_differences(
             successors = translate_for_release({name: value}, member.version)
             if successors and name not in successors:
                 why = f"becomes {', '.join(successors)}"
-        if not why and name.endswith("-crl-file"):
-            why = f"stays; user {paths.USER} must be able to read the file"
         if why and value:
             yield f"{name} {value}", why
     for name, value in common_settings(members).items():
@@ -164,14 +169,24 @@ def _shared_value_reason(name: str, wanted: str) -> str:
     )
 
 
-def transition(member: RunningMember, wanted: Member) -> Transition:
-    """Return the change of listeners and account that the first deploy will make."""
+def transition(config: Config, member: RunningMember) -> Transition:
+    """Return the change that the first deploy will make, without planning it."""
+    wanted = config.member(member.name)
     scheme = member.client_url.partition(":")[0]
     new = {
+        **config.cluster.settings_of(wanted),
         CLIENT_URLS: ",".join(wanted.client_listeners([scheme])),
         PEER_URLS: wanted.peer_listener(scheme),
     }
-    return Transition(wanted, member.settings, EffectiveSettings(new), member.user)
+    if member.uses_tls:
+        new |= {"cert-file": paths.SERVER, "client-cert-auth": "true"}
+    return Transition(
+        wanted,
+        member.settings,
+        EffectiveSettings(new),
+        member.user,
+        old_unit=member.service,
+    )
 
 
 def _unit_differences(config: Config, member: RunningMember) -> Iterator[Pair]:
@@ -233,21 +248,16 @@ def _warnings(
             "stays, because the cluster ID depends on it: never restore its snapshots"
             " by hand into a second cluster",
         )
-    checks_names = member.settings.is_true("client-cert-auth")
-    if config.auth.user and member.uses_tls and not checks_names:
-        yield (
-            "client-cert-auth",
-            "will be turned on: a certificate's common name then logs in as that user,"
-            " and the JSON gateway, which Patroni uses, rejects certificates with one",
-        )
     if member.user != paths.USER:
         yield (
             f"user {member.user}",
             f"will be replaced by user {paths.USER}, who will own the data",
         )
-    for address in sorted(member.uncertified_addresses):
+    new_dir = paths.DATA_DIR.replace(
+        paths.STATE_DIR, config.member(member.name).data_path
+    )
+    if not member.is_ours and member.data_dir != new_dir:
         yield (
-            f"address {address}",
-            "clients will no longer be able to use it: it is not in the certificate,"
-            " and the CA's key to sign a new one was not found",
+            f"data in {member.data_dir}",
+            f"moves to {new_dir}; update any backup job that reads it",
         )

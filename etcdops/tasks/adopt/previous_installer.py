@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from etcdops import paths
 from etcdops.tasks.adopt.running_etcd import RunningMember
 
 # Keyed by a pattern to find in the unit or in etcd's settings. The first match wins.
@@ -25,6 +26,11 @@ ADVICE_BY_MARKER = {
 GENERIC_ADVICE = (
     "if Ansible, Puppet or a similar tool set it up, remove etcd from what it manages"
     " on these hosts"
+)
+# With cluster.data_dir, the data is mounted at this path, so a purge still reaches it.
+PACKAGE_WARNING = (
+    f"never purge an old etcd package: that deletes the live data in {paths.STATE_DIR},"
+    " and removing it stops the member"
 )
 
 

@@ -1,12 +1,13 @@
 """Compare who can reach a member before and after it gets new files.
 
-This covers the URLs that etcd listens on and, for the takeover of an adopted member,
-the certificates and keys that other accounts can read. ``adopt`` and ``deploy`` report
-the same findings.
+This covers the URLs that etcd listens on, its firewall rules and, for the takeover of
+an adopted member, the old unit's address filter and the certificates and keys that
+other accounts can read. ``adopt`` and ``deploy`` report the same findings.
 """
 
 from __future__ import annotations
 
+import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -16,7 +17,8 @@ from etcdops import host_scripts, paths
 from etcdops.config.settings import LOOPBACK, Member
 from etcdops.config.types import ANY_ADDRESS, LOOPBACK6, HostPort
 from etcdops.errors import Reason
-from etcdops.remote.hosts.connected_clients import decode_address
+from etcdops.remote.firewall.rules_in_use import KEEP_CLIENTS_HINT, RuleInUse
+from etcdops.remote.hosts.connected_clients import parse_sockets
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.hosts.shared_dirs import SHARED_DIRS, admit_etcd
@@ -25,6 +27,7 @@ from etcdops.remote.ssh import Host
 
 CLIENT_URLS = "listen-client-urls"
 PEER_URLS = "listen-peer-urls"
+METRICS_URLS = "listen-metrics-urls"
 DEFAULT_URLS = {
     CLIENT_URLS: "http://localhost:2379",
     PEER_URLS: "http://localhost:2380",
@@ -67,6 +70,7 @@ class Transition:
     Attributes:
         old_user: For a takeover, the account that etcd runs as until then.
         addresses: The host's addresses, if they are known.
+        old_unit: For a takeover, the systemd unit that runs etcd until then.
     """
 
     member: Member
@@ -74,6 +78,7 @@ class Transition:
     new: EffectiveSettings
     old_user: str = ""
     addresses: Collection[str] = ()
+    old_unit: str = ""
 
     @property
     def private_dirs(self) -> tuple[str, ...]:
@@ -106,7 +111,10 @@ def find(run: Run, transitions: Mapping[str, Transition]) -> list[AccessChange]:
             keys = (transition.old.get(flag) for flag in ("key-file", "peer-key-file"))
             places = [*SHARED_DIRS, *transition.private_dirs]
             places += [key for key in keys if key.startswith("/")]
-        return host.run(host_scripts.ACCESS, transition.old_user, *places).stdout
+        has_filter = "IPAddressDeny" in run.config.cluster.unit.get("Service", {})
+        unit = "" if has_filter else transition.old_unit
+        script = host_scripts.ACCESS.with_variables(OLD_UNIT=unit)
+        return host.run(script, transition.old_user, *places).stdout
 
     names = [
         name
@@ -126,18 +134,26 @@ def compare(transition: Transition, report: Report) -> Iterator[AccessChange]:
     yield from _closed_client_urls(transition, report)
     # After the takeover, a new listener is one that the operator has asked for.
     if transition.old_user:
+        yield from _closed_metrics_urls(transition, report)
         yield from _other_listeners(transition)
+        yield from _lost_address_filter(transition, report)
         yield from _lost_files(transition, report)
         yield from _replaced_files(transition, report)
 
 
+def removed_rules(in_use: Iterable[RuleInUse]) -> Iterator[AccessChange]:
+    for used in in_use:
+        message = f"removes {used}, locking out its clients when they reconnect"
+        yield AccessChange(message, KEEP_CLIENTS_HINT, used.host, Harm.OBSERVED)
+
+
 def _listen_urls(settings: EffectiveSettings, flag: str) -> list[str]:
     """Return the URLs in ``flag`` or etcd's default, with one spelling per address."""
-    urls = settings.get(flag) or DEFAULT_URLS[flag]
+    urls = settings.get(flag) or DEFAULT_URLS.get(flag, "")
     urls = urls.replace("//localhost:", f"//{LOOPBACK}:")
     # Go accepts both IPv4 and IPv6 on either wildcard address.
     urls = urls.replace("//[::]:", f"//{ANY_ADDRESS}:")
-    return [url.strip() for url in urls.split(",")]
+    return [url.strip() for url in urls.split(",") if url]
 
 
 def _at(url: str, address: str) -> str:
@@ -152,18 +168,45 @@ def _not_served(urls: Iterable[str], listeners: Collection[str]) -> list[str]:
 def _closed_client_urls(
     transition: Transition, report: Report
 ) -> Iterator[AccessChange]:
-    remaining = _listen_urls(transition.new, CLIENT_URLS)
     for url in transition.closed(CLIENT_URLS):
-        clients = sorted({*_stranded_clients(url, remaining, report)})
         hint = "move its clients to the member's client URL first"
         if transition.uses_tls and url.startswith("http:"):
             hint += f", where they need a certificate; {OWN_CERTIFICATE_HINT}"
+        yield _closed_url(transition, report, CLIENT_URLS, url, hint)
+
+
+def _closed_metrics_urls(
+    transition: Transition, report: Report
+) -> Iterator[AccessChange]:
+    hint = f"to keep it, use {ANY_ADDRESS} in cluster.settings.{METRICS_URLS}"
+    for url in transition.closed(METRICS_URLS):
+        yield _closed_url(transition, report, METRICS_URLS, url, hint)
+
+
+def _closed_url(
+    transition: Transition, report: Report, flag: str, url: str, hint: str
+) -> AccessChange:
+    remaining = _listen_urls(transition.new, flag)
+    clients = sorted({*_stranded_clients(url, remaining, report)})
+    return AccessChange(
+        f"stops listening on {url}, locking out its clients (connected now:"
+        f" {', '.join(clients) or 'none'})",
+        hint,
+        transition.member.name,
+        Harm.OBSERVED if clients else Harm.POSSIBLE,
+    )
+
+
+def _lost_address_filter(
+    transition: Transition, report: Report
+) -> Iterator[AccessChange]:
+    if "address_filter" in report:
         yield AccessChange(
-            f"stops listening on {url}, locking out its clients (connected now:"
-            f" {', '.join(clients) or 'none'})",
-            hint,
+            "starts accepting the addresses that its unit blocks",
+            "to keep blocking them, copy IPAddressAllow and IPAddressDeny to"
+            " cluster.unit.Service",
             transition.member.name,
-            Harm.OBSERVED if clients else Harm.POSSIBLE,
+            Harm.POSSIBLE if transition.uses_tls else Harm.OBSERVED,
         )
 
 
@@ -172,15 +215,13 @@ def _stranded_clients(
 ) -> Iterator[str]:
     """Yield the clients of ``url`` that no ``remaining`` listener would accept."""
     listener = HostPort.of(url)
-    for local, remote in report.of_kind("client"):
-        encoded, _, port = local.partition(":")
-        address = decode_address(encoded)
+    for address, port, remote in parse_sockets(report):
         if (
-            int(port, 16) == listener.port
+            port == listener.port
             and listener.host in {address, ANY_ADDRESS}
             and _not_served([_at(url, address)], remaining)
         ):
-            yield decode_address(remote)
+            yield remote
 
 
 def _other_listeners(transition: Transition) -> Iterator[AccessChange]:
@@ -268,9 +309,11 @@ def _lost_by(
     closed = [f"{path}/" for path in transition.private_dirs]
     for path, mode, owner, groups in report.of_kind("directory"):
         user, group = owner.split(":")
-        new = admit_etcd(path, int(mode, 8), owner)
+        has_acl = path in {found for (found,) in report.of_kind("acl")}
+        new = admit_etcd(path, int(mode, 8), owner, has_acl=has_acl)
+        has_group_access = group in groups.split() and new.mode & stat.S_IXGRP
         is_displaced = user == account and new.owner == f"{paths.USER}:{group}"
-        if is_displaced and group not in groups.split():
+        if is_displaced and not has_group_access:
             closed.append(f"{path}/")
     for path in files:
         is_replaced = transition.uses_tls and path in PRIVATE_FILES

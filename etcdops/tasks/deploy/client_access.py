@@ -21,10 +21,12 @@ from typing import NamedTuple
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
 from etcdops import host_scripts, paths
-from etcdops.errors import Reason, Refused, reason_lines
+from etcdops.errors import OpsError, Reason, Refused, reason_lines
 from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.flags import flags_of_minor
 from etcdops.pki.read_certificate import PemError, inspect, read_certificate
+from etcdops.remote.cluster import auth_state
+from etcdops.remote.firewall.rules_in_use import RuleInUse
 from etcdops.remote.hosts import effective_settings, preflight
 from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
@@ -64,6 +66,18 @@ GATEWAY_FLAGS = ("enable-grpc-gateway", "listen-client-http-urls")
 LIST_V2_KEYS = host_scripts.CLIENT.then(
     'ETCDCTL_API=2 etcdctl --no-sync --endpoints="$ENDPOINT" $(echo "$SECURE" |'
     r" sed -E 's/--(ca|cert|key)(cert)?=/--\1-file=/g') ls /"
+)
+# Keeping client-cert-auth off is no alternative: scheduled backups, restores and most
+# applications of client.add log in by certificate.
+CERTIFICATE_LOGINS = AccessChange(
+    "this turns on client-cert-auth, which locks out Patroni and other JSON gateway"
+    " clients if their certificate has a common name (CN); for other clients, a CN"
+    " then logs in as that user without a password",
+    "first switch each gateway client to a copy of its certificate without the CN"
+    " (docs/adopt.md#pigsty); to create it on the machine that has the CA key:"
+    " `openssl x509 -in CERT -subj /O=etcd -CA CA_CERT -CAkey CA_KEY -preserve_dates"
+    " -out NEW_CERT`",
+    harm=Harm.OBSERVED,
 )
 
 
@@ -187,8 +201,6 @@ def hides_v2_keys(old: EffectiveSettings, new: EffectiveSettings) -> bool:
 
 def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[AccessChange]:
     """Return how the new settings change access to the ``wanted`` members."""
-    flags: list[str] = []
-    losing_v2 = []
     transitions = {}
     for name, target in wanted.items():
         facts = target.facts
@@ -198,14 +210,51 @@ def find_lockouts(run: Run, wanted: Mapping[str, DesiredHost]) -> list[AccessCha
             old = EffectiveSettings({**new.values, CLIENT_URLS: facts.runtime.endpoint})
         if not (facts.has_data and old.values):
             continue
-        flags += restrictions(old, new)
+        old_unit = facts.runtime.unit if old_user else ""
         transitions[name] = Transition(
-            target.member, old, new, old_user, facts.addresses
+            target.member, old, new, old_user, facts.addresses, old_unit
         )
+    return compare(run, transitions)
+
+
+def enables_certificate_logins(old: EffectiveSettings, new: EffectiveSettings) -> bool:
+    """Return whether etcd starts taking its TLS clients' common names for users."""
+    flag = "client-cert-auth"
+    return (
+        "https:" in old.get(CLIENT_URLS) and new.is_true(flag) and not old.is_true(flag)
+    )
+
+
+def _has_authentication(run: Run, name: str) -> bool:
+    """Return whether a member without client-cert-auth has authentication enabled.
+
+    If it has, etcdops cannot work without auth.user. That setting therefore also
+    decides if the member cannot be queried, for example because it is stopped.
+    """
+    if not run.config.auth.user:
+        return False
+    try:
+        return auth_state.is_on(run.only([name]))
+    except OpsError:
+        return True
+
+
+def compare(run: Run, transitions: Mapping[str, Transition]) -> list[AccessChange]:
+    """Return every change of access that the members' ``transitions`` cause."""
+    flags: list[str] = []
+    losing_v2 = []
+    gaining_logins = []
+    for name, transition in transitions.items():
+        old, new = transition.old, transition.new
+        flags += restrictions(old, new)
         if hides_v2_keys(old, new):
             losing_v2.append(name)
+        if enables_certificate_logins(old, new):
+            gaining_logins.append(name)
     reasons = [_assess_restriction(run, flag) for flag in dict.fromkeys(flags)]
     reasons += access_changes.find(run, transitions)
+    if gaining_logins and _has_authentication(run, gaining_logins[0]):
+        reasons.append(CERTIFICATE_LOGINS)
     # Since 3.6, etcd ignores enable-v2.
     if losing_v2 and "enable-v2" in flags_of_minor(run.config.cluster.minor):
         reasons += _v2_keys(run, losing_v2)
@@ -218,8 +267,12 @@ def warn_of_lockouts(run: Run, lockouts: Collection[Reason]) -> None:
         run.ui.warn(line)
 
 
-def confirm_restrictions(run: Run, wanted: Mapping[str, DesiredHost]) -> None:
-    confirm_lockouts(run, find_lockouts(run, wanted))
+def confirm_restrictions(
+    run: Run, wanted: Mapping[str, DesiredHost], removed: Iterable[RuleInUse] = ()
+) -> None:
+    """Confirm the lockouts by new settings and by ``removed`` firewall rules."""
+    lockouts = [*find_lockouts(run, wanted), *access_changes.removed_rules(removed)]
+    confirm_lockouts(run, lockouts)
 
 
 def confirm_lockouts(run: Run, lockouts: Collection[AccessChange]) -> None:

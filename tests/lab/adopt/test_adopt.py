@@ -14,7 +14,7 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.formats.etcd.runtime import AdoptedUnit
 from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
-from tests.support.cluster.adoption import reread, skeleton, taken_over
+from tests.support.cluster.adoption import reread, skeleton, taken_over, unwrapped
 from tests.support.cluster.certificates import greet
 from tests.support.cluster.disks import BOTH, DISKS
 from tests.support.cluster.findings import findings
@@ -222,13 +222,14 @@ def test_custom_layout_is_taken_over_without_the_ca_key(
         assert config["cluster"]["settings"] == {"snapshot-count": "20000"}
         assert config["cluster"]["unit"] == {"Service": {"MemoryMax": "2G"}}
         assert config["ssh"] == {"user": "root"}
+        lines = unwrapped(said.stdout).splitlines()
         for subject, consequence in (
             ("log-outputs /data/etcd.log", phrase("replaced by the journal")),
             ("ExecStartPre=/bin/true", phrase("will be removed; to keep it")),
-            (guide.UNNAMED, phrase("clients will no longer be able to use it")),
+            (guide.UNNAMED, phrase("locking out its clients")),
             (phrase("clients and peers"), phrase("certificates stay")),
         ):
-            assert any(subject in line and consequence in line for line in said.lines)
+            assert any(subject in line and consequence in line for line in lines)
         pem = guide.root(hosts, "etcd01") / "etc/pki-of-etcd/server.pem"
         assert (
             ours.directory / "pki/members/etcd01/peer.pem"
@@ -335,7 +336,9 @@ def test_adopt_with_authentication_needs_the_root_password(
     hosts.eventually(lambda: ours.inv(*task).code == 0)
     assert reread(ours)["auth"] == {"user": "root"}
     ours.inv("status").ok()
-    done = ours.inv("deploy", "--canary").ok()
+    if tls:  # the guide does not set client-cert-auth
+        ours.inv("deploy").failed(3, "client-cert-auth")
+    done = ours.inv("deploy", "--canary", *(["--yes"] if tls else [])).ok()
     report = done.stderr.partition(phrase("canary: "))[2]
     assert phrase(f" writes, {0} failed") in report
     assert ours.inv("get", "/before").ok().stdout == "1"

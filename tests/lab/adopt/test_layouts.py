@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import math
 import re
 import subprocess
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import pytest
 
+from etcdops.pki.read_certificate import inspect
+from tests.support.cluster.adoption import unwrapped
 from tests.support.hosts import NAMES, install
 from tests.support.phrases import phrase
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import RELEASE, built, files_in
-from tests.support.scenarios.layouts import ACCOUNT, LAYOUTS
+from tests.support.scenarios.layouts import ACCOUNT, LAYOUTS, shape
 
 pytestmark = pytest.mark.slow
 FIRST = NAMES[0]
@@ -35,6 +39,13 @@ def client_of(kind, endpoint="", password=""):
     if endpoint:
         command = f"{AS_CLIENT} {HOME}/etcdctl --endpoints={endpoint}"
     return f"{command} --user=root:{password}" if password else command
+
+
+def fits_on_a_screen(done):
+    text = done.stderr + done.stdout
+    print(text)
+    rows = sum(math.ceil(len(line) / 120) or 1 for line in text.splitlines())
+    return rows <= 30 and max(map(len, done.lines)) <= 120
 
 
 def with_own_certificate(ours, kind):
@@ -69,8 +80,9 @@ def test_takeover_keeps_or_announces_every_access(project, bare, name):
         advice = ours.refuses(3, task=adopt, kind="loopback-peer-url").stderr
         (update,) = re.findall(r"etcdctl [^;\n]*member update [^;\n]+", advice)
         bare.sh(FIRST, f"PATH=$PATH:{kind.programs} {update}")
-    announced = ours.inv(*adopt).ok().stdout
-    print(announced)
+    done = ours.inv(*adopt).ok()
+    assert layout.advice or fits_on_a_screen(done)
+    announced = unwrapped(done.stdout)
     findings = [FINDINGS[key] for key in layout.advice if key in FINDINGS]
     assert (phrase(", and will ask first") in announced) == bool(findings)
     assert all(finding in announced for finding in findings)
@@ -121,6 +133,59 @@ def test_access_through_an_acl_outlasts_the_member(project, bare):
     bare.sh(FIRST, "systemctl stop etcd; rm -r /var/lib/etcd/default.etcd")
     run(f"replace-member {FIRST} --yes")
     run(f"remove-member {FIRST} --yes")
+
+
+@pytest.mark.parametrize("name", ["kubespray", "sample", "pigsty", "kubeasz"])
+def test_report_on_three_members_fits_on_a_screen(project, bare, name):
+    ours = built(project, bare, LAYOUTS[name].installation, NAMES)
+    done = ours.inv("adopt", guide.ALL[0]).ok()
+    assert fits_on_a_screen(done)
+    assert phrase("moves to ") + "/var/lib/etcd/default.etcd" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("owner", "has_acl"),
+    [("etcd", True), ("root", True), ("root", False), (ACCOUNT, False)],
+)
+def test_private_directory_gains_no_reader_but_etcd(project, bare, owner, has_acl):
+    kind = replace(LAYOUTS["directory for a group"].installation, prepare="")
+    ours = built(project, bare, kind, [FIRST])
+    if has_acl:
+        install(["acl"])
+        entry = f"u:{bare.sh(FIRST, f'id -u {ACCOUNT}')}:rX"
+        directory = guide.root(bare, FIRST) / "etc/etcd/ssl"
+        directory.chmod(0o700)
+        subprocess.run(["setfacl", "-Rm", entry, directory], check=True, timeout=60)
+    bare.sh(FIRST, f"chown {owner}: /etc/etcd/ssl; chmod 700 /etc/etcd/ssl")
+    ours.inv("adopt", guide.ALL[0]).ok()
+    ours.inv("deploy").ok()
+    key = bare.sh(FIRST, f"{AS_CLIENT} cat {kind.tls[-1]}", check=False)
+    assert bool(key) == (owner == ACCOUNT)
+    assert ours.inv("deploy", "--json").ok().json()["changes"] == []
+    ours.inv("verify", "--", "-k", "test_file or folder or nobody").ok()
+
+
+def test_address_filter_of_the_old_unit_is_not_dropped_unasked(project, bare):
+    kind = shape(service=("Type=notify", f"IPAddressDeny={guide.ALL[1]}"))
+    ours = built(project, bare, kind, [FIRST])
+    finding = phrase("addresses that its unit blocks")
+    for flags in (["--dry-run"], []):
+        assert finding in ours.inv("adopt", guide.ALL[0], *flags).ok().stdout
+    ours.refuses(3, finding, kind="no-terminal")
+    ours.inv("config", "cluster.unit.Service.IPAddressDeny", guide.ALL[1]).ok()
+    assert finding not in ours.inv("deploy").ok().stderr
+
+
+def test_adopted_http_cluster_gets_ten_year_certificates(project, bare):
+    ours = built(project, bare, shape(), [FIRST])
+    ours.inv("adopt", guide.ALL[0]).ok()
+    assert "leaf_lifetime" not in ours.inv("deploy").ok().stderr
+    for task in ("enable-tls --close-http --yes", "rotate-ca --yes"):
+        done = ours.start(*task.split()).end(400).ok()
+        pem = guide.root(bare, FIRST) / "etc/etcd/ssl/server.pem"
+        end = inspect(pem.read_bytes()).not_after
+        assert (end - datetime.now(UTC)).days > 3640
+        assert f"{end:%Y-%m-%d}" in done.stderr
 
 
 def test_ca_with_serial_number_zero_causes_no_warning(project, bare):

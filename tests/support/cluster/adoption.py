@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 from ruamel.yaml import YAML
@@ -36,6 +37,11 @@ def reread(project: Project) -> dict[str, Any]:
         (project.directory / "config.yaml").read_text()
     )
     return project.config
+
+
+def unwrapped(report: str) -> str:
+    """Return adopt's report with its continuation lines joined."""
+    return re.sub(r"\n( {2}| {6})(?! )", " ", report)
 
 
 def taken_over(project: Project, hosts: Hosts, version: str) -> None:

@@ -32,6 +32,21 @@ def test_only_etcd_gains_access_and_the_result_is_stable(before, after):
     assert admit_etcd("/d", *after) == Directory("/d", *after)
 
 
+@pytest.mark.parametrize(
+    ("mode", "before", "after"),
+    [
+        (0o700, "etcd:etcd", "etcd:etcd"),
+        (0o700, "root:root", "etcd:root"),
+        (0o755, "etcd:etcd", "etcd:etcd"),
+        (0o755, "root:root", "root:root"),
+    ],
+)
+def test_mask_of_an_acl_is_never_widened(mode, before, after):
+    for owner in (before, after):
+        new = admit_etcd("/d", mode, owner, has_acl=True)
+        assert new == Directory("/d", mode, after)
+
+
 @pytest.mark.parametrize(("was_adopted", "mode"), [(True, 0o750), (False, 0o755)])
 def test_only_an_adopted_cluster_keeps_its_directories_private(was_adopted, mode):
     private = PathFact("directory", 0o700, "root:root")

@@ -540,7 +540,7 @@ SETTINGS: dict[str, tuple[list[RunningMember], dict[str, str], list[str]]] = {
     "a list of revoked ones": (
         three(client_crl_file="/crl"),
         {"client-crl-file": "/crl"},
-        ["client-crl-file /crl: stays; user etcd must be able to read the file"],
+        [],  # deploy checks that etcd can read the file
     ),
     "a certificate for calls": (
         three(peer_client_cert_file="/c"),
@@ -678,7 +678,18 @@ def test_most_common_value_counts_unset_as_a_value() -> None:
     )
 
 
+def test_sandbox_that_our_unit_also_has_is_not_reported_as_removed() -> None:
+    template = (paths.TEMPLATES / "etcd.service.j2").read_text()
+    sandbox = template[template.index("NoNewPrivileges") :].partition("{")[0]
+    unit = UNIT.replace("Type=", f"{sandbox}PrivateUsers=yes\nType=")
+    found = found_differences(three(of={"unit_text": unit}))
+    unusual = [item.what for item in found if not usual(str(item))]
+    assert unusual == ["PrivateUsers=yes of its unit"]
+
+
 # --- Generated files ---
+
+PKI = 'pki: {leaf_lifetime: "87600h"}\n'
 
 
 def described(all_: list[RunningMember], old: str = "", **known: Any) -> str:
@@ -686,8 +697,8 @@ def described(all_: list[RunningMember], old: str = "", **known: Any) -> str:
 
 
 def test_new_config_describes_the_cluster() -> None:
-    assert described(three()) == NEW
-    assert described(three(), ssh_user="ops") == f"{NEW}ssh:\n  user: ops\n"
+    assert described(three()) == NEW + PKI
+    assert described(three(), ssh_user="ops") == f"{NEW}ssh:\n  user: ops\n{PKI}"
     assert "name: prod\n" in described(three(), name="prod")
     assert "tls: false" in described(three(scheme="http"))
 
@@ -704,7 +715,7 @@ def test_a_new_file_has_settings_and_limits() -> None:
 
 def test_a_file_with_other_sections_is_kept() -> None:
     old = "# mine\nssh:  # how\n  user: ops\n# where\nbackup: {dir: b}\n"
-    assert described(three(), old) == NEW.partition("\n")[2] + old
+    assert described(three(), old) == NEW.partition("\n")[2] + old + PKI
 
 
 @pytest.mark.parametrize(
@@ -712,7 +723,7 @@ def test_a_file_with_other_sections_is_kept() -> None:
 )
 def test_new_sections_come_after_the_start_of_the_document(start: str) -> None:
     new = described(three(), f"{start}ssh:\t# how\n  user: ops\n")
-    assert new == f"{start}{NEW.partition(chr(10))[2]}ssh:\t# how\n  user: ops\n"
+    assert new == f"{start}{NEW.partition(chr(10))[2]}ssh:\t# how\n  user: ops\n{PKI}"
     assert parse_config(new, FILE).ssh.user == "ops"
 
 
@@ -1044,14 +1055,10 @@ def test_address_that_cannot_be_certified_is_omitted(
     )
     assert members[0].listen_addresses == [ip for ip in ["10.1.0.11"] if ip not in left]
     assert certificates.find(members, {}, NOW).refusals == ()
-    said = [
-        str(warning)
-        for warning in unique(
-            differences.find(parse_config(NEW, FILE), members, only_warnings=True)
-        )
-        if "it is not in the certificate" in warning.why
-    ]
-    assert [line.partition(":")[0] for line in said] == [f"address {ip}" for ip in left]
+    listed = adopt._members_for_config([], members)
+    _, config = config_yaml.describe(ExistingConfig(FILE, ""), members, listed)
+    closed = differences.transition(config, members[0]).closed("listen-client-urls")
+    assert closed == [f"https://{ip}:2379" for ip in left]
 
 
 @pytest.mark.parametrize("name", ["ca.pem", "peer-ca.pem"])
@@ -1164,10 +1171,8 @@ def adopt_with(
     )
     monkeypatch.setattr(
         Run,
-        "with_members",
-        lambda self, members: SimpleNamespace(
-            fleet=fleet, close=lambda: None, members=members
-        ),
+        "with_config",
+        lambda self, config: SimpleNamespace(fleet=fleet, config=config),
     )
     monkeypatch.setattr(
         adopt.apply,
@@ -1199,7 +1204,7 @@ def test_adopt_finds_the_other_members_and_writes_everything(
     records = adopt_with(monkeypatch, path, all_, "ops@192.0.2.11")
     # The name comes from the certificate.
     named = re.sub(r"(address: [0-9.]+)", r"\1, names: [etcd]", NEW)
-    assert path.read_text() == f"{named}ssh:\n  user: ops\n"
+    assert path.read_text() == f"{named}ssh:\n  user: ops\n{PKI}"
     assert {
         file.name for file in (tmp_path / "pki").iterdir() if file.suffix == ".pem"
     } == {"ca.pem", "ca-key.pem"}
@@ -1207,7 +1212,9 @@ def test_adopt_finds_the_other_members_and_writes_everything(
         name: parse_conf(text.decode())["NAME"] for name, text in records.items()
     } == {name: name for name in NAMES}
     shown = capsys.readouterr().out.splitlines()
-    assert "the first deploy will change:" in shown
+    assert len(shown) <= 15 and max(map(len, shown)) <= 120
+    assert not re.search("systemctl restart|Kubespray|snapshot-count", str(shown))
+    assert "never purge an old etcd package" in str(shown)
     assert (
         shown[-1]
         == "adopted: etcd-cluster, 3 members, etcd 3.5.30; to take it over: inv deploy"

@@ -9,6 +9,7 @@ from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.deploy.access_changes import (
     CLIENT_URLS,
+    METRICS_URLS,
     PEER_URLS,
     Harm,
     Transition,
@@ -100,3 +101,29 @@ def test_lost_file_is_evidence_if_the_account_can_read_a_key(rows, expected):
 
 def test_plain_cluster_replaces_no_certificate():
     assert not harms(HTTP, HTTP, f"pem {paths.CLIENT}", *readable_key(paths.SERVER_KEY))
+
+
+def test_dropped_address_filter_exposes_data_only_without_tls():
+    assert harms(HTTP, HTTP, "address_filter yes") == [Harm.OBSERVED]
+    assert harms(HTTPS, HTTPS, "address_filter yes") == [Harm.POSSIBLE]
+
+
+def test_owner_loses_a_private_directory_only_if_it_has_an_acl():
+    key = f"{paths.SSL_DIR}/app.key"
+    directory = f"directory {paths.SSL_DIR} 700 app:app app"
+    rows = directory, f"key {key}", f"reader app {key}"
+    assert harms(HTTPS, HTTPS, *rows) == []
+    assert harms(HTTPS, HTTPS, *rows, f"acl {paths.SSL_DIR}") == [Harm.OBSERVED]
+
+
+@pytest.mark.parametrize(
+    ("address", "expected"), [("127.0.0.1", [Harm.OBSERVED]), ("0.0.0.0", [])]
+)
+def test_closed_metrics_listener_is_a_change_of_access(address, expected):
+    old, new = (
+        EffectiveSettings({METRICS_URLS: f"http://{host}:2381"})
+        for host in ("192.0.2.99", address)
+    )
+    transition = Transition(config().member("etcd01"), old, new, "root")
+    report = Report("client\t630200C0:094D\t640200C0")
+    assert [change.harm for change in compare(transition, report)] == expected

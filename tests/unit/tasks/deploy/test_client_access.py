@@ -15,11 +15,12 @@ from etcdops.errors import HostError, Refused
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
-from etcdops.remote.hosts.effective_settings import read
+from etcdops.remote.hosts.effective_settings import EffectiveSettings, read
 from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import client_access
+from etcdops.tasks.deploy.access_changes import CLIENT_URLS, Transition
 from tests.unit.build import NAMES, TOKEN, config, fresh, serving
 from tests.unit.fleet import Answering
 from tests.unit.keystore import NOW
@@ -228,3 +229,28 @@ def test_turning_off_v2_needs_confirmation_unless_it_has_no_keys(
     new: dict[str, Any], keys: Any, needs_confirmation: bool
 ) -> None:
     assert asks(change(V2, new), keys) == needs_confirmation
+
+
+@pytest.mark.parametrize(
+    ("flag", "user", "is_on", "is_lockout"),
+    [
+        ("", "root", True, True),
+        ("false", "root", HostError("stopped"), True),
+        ("True", "root", True, False),
+        ("", "root", False, False),
+        ("", "", HostError("stopped"), False),
+    ],
+)
+def test_client_cert_auth_is_a_lockout_only_with_authentication(
+    flag: str, user: str, is_on: Any, is_lockout: bool
+) -> None:
+    old, new = (
+        EffectiveSettings({CLIENT_URLS: "https://[::1]:1", "client-cert-auth": value})
+        for value in (flag, "true")
+    )
+    run = mock.Mock()
+    run.config.auth.user = user
+    transitions = {"etcd01": Transition(config().member("etcd01"), old, new)}
+    with mock.patch.object(client_access.auth_state, "is_on", side_effect=[is_on]):
+        found = client_access.compare(run, transitions)
+    assert found == [client_access.CERTIFICATE_LOGINS] * is_lockout
