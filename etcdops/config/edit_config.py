@@ -41,9 +41,6 @@ SIDE_EFFECT = "another setting would change as well"
 UNSUPPORTED_SYNTAX = "it uses YAML syntax that etcdops cannot edit"
 # A section can have only one of these kinds of store.
 OTHER_STORE = {"s3": "sftp", "sftp": "s3"}
-# The content before and after each edit by this process. The sync needs this to tell a
-# task's changes from those that an editor or Git makes while the task runs.
-EDITS: list[tuple[bytes, bytes]] = []
 
 
 @dataclass(frozen=True)
@@ -213,7 +210,15 @@ class Edit:
     new: bytes
     config: Config  # the parsed form of ``new``
 
+    @property
+    def keys(self) -> set[str]:
+        """The settings or sections that change."""
+        old = Draft.parse(self.old, self.path).values
+        new = Draft.parse(self.new, self.path).values
+        return {".".join(path) for path, _ in values.differences(old, new)}
+
     def write(self) -> None:
+        """Write the file. A task calls ``run.sync.write_config`` instead."""
         replace_file(self.path, self.old, self.new)
 
 
@@ -229,7 +234,6 @@ def replace_file(path: Path, old: bytes, new: bytes) -> None:
         mode = stat.S_IMODE(file_stat.st_mode)
         owner = (file_stat.st_uid, file_stat.st_gid)
         atomic_file.write([atomic_file.NewFile(path, new, mode, owner)])
-    EDITS.append((old, new))
 
 
 def add_member(config: Config, member: Member) -> Edit:

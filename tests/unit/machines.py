@@ -210,8 +210,9 @@ class Machines:
 
 
 def change(machines: Machines, name: str, key: str, value: object) -> None:
-    with machines.task(name):
+    with machines.task(name) as run:
         machines.set(name, key, value)
+        run.sync.written.add(key)
 
 
 def refusal(machines: Machines, name: str) -> Refused:

@@ -1,6 +1,8 @@
 """Determine whether the members have loaded the settings in config.yaml.
 
-Writing the files shows nothing yet: a member may fail with them at its next start.
+A successful deploy or configure needs no such check. But tasks such as upgrade, restore
+and add-member apply settings along the way, and a failed deploy may leave them on some
+members.
 """
 
 from __future__ import annotations

@@ -334,7 +334,8 @@ class StoreComparison:
             outdated = self.outdated_reason
             missing = f"{outdated.message}; " if outdated else ""
             return Reason(missing + stale.message, stale.hint)
-        if self.is_synced and (lost := self.update.lost):
+        can_fetch = self.is_synced and self.directory.keys.identity_public_keys
+        if can_fetch and (lost := self.update.lost):
             return Reason(
                 f"this directory is missing {describe(lost)}",
                 f"to fetch that again: `inv {init_command(self.directory.config)}`",

@@ -7,13 +7,14 @@ received changes that the directory has not seen.
 
 The directory is stored before the hosts change, and again after the task. A failure to
 store it is only a warning, because the hosts record its version too. Drafts (see
-update.py) are stored only after the task, since it may yet roll them back.
+update.py) are stored only after the task, since it may yet roll them back. Its
+``Outcome`` decides which of them are shared.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import (
     AbstractContextManager,
     ExitStack,
@@ -25,11 +26,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from etcdops import atomic_file
-from etcdops.config import edit_config
 from etcdops.config.keys import full_key
 from etcdops.config.load import load_config
 from etcdops.config.values import is_within
-from etcdops.errors import NeedsAttention, OpsError, Reason, Refused, UsageError
+from etcdops.errors import OpsError, Reason
 from etcdops.pki import passwords
 from etcdops.recovery.project_dir import applied, received, save, versions
 from etcdops.recovery.project_dir.comparison import StoreComparison
@@ -37,7 +37,7 @@ from etcdops.recovery.project_dir.directory import ORIGIN, ProjectDir, store_set
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.policy import Sync
-from etcdops.recovery.project_dir.records import CONFIG, Files
+from etcdops.recovery.project_dir.records import Files
 from etcdops.recovery.project_dir.update import (
     DELETION_HINT,
     Copy,
@@ -53,7 +53,7 @@ from etcdops.recovery.project_dir.versions import (
 )
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.factory import store_of, wait_for_store
-from etcdops.remote.runs.interrupts import Interrupted
+from etcdops.remote.runs.outcome import Outcome
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.background import in_background
 from etcdops.tolerated import report_tolerated, tolerate
@@ -65,6 +65,7 @@ NOT_STORED = (
     "this directory's changes are not stored; once the store works: `inv backup`"
 )
 MERGE_HINT = "correct that, for example by making the directory writable, and try again"
+NO_OUTCOME = Outcome()
 
 
 class Fingerprint(NamedTuple):
@@ -97,16 +98,9 @@ def syncing(
         stale = run.sync.stale
         if stale and Sync.REPORTS_STALE in policy and stale.message not in str(error):
             run.ui.warn(stale.text)  # this may be why the task failed
-        syncer.push_after_failure(error)
+        syncer.finish(Outcome.of(run, error))
         raise
-    syncer.accept_drafts(has_succeeded=True)
-    has_decided = syncer.accepted or (setting and syncer.has_copies)
-    if syncer.has_changed or syncer.has_compared or has_decided:
-        observes = Sync.OBSERVES in policy or run.interrupts.has_touched_hosts
-        syncer.push(observes=observes, has_succeeded=True)
-    # A task such as upgrade edits config.yaml after it has changed the hosts.
-    if Sync.DEPLOYS in policy or syncer.is_changing_hosts or syncer.accepted:
-        syncer.record_on_hosts()
+    syncer.finish(Outcome.of(run))
 
 
 @contextmanager
@@ -175,17 +169,16 @@ class Syncer:
         self._run = run
         self._policy = policy
         self._is_attended = is_attended
-        self._setting = full_key(setting)
+        # Only the hosts can confirm a new member list.
+        self._requested = {full_key(setting)} - {"", versions.MEMBERS}
         self._at_start = self._synced = fingerprint_of(run.path)
-        self._earlier_edits = len(edit_config.EDITS)
         self._warned: set[str] = set()
         self._version: Version = {}
-        self.drafts: Values = {}  # as they were when the task started
-        self.accepted: set[str] = set()  # the drafts that the task has applied
-        self._confirmed: set[str] = set()  # settings that may overwrite the hosts'
-        self.is_changing_hosts = False
+        self._pulled: Update | None = None  # the merge before the task
+        self._drafts: Values = {}  # as they were at that time
+        self._is_changing_hosts = False
         self._supersedes_store = False
-        self.has_compared = False
+        self._has_compared = False
 
     @property
     def is_worth_comparing(self) -> bool:
@@ -251,15 +244,21 @@ class Syncer:
         """Note the drafts and lost files, and warn about what cannot be synced."""
         if not comparison.is_synced:
             return
-        update = comparison.update
-        self.drafts = update.pending
+        update = self._pulled = comparison.update
+        pending = update.pending
+        self._drafts = {name: pending[name] for name in pending if not is_file(name)}
         self._run.sync.lost = {*map(comparison.directory.path_of, update.lost)}
         if update.git_error and not update.merge.conflicts:
             self._warn(update.git_error)
-        if any(map(is_file, self.drafts)):
+        if any(map(is_file, pending)):
             self._warn(
                 f"could not fetch the missing {describe(update.lost)} again, so this"
                 f" directory may not be stored until you copy it back; {DELETION_HINT}"
+            )
+        elif update.lost and not comparison.directory.keys.identity_public_keys:
+            self._warn(
+                f"new copies of this directory omit the missing {describe(update.lost)}"
+                "; only a machine with an age identity can read the earlier copies"
             )
 
     def _compare(self, *, reads_store: bool = True) -> StoreComparison | None:
@@ -294,7 +293,7 @@ class Syncer:
         except (OpsError, OSError) as error:
             self._fail(f"could not compare this directory with the store: {error}")
             return History()
-        self.has_compared = True
+        self._has_compared = True
         if directory.is_included and directory.origin.path and not history.number:
             self._warn(
                 "could not compare this directory with the store, which has no record"
@@ -306,8 +305,9 @@ class Syncer:
         is_second_machine = Sync.LOCAL in self._policy and comparison.is_second_machine
         if is_second_machine or self._supersedes_store:
             return None
-        if comparison.conflicts and comparison.conflicts <= self._chosen(comparison):
-            return None
+        conflicts = comparison.conflicts
+        if conflicts and conflicts == _within(conflicts, self._requested):
+            return None  # the task decides them by setting a new value
         stale = comparison.stale_reason(is_attended=self._is_attended)
         works_without_pki = self._policy & (Sync.LOCAL | Sync.REPORTS_STALE)
         return stale if stale or works_without_pki else comparison.missing_pki_reason
@@ -373,9 +373,15 @@ class Syncer:
             return
         directory = ProjectDir(run.config)
         version, unseen = received.compare(run, self._version)
-        for name in unseen.keys() & self.drafts.keys():
-            if versions.latest(unseen[name]) == self.drafts[name]:  # already deployed
+        for name in unseen.keys() & self._drafts.keys():
+            if versions.latest(unseen[name]) == self._drafts[name]:  # already deployed
                 version = {**version, name: version[name] | unseen.pop(name)}
+        if self._pulled and self._drafts:
+            # Even a change that left the value alone can show that a draft comes from
+            # an outdated commit. Ask now, before the task has begun.
+            conflicts = replace(self._pulled, base=version).merge.conflicts
+            for name in conflicts & self._drafts.keys():
+                unseen.setdefault(name, version[name])
         if unseen and directory.is_missing_pki:  # it has no files to send
             unseen = {name: unseen[name] for name in unseen if not is_file(name)}
         if unseen:
@@ -388,8 +394,6 @@ class Syncer:
                 self._set_stale(stale)
                 return
             version = versions.including(version, unseen, unseen)
-            # Not files, because a lost key must not become a deliberate deletion.
-            self._confirmed = {name for name in unseen if not is_file(name)}
         if version == self._version or run.sync.stale:
             return
         self._version = version
@@ -400,10 +404,11 @@ class Syncer:
 
     def checkpoint(self) -> None:
         """Store the directory, and record its version on the hosts about to change."""
-        is_first = not self.is_changing_hosts
-        self.is_changing_hosts = True
+        is_first = not self._is_changing_hosts
+        self._is_changing_hosts = True
         if (is_first and self.has_copies) or self.has_changed:
-            self.push(is_final=False)
+            so_far = Outcome(has_acted=True, written=self._run.sync.written)
+            self.push(so_far, is_final=False)
         self.record_on_hosts()
 
     def record_on_hosts(self) -> None:
@@ -418,18 +423,35 @@ class Syncer:
 
     # To the store
 
+    def finish(self, outcome: Outcome) -> None:
+        """Store what the task has observed, or has changed and left in effect."""
+        outcome = replace(outcome, applied=self._applied_drafts(outcome))
+        observes = Sync.OBSERVES in self._policy and not outcome.is_canceled
+        if outcome.has_succeeded:
+            observes |= outcome.has_acted
+            # Without news, do not wait a second time for a store that is down.
+            is_due = self._has_compared or (self._requested and self.has_copies)
+        else:
+            is_due = observes or outcome.has_acted or self._is_changing_hosts
+        if is_due or outcome.applied or self.has_changed:
+            self.push(outcome, observes=observes)
+        # A task such as upgrade edits config.yaml after it has changed the hosts.
+        has_sent = Sync.DEPLOYS in self._policy or self._is_changing_hosts
+        if outcome.applied or (outcome.has_succeeded and has_sent):
+            with tolerate(OpsError):
+                self.record_on_hosts()
+
     def push(
         self,
+        outcome: Outcome = NO_OUTCOME,
         *,
         observes: bool = False,
-        has_succeeded: bool = False,
         is_final: bool = True,
     ) -> bool:
         """Store any changes, and return False if they could not be stored yet.
 
         Args:
             observes: Also record the hosts' timers, CAs and revocations.
-            has_succeeded: The task has completed successfully.
             is_final: The task no longer depends on the directory, which may therefore
                 receive the store's changes. Otherwise a conflict stops the task.
         """
@@ -444,10 +466,10 @@ class Syncer:
                 )
                 if not comparison:
                     return False
-                if has_succeeded and self._advance_password_counts(comparison):
+                if outcome.has_succeeded and self._advance_password_counts(comparison):
                     directory = ProjectDir(comparison.directory.config)
                     comparison = replace(comparison, directory=directory)
-                comparison = self._with_decisions(comparison, has_succeeded)
+                comparison = self._with_decisions(comparison, outcome)
                 has_changed = fingerprint_of(run.path) != self._at_start
                 comparison = self._merge(comparison, changes_files=is_final)
                 self._synced = fingerprint_of(run.path)
@@ -459,8 +481,8 @@ class Syncer:
                     return False
                 if comparison.directory.is_missing_pki:
                     return True
-                copy = self._new_copy(comparison, has_changed, has_succeeded)
-                return self._save(comparison, copy, observes, has_succeeded)
+                copy = self._new_copy(comparison, has_changed, outcome)
+                return self._save(comparison, copy, observes, outcome.has_succeeded)
         except (OpsError, OSError) as error:
             if isinstance(error, save.OtherHosts) and not is_final:
                 return False  # a restore is about to move the cluster to these hosts
@@ -473,90 +495,56 @@ class Syncer:
             if conflict:
                 self._set_stale(conflict)
 
-    def push_after_failure(self, error: BaseException) -> None:
-        """Store what a failed task has observed, or has changed and left in effect."""
-        run = self._run
-        # Not every refusal precedes the plan: etcd validates the settings on the hosts.
-        is_refused = isinstance(error, Refused) and not run.restarted
-        is_complete = isinstance(error, NeedsAttention)
-        is_undone = is_refused or (run.interrupts.has_rolled_back and not is_complete)
-        is_connected = isinstance(error, OpsError | Interrupted)
-        if is_connected and not is_undone:
-            self.accept_drafts(has_succeeded=False)
-        # An observing task also fails just to report a finding, so its observations are
-        # still worth storing.
-        has_observed = Sync.OBSERVES in self._policy and not isinstance(
-            error, Refused | UsageError | KeyboardInterrupt
-        )
-        has_acted = run.interrupts.has_touched_hosts and not is_refused
-        if has_observed or has_acted or self.is_changing_hosts or self.has_changed:
-            self.push(observes=has_observed)
-        if self.accepted:
-            with tolerate(OpsError):
-                self.record_on_hosts()
+    def _applied_drafts(self, outcome: Outcome) -> set[str]:
+        """Return the hand edits that the finished task has applied."""
+        if Sync.REPORTS_STALE in self._policy or not outcome.is_in_effect:
+            return set()
+        drafts = {*self._drafts}
+        if outcome.has_succeeded and self._policy == Sync.DEPLOYS:
+            return drafts
+        accepted = _within(drafts, outcome.applied)
+        members = drafts & {versions.MEMBERS}
+        # A task compares the member list with the cluster before it changes any host.
+        checks_members = Sync.NEW_MEMBERS in self._policy
+        if self._is_changing_hosts or (outcome.has_succeeded and checks_members):
+            accepted |= members
+        others = drafts - accepted - members
+        if others and outcome.has_acted and applied.is_in_use(self._run):
+            accepted |= others
+        return accepted
 
     def _with_decisions(
-        self, comparison: StoreComparison, has_succeeded: bool
+        self, comparison: StoreComparison, outcome: Outcome
     ) -> StoreComparison:
         """Add what the task has decided, as opposed to what someone did meanwhile."""
         if not comparison.is_synced or Sync.REPORTS_STALE in self._policy:
             return comparison  # a routine task decides nothing
-        path = self._run.path
-        before = (self._at_start and self._at_start.files) or {}
+        before = self._at_start and self._at_start.files
         files = comparison.directory.files
-        changed = _differences(before or files, files, path)
-        made = {*filter(is_file, changed)}
-        for old, new in edit_config.EDITS[self._earlier_edits :]:
-            made |= _differences({CONFIG: old}, {CONFIG: new}, path)
-        ours = self._chosen(comparison) if has_succeeded else set()
-        accepted = made | ours
-        has_touched_hosts = self._run.interrupts.has_touched_hosts
-        if not (has_touched_hosts or self._has_checked_members(has_succeeded)):
-            accepted.discard(versions.MEMBERS)  # only the hosts can confirm a new list
-        # The task has not used what someone saved while it was running.
-        accepted |= self.accepted - changed
-        made |= comparison.decisions.made | (self._confirmed - changed)
-        decisions = Decisions(made | accepted, ours, accepted=accepted)
+        changed = _differences(before or files, files, self._run.path)
+        entries = comparison.update.merge.version
+        requested = self._requested if outcome.has_succeeded else ()
+        chosen = _within(entries, requested)
+        accepted = chosen | _within(entries, outcome.written)
+        # The task has not used a setting that someone saved while it was running.
+        accepted |= outcome.applied - changed
+        made = accepted.union(
+            comparison.decisions.made,
+            filter(is_file, changed),
+            self._drafts.keys() - changed,  # already checked before the task
+        )
+        decisions = Decisions(made, chosen & comparison.conflicts, accepted=accepted)
         return replace(comparison, decisions=decisions)
 
-    def accept_drafts(self, *, has_succeeded: bool) -> None:
-        """Decide which hand edits the finished task has applied."""
-        if Sync.REPORTS_STALE in self._policy:
-            return
-        run = self._run
-        drafts = {name for name in self.drafts if not is_file(name)}
-        settings = drafts - {versions.MEMBERS}
-        if self._has_checked_members(has_succeeded):
-            self.accepted |= drafts - settings
-        if has_succeeded:
-            self.accepted |= settings & {self._setting}
-        is_deployed = has_succeeded and self._policy == Sync.DEPLOYS
-        may_have_applied = settings and run.operation and run.interrupts.planned
-        if is_deployed or (may_have_applied and applied.is_in_use(run)):
-            self.accepted |= settings
-
-    def _has_checked_members(self, has_succeeded: bool) -> bool:
-        checks = bool(self._policy & (Sync.DEPLOYS | Sync.NEW_MEMBERS))
-        return self.is_changing_hosts or (has_succeeded and checks)
-
-    def _chosen(self, comparison: StoreComparison) -> set[str]:
-        """Return the conflicts that the task decides by setting a new value."""
-        section = self._setting
-        return {
-            name
-            for name in comparison.conflicts - {versions.MEMBERS}
-            if section and is_within(name, section)
-        }
-
     def _new_copy(
-        self, comparison: StoreComparison, has_changed: bool, has_succeeded: bool
+        self, comparison: StoreComparison, has_changed: bool, outcome: Outcome
     ) -> Copy | None:
         if not comparison.is_synced:
             return None
         if self._supersedes_store:
-            return comparison.update.new_copy() if has_succeeded else None
+            return comparison.update.new_copy() if outcome.has_succeeded else None
         if comparison.is_second_machine:
-            has_changed_cluster = has_changed and self._run.interrupts.has_touched_hosts
+            has_changed_cluster = has_changed and outcome.has_acted
             if not (has_changed_cluster or Sync.DEPLOYS in self._policy):
                 if has_changed:
                     self._run.ui.line(
@@ -656,6 +644,16 @@ class Syncer:
         if text not in self._warned:
             self._warned.add(text)
             self._run.ui.warn(text)
+
+
+def _within(entries: Iterable[str], keys: Collection[str]) -> set[str]:
+    """Return the entries that overlap any of these settings or sections."""
+    return {
+        name
+        for name in entries
+        for key in keys
+        if is_within(name, key) or is_within(key, name)
+    }
 
 
 def _differences(old: Files, new: Files, path: Path) -> set[str]:

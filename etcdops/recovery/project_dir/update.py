@@ -185,8 +185,11 @@ class Update:
     def _held(self) -> set[str]:
         """Return the entries that can be drafts, and the groups that miss a file."""
         names = self._values.keys() - self.decisions.accepted - self.decisions.theirs
-        incomplete = {entry_of(file) for file in self.lost - self.own.keys()}
-        return incomplete | {name for name in names if name.startswith(DRAFTS)}
+        held = {name for name in names if name.startswith(DRAFTS)}
+        # Without an identity, the file can never be fetched. Earlier copies keep it.
+        if self.directory.keys.identity_public_keys:
+            held.update(map(entry_of, self.lost - self.own.keys()))
+        return held
 
     def returning(self) -> set[str]:
         """Return the entries that add a CA or recipient by reusing an old value."""

@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from etcdops.errors import Reason, Refused
+
+if TYPE_CHECKING:
+    from etcdops.config.edit_config import Edit
 
 
 @dataclass
@@ -14,6 +18,7 @@ class SyncState:
     """The result of the last comparison, shared by a run and its derived runs.
 
     ``recovery.project_dir`` fills it in, and the layers below that package read it.
+    Only ``written`` and ``applied`` come from the task, and become its ``Outcome``.
 
     Attributes:
         stale: Why the directory is out of date and could not be updated.
@@ -33,9 +38,16 @@ class SyncState:
     store_error: str = ""
     issued: Mapping[int, str] | None = None
     lost: set[Path] = field(default_factory=set)
+    written: set[str] = field(default_factory=set)
+    applied: set[str] = field(default_factory=set)
     refresh: Callable[[], object] = lambda: None
     on_lock: Callable[[], object] = lambda: None
     checkpoint: Callable[[], object] = lambda: None
+
+    def write_config(self, edit: Edit) -> None:
+        """Write ``edit`` as the task's own change, which is therefore never a draft."""
+        edit.write()
+        self.written |= edit.keys
 
     def require_current(self) -> None:
         """Raise ``Refused`` if the directory is stale."""

@@ -67,7 +67,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     steps = [_install(run, facts), first_backup(run, facts)]
     if edit and edit.new != edit.old:
         line = f"here  {edit.path.name}: {', '.join(changes)}"
-        steps.insert(0, Step([line], edit.write))
+        steps.insert(0, Step([line], lambda: run.sync.write_config(edit)))
     execute_plan(run, steps, effects=())
     if run.dry_run:
         return

@@ -67,7 +67,7 @@ def write_version(run: Run, current_version: str, version: str) -> Step:
     """
 
     def write() -> None:
-        edit_version(run.config, version).write()
+        run.sync.write_config(edit_version(run.config, version))
         run.reload_config()
         run.ui.line(f"set cluster.version to {version} in {run.path.name}")
 

@@ -72,6 +72,22 @@ def correct_a_configured_mistake(ours: Project, theirs: Project) -> None:
     assert "ExecStartPre" not in (theirs.directory / "config.yaml").read_text()
 
 
+def configure_and_restart_by_hand(ours: Project, theirs: Project) -> None:
+    quota = {"quota-backend-bytes": 3 << 30}
+    with ours.changed("cluster", settings=quota, version=PATCH):
+        run_all(ours, "configure --dry-run", "backup")
+        assert has_nothing_to_deploy(theirs)
+        for tasks, version in (("configure", VERSION), ("install configure", PATCH)):
+            run_all(ours, *tasks.split())
+            ours.hosts.sh(HOST, "systemctl restart etcd")
+            assert has_nothing_to_deploy(theirs)
+            assert theirs.inv("config", "cluster.version").ok().lines == [version]
+    with ours.changed("cluster", settings={"auth-token": MISSING_KEYS}, version=PATCH):
+        ours.inv("configure").failed(3)
+        run_all(ours, "backup")
+        assert has_nothing_to_deploy(theirs)
+
+
 def upgrade_to_an_edited_version(ours: Project, theirs: Project) -> None:
     with ours.changed("cluster", version=PATCH):
         for task in ("install", "upgrade --no-canary"):
@@ -241,6 +257,7 @@ WORKFLOWS = (
     undo_edits,
     correct_mistakes,
     correct_a_configured_mistake,
+    configure_and_restart_by_hand,
     upgrade_to_an_edited_version,
     render_a_template,
     restrict_tls,
@@ -276,3 +293,22 @@ def test_workflow_succeeds_and_is_shared(
     workflow(ours, theirs)
     run_all(ours, "deploy")
     assert has_nothing_to_deploy(theirs)
+
+
+def test_directory_is_stored_with_the_identity_and_a_ca_key_offline(
+    project: NewProject, safe: Path
+) -> None:
+    backup = stored_in(safe)
+    identity = backup["age"].pop("identity")
+    ours = project(members=members(HOST), backup=backup)
+    run_all(ours, "deploy", "backup")
+    shutil.move(ours.directory / "pki/peer-ca-key.pem", safe)
+    warning = phrase("omit the missing")
+    assert warning in ours.inv("client.add", "pay", "/pay/").ok().stderr
+    assert warning not in ours.inv("backup").ok().stderr
+
+    new = elsewhere(ours, safe / "new")
+    options = f"--from={backup['dir']}", f"--identity={identity}"
+    new.terminal("init", *options, answers={phrase("Are these your"): "yes"}).ok()
+    key = "pki/clients/pay/client-key.pem"
+    assert (new.directory / key).read_text() == (ours.directory / key).read_text()

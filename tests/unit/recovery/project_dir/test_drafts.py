@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from etcdops.config.edit_config import change_settings
 from etcdops.errors import HostError, OpsError, Refused
 from etcdops.recovery.project_dir import applied
 from etcdops.recovery.project_dir.policy import Sync
@@ -70,7 +71,7 @@ def test_failed_deploy_shares_only_what_it_leaves_in_use(
     with pytest.raises(OpsError), machines.task("first", Sync.DEPLOYS) as run:
         machines.hosts.lock(run)
         machines.hosts.change(run)
-        run.interrupts.planned = True
+        run.interrupts.has_touched_hosts = True
         run.restarted.add("etcd01")
         if is_rolled_back:
             rollback = Rollback(new="a", old="b", is_serving_new=bool, undo=bool)
@@ -78,6 +79,48 @@ def test_failed_deploy_shares_only_what_it_leaves_in_use(
         raise HostError("is unreachable", host="etcd02")
     assert shared_level(machines) == ("warn" if is_rolled_back else "debug")
     assert len(machines.deploy("second").names) == (2 if is_rolled_back else 1)
+
+
+def test_task_shares_only_the_settings_that_it_writes(machines: Machines) -> None:
+    with machines.task("first") as run:
+        run.sync.write_config(
+            change_settings(run.config, {"cluster.version": "3.6.17"})
+        )
+        machines.set("first", "cluster.start_timeout", 9)  # saved in an editor
+    assert shared_level(machines) == "warn"
+    cluster = machines.run("second").config.cluster
+    assert (cluster.version, cluster.start_timeout) == ("3.6.17", None)
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "shared"),
+    [
+        (LEVEL, "debug", "debug"),
+        ("cluster.settings", None, None),
+        ("cluster.settings.snapshot-count", 5000, "warn"),
+    ],
+)
+def test_config_shares_only_its_own_key(machines, key, value, shared) -> None:
+    machines.configure("first", key, value)
+    assert shared_level(machines) == shared
+
+
+def test_config_does_not_share_a_member_list(machines: Machines) -> None:
+    machines.configure("first", "members", [{"name": "a", "address": "192.0.2.1"}])
+    assert machines.sync("second").names == ["etcd01", "etcd02"]
+
+
+def test_applied_setting_is_protected_even_during_an_outage(machines) -> None:
+    machines.sync("second")
+    machines.set("first", "cluster.version", "3.6.17")
+    with machines.store_down(), machines.task("first") as run:
+        machines.hosts.lock(run)
+        run.sync.applied.add("cluster.settings")
+    with pytest.raises(Refused, match=LEVEL):
+        machines.deploy("second")
+    machines.sync("first", Sync.REPORTS_STALE)
+    assert shared_level(machines) == "debug"
+    assert machines.run("second").config.cluster.version == "3.6.16"
 
 
 def test_edit_during_a_deploy_remains_a_draft(machines: Machines) -> None:
@@ -141,6 +184,16 @@ def test_committed_draft_does_not_repeat_a_change_that_was_undone(machines) -> N
     commit(machines.root / "first")
     with pytest.raises(Refused, match=LEVEL):
         machines.deploy("first")
+
+
+def test_conflict_that_only_the_hosts_reveal_is_asked_about(machines) -> None:
+    deploy_unstored(machines, "debug", "warn")
+    commit(machines.root / "first")
+    with terminal("stop"), pytest.raises(Refused, match=LEVEL):
+        machines.deploy("first")
+    with terminal("mine", "stop"):
+        machines.deploy("first")
+    assert shared_level(machines) == "debug"
 
 
 def test_answer_in_an_aborted_run_does_not_cover_later_changes(machines) -> None:

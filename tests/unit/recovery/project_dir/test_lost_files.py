@@ -8,6 +8,7 @@ import pytest
 
 from etcdops.recovery.project_dir import lost_files
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.records import decrypt
 from tests.unit.machines import Machines, change
 
 KEY = "first/pki/ca-key.pem"
@@ -52,6 +53,22 @@ def test_loss_during_an_outage_is_not_recorded(machines: Machines, capsys) -> No
     machines.deploy("second")
     machines.fetch("first")
     assert (machines.root / KEY).exists()
+
+
+@pytest.mark.parametrize("identity", [None, "../unplugged/age.txt"])
+@pytest.mark.parametrize("name", ["peer-ca-key.pem", "members/etcd01/peer-key.pem"])
+def test_machine_without_an_identity_keeps_storing(machines, capsys, identity, name):
+    machines.set("first", "backup.age.identity", identity)
+    (machines.root / "first/pki" / name).unlink()
+    assert "inv backup" in machines.stored("first").warning.hint
+    for text in ("one", "two"):
+        machines.write("first/pki/notes", text)
+        machines.sync("first", Sync.REPORTS_STALE)
+        stored = machines.stored("second")
+        files = decrypt(stored.copy, stored.directory.keys)
+        assert files["pki/notes"] == text.encode() and f"pki/{name}" not in files
+    assert capsys.readouterr().err.count(f"omit the missing pki/{name}") == 1
+    assert machines.stored("first").warning is None
 
 
 def test_lost_file_that_a_colleague_has_replaced_is_no_conflict(machines) -> None:

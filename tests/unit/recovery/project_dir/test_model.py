@@ -380,7 +380,15 @@ class Model:
 def test_nothing_is_undone_and_all_converge(
     machines: Machines, seed: int, offset: int
 ) -> None:
-    model = Model(machines, seed + offset)
+    walk(Model(machines, seed + offset))
+
+
+@pytest.mark.exhaustive
+def test_team_converges_after_two_clones_deployed_the_same_value(machines) -> None:
+    walk(Model(machines, 5060))
+
+
+def walk(model: Model) -> None:
     try:
         for _ in range(80):
             model.step()

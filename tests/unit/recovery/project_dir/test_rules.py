@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from etcdops.config.edit_config import change_settings
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.pki import revocation
 from etcdops.recovery.project_dir import records, update
@@ -308,7 +309,7 @@ def test_member_list_that_a_task_writes_last_is_stored_and_recorded(machines) ->
     with machines.task("first") as run:
         machines.hosts.lock(run)
         machines.hosts.change(run)
-        machines.set("first", "members", MISTYPED)
+        run.sync.write_config(change_settings(run.config, {"members": MISTYPED}))
     with machines.store_down(), pytest.raises(Refused, match="members"):
         machines.deploy("second")
     assert machines.sync("second").config.names == ["etcd01", "b"]
