@@ -25,6 +25,13 @@ report_log() {
 } 2>/dev/null
 
 find_member
+# The path through /proc ends with the process, which may be in a crash loop.
+if [ -n "$member_root" ]; then
+    host_wal=${member_wal#"$member_root"}
+    if same "$member_wal" "$host_wal" || [ ! -e "$member_root/" ]; then
+        member_wal=$host_wal
+    fi
+fi
 report_log '' "$member_wal" /var/lib/etcdops
 for log_aside in /var/lib/etcd/aside-*; do
     # kubeadm has no default.etcd
