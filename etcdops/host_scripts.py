@@ -34,6 +34,7 @@ HELPERS = {
     "report-member",
     "selinux",
     "static-pods",
+    "stop-unit",
     "takeover",
     "wal-files",
     "wal-folder",
@@ -129,6 +130,7 @@ CHECK_LOCK = _script("check-lock")
 # Queries
 FACTS = _member_script(
     "dependents",
+    "stop-unit",
     "data-folder",
     "reach",
     "host-facts",
@@ -179,6 +181,7 @@ WAL_SINCE = _member_script("wal-files", "pack", "wal-since")
 # Changes
 APPLY = _member_script(
     "dependents",
+    "stop-unit",
     "selinux",
     "leave-kubeadm",
     "takeover",
@@ -187,8 +190,10 @@ APPLY = _member_script(
     "written-files",
     "apply",
 )
-SERVICE = _member_script("dependents", "old-wal", "service")
-RESTORE = _member_script("dependents", "selinux", "wal-folder", "pack", "restore")
+SERVICE = _member_script("dependents", "stop-unit", "old-wal", "service")
+RESTORE = _member_script(
+    "dependents", "stop-unit", "selinux", "wal-folder", "pack", "restore"
+)
 KEEP_BINARIES = _member_script("keep-binaries")
 CANARY = _member_script("client", "canary")
 RAFT_LOG = _member_script("client", "raft-snapshot")  # for steps that query etcd
@@ -196,7 +201,7 @@ RAFT_SNAPSHOT = _script("raft-snapshot")  # for the other steps
 RECORD_METRICS = _script("record-metrics")
 REMOVE_METRICS = _script("remove-metrics")
 REMOVE_SCHEDULE = _member_script("remove-schedule")
-CLEAN_HOST = _member_script("dependents", "remove-metrics", "clean-host")
+CLEAN_HOST = _member_script("dependents", "stop-unit", "remove-metrics", "clean-host")
 HOST_REMAINS = _script("data-folder", "wal-folder", "host-remains")
 
 # These are installed on the hosts and run by systemd. After a change to their text, the

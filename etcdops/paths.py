@@ -42,6 +42,8 @@ WRITTEN = f"{CONF_DIR}/written.sha256"  # digests of the files that etcdops wrot
 RECEIVED = f"{CONF_DIR}/received.json"
 # The files that the member last started with, while it has pending settings.
 PREVIOUS_SETTINGS = f"{CONF_DIR}/previous-settings.json"
+# The unit's ExecStartPost. It runs as root ("+"), and cannot fail the start ("-").
+DELETE_PREVIOUS_SETTINGS = f"-+/bin/rm -f {PREVIOUS_SETTINGS}"
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
 # Exists if CLIENT_CA predates the takeover, so that applications may use it too.

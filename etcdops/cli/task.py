@@ -234,7 +234,7 @@ def task(
                         try:
                             next_task = function(run, **arguments)
                         finally:
-                            run.resume_dependents()
+                            run.resume_dependents(is_final=True)
                         if applications.watch:
                             applications.watch.report(run)
                 finally:

@@ -55,7 +55,7 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     data=$member_data_dir new=$1/default.etcd
     fragment=$(systemctl show "$unit" --property=FragmentPath --value)
     drop_ins=$(systemctl show "$unit" --property=DropInPaths --value | tr ' ' '\n' | grep "^/\(etc\|run\)/systemd/system/$unit\.d/" |
-        grep -vF /zz-etcdops.conf || :) # ours, from a run that was interrupted
+        grep -vF /zz-etcdops || :) # ours, from a run that was interrupted
     make_folder /var/lib/etcd
     reachable
     [ "$member_kind" != kubeadm ] || stop_container # see leave-kubeadm.sh
@@ -65,10 +65,12 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
         /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl
     for each in /etc/etcd/ssl/*.etcdops-new; do keep "${each%.*}"; done # no needless copy of a CA key
     required_names=
-    [ -z "$(dependents)$(waiting_dependents)" ] || required_names=$(member_property Names)
-    remember_dependents
+    [ -z "$(dependents)$(waiting_dependents any)" ] || required_names=$(member_property Names)
+    remember_dependents task
     for each in "$unit" etcd.service; do
-        [ "$(systemctl show "$each" --property=LoadState --value)" = not-found ] || systemctl stop "$each"
+        [ "$(systemctl show "$each" --property=LoadState --value)" != not-found ] || continue
+        hold_unit "$each" "/proc/$$" # until this script ends, even if it is killed
+        stop_unit "$each" 600
     done
     systemctl disable --quiet "$unit" 2>/dev/null || :
     # shellcheck disable=SC2086 # paths without spaces
@@ -100,4 +102,5 @@ taken_over() {
     sync -f /etc /var/lib/etcd
     mv -T -- "$member_record" "$kept/adopted.conf"
     to_disk "$kept" /etc/etcd
+    release_units
 }

@@ -3,27 +3,28 @@
 # before each stop. Nothing here may fail the calling script. It needs member.sh.
 # shellcheck disable=SC2154 # common.sh and member.sh set them
 
-# Each line has a unit, and the time at which it had become active.
+# The record has two kinds of lines:
+#   UNIT ACTIVE_SINCE STOPPED_BY FILE_STATE   a unit that a "task" or "restore" stopped
+#   etcd.service BOOT_ID [ACTION STARTED_AT]  our latest action on etcd
 stopped_dependents=/var/lib/etcdops-dependents
 dependent_properties=RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo
 
-# Prints the direct and indirect dependents of the member's unit.
+# [PROPERTIES]: prints the dependents of the member's unit, and their own dependents.
 dependents() (
-    seen=" $member_unit "
-    [ -z "$member_unit" ] || set -- "$member_unit"
+    seen=" $member_unit " properties=${1:-$dependent_properties}
+    set -- ${member_unit:+"$member_unit"}
     while [ $# != 0 ]; do
-        for each in $(unit_property "$1" $dependent_properties); do
+        for each in $(unit_property "$1" "$properties"); do
             case $seen in *" $each "*) continue ;; esac
             seen="$seen$each "
             set -- "$@" "$each"
             # Starting a target would also start units that were stopped on purpose.
             case $each in *.target) ;; *.*) printf '%s\n' "$each" ;; esac
         done
+        properties=$dependent_properties
         shift
     done 2>/dev/null
 )
-
-unit_property() { systemctl show --property="$2" --value -- "$1"; } # UNIT NAME
 
 # UNIT: prints "running", "stopped", or "idle" if it is not expected to run
 dependent_state() {
@@ -37,52 +38,102 @@ dependent_state() {
     esac
 }
 
-# UNIT: whether it stopped within 10 s of etcd's crash, when systemd tried a restart
-followed_crash() {
-    [ "$(member_property Result)" != success ] || return 1
-    crashed=$(member_property ActiveExitTimestampMonotonic)
-    delay=$(($(unit_property "$1" ActiveExitTimestampMonotonic) - ${crashed:-0}))
-    [ $delay -gt 0 ] && [ $delay -lt 10000000 ]
+# The record ends when the host boots, or when anyone else starts etcd.
+record_applies() {
+    [ -e "$stopped_dependents" ] || return 1
+    # shellcheck disable=SC2046 # the fields of one line
+    set -- $(grep '^etcd\.service ' "$stopped_dependents" | tail -n 1)
+    if [ $# = 0 ]; then # 0.5.0 did not record its actions
+        ! member_runs
+        return
+    fi
+    [ "$2" = "$(cat /proc/sys/kernel/random/boot_id)" ] || return 1
+    [ $# = 4 ] || return 0 # our action has not finished
+    case $(member_property InactiveExitTimestampMonotonic) in
+    0 | "$4") ;; # 0 if systemd has unloaded the unit
+    *) [ "$3" != stop ] && [ "$(member_property NRestarts)" != 0 ] ;; # a retry of ours
+    esac
 }
 
+# ACTION: records that we have stopped or started etcd, or with '', that we are about to
+record_action() {
+    [ -e "$stopped_dependents" ] || return 0
+    set -- ${1:+"$1" "$(member_property InactiveExitTimestampMonotonic)"}
+    echo etcd.service "$(cat /proc/sys/kernel/random/boot_id)" "$@" \
+        >>"$stopped_dependents" || :
+} 2>/dev/null
+
+forget_dependents() {
+    [ -e "$stopped_dependents" ] || return 0
+    { rm -f -- "$stopped_dependents" && to_disk /var/lib; } || :
+}
+
+# Keeps the record valid through a start by etcdops.
+keep_dependents() {
+    record_applies 2>/dev/null || forget_dependents
+    record_action ''
+}
+
+# STOPPED_BY [PROPERTIES]: records the running dependents before a stop
 remember_dependents() {
-    for dependent in $(dependents); do
-        case $(dependent_state "$dependent") in
-        idle) continue ;;
-        stopped) followed_crash "$dependent" || continue ;;
-        esac
+    record_applies 2>/dev/null || forget_dependents
+    for dependent in $(dependents "${2:-}"); do
+        [ "$(dependent_state "$dependent")" = running ] || continue
         since=$(unit_property "$dependent" ActiveEnterTimestampMonotonic)
-        printf '%s %s\n' "$dependent" "$since" >>"$stopped_dependents"
-        to_disk "$stopped_dependents" /var/lib
+        printf '%s %s %s %s\n' "$dependent" "$since" "$1" \
+            "$(unit_property "$dependent" UnitFileState)" >>"$stopped_dependents"
     done 2>/dev/null || :
+    record_action ''
 }
 
-forget_dependents() { rm -f -- "$stopped_dependents" && to_disk /var/lib; }
-
-# Prints the recorded units. One that has run since then is the operator's again.
+# STOPPED_BY, or "any": prints the recorded units, except those that the operator has
+# started or disabled since
 waiting_dependents() {
-    [ ! -e "$stopped_dependents" ] || while read -r dependent since; do
+    record_applies || return 0
+    while read -r dependent since stopped_by file_state; do
+        [ "$dependent" != etcd.service ] || continue
+        case $1 in any | "$stopped_by") ;; *) continue ;; esac
+        case $file_state:$(unit_property "$dependent" UnitFileState) in
+        enabled:disabled | *:masked*) continue ;;
+        esac
         case $(unit_property "$dependent" ActiveEnterTimestampMonotonic) in
         0 | "$since") printf '%s\n' "$dependent" ;;
         esac
     done <"$stopped_dependents"
-}
+} 2>/dev/null
 
-# UNIT ...: starts these and the recorded units. etcd must run, or they would start it.
+# STOPPED_BY UNIT ...: starts the recorded units and these, and ends the record
 start_dependents() {
-    # shellcheck disable=SC2046 # unit names have no spaces
-    set -- "$@" $(waiting_dependents)
-    # The jobs continue after the timeout.
-    [ $# = 0 ] || timeout 30 systemctl start -- "$@" || :
-    [ ! -e "$stopped_dependents" ] || [ "$(member_property ActiveState)" != active ] ||
-        forget_dependents || :
-} >/dev/null 2>&1
+    [ "$(member_property ActiveState)" = active ] || return 0
+    for marker in /var/lib/etcd/restore-*/swapping; do
+        [ ! -e "$marker" ] || return 0 # the restored data may not be verified yet
+    done
+    recorded=$(waiting_dependents "$1")
+    shift
+    units=$(printf '%s\n' "$recorded" "$@" | sort -u)
+    set --
+    # Starting an active unit would start its dependencies, such as a timer's job.
+    for dependent in $units; do
+        [ "$(dependent_state "$dependent")" = running ] || set -- "$@" "$dependent"
+    done
+    # One command each, or a missing unit would cancel the others. The jobs continue
+    # after the timeout.
+    for dependent; do
+        (
+            timeout 30 systemctl start -- "$dependent" >/dev/null
+            case $? in 0 | 124) report "started$tab$dependent" yes ;; esac
+        ) &
+    done
+    wait
+    forget_dependents
+} 2>/dev/null
 
 report_dependents() { # UNIT ...: these, in addition to the current dependents
     for dependent in "$@" $(dependents); do
         report "dependent$tab$dependent" "$(dependent_state "$dependent")"
     done
-    for dependent in $(waiting_dependents); do
-        report "dependent$tab$dependent" waiting
+    for dependent in $(waiting_dependents any); do
+        [ "$(dependent_state "$dependent")" = running ] ||
+            report "dependent$tab$dependent" waiting
     done
 } 2>/dev/null

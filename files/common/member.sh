@@ -58,6 +58,7 @@ member_setting() { sed -n "s/^$1=//p" "$member_record"; } # NAME, of an adopted 
 member_file() { # NAME of a path, such as TRUSTED_CA: as this host reaches it
     printf '%s\n' "$member_root$(member_setting "$1")"
 }
+unit_property() { systemctl show --property="$2" --value -- "$1"; } # UNIT NAME
 member_property() { systemctl show "$member_unit" --property="$1" --value; }
 
 member_runs() {
@@ -94,7 +95,7 @@ stored_revision() {
 }
 
 # SECONDS [OPTION of systemctl]: returns when it has ended. Pods have a limit of their
-# own. This needs dependents.sh.
+# own. This needs stop-unit.sh.
 stop_member() {
     case $member_kind in
     kubeadm) stop_pods ;;
@@ -102,11 +103,7 @@ stop_member() {
     *)
         # a new host has no unit yet
         case $(systemctl show "$member_unit" --property=LoadState,MainPID) in
-        *loaded* | *MainPID=[1-9]*)
-            remember_dependents
-            timeout "$1" systemctl stop "$member_unit" ${2:+"$2"} ||
-                give_up 'etcd does not stop'
-            ;;
+        *loaded* | *MainPID=[1-9]*) stop_unit "$member_unit" "$@" ;;
         esac
         ;;
     esac

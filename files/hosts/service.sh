@@ -5,6 +5,9 @@
 # no quorum. After a start, this prints the type of the unit: one that is not `notify` counts as started at once.
 set -u
 find_member
+case $1 in stop | restart) remember_dependents task ;; *) keep_dependents ;; esac
+action=$1
+trap 'record_action "$action"' EXIT
 if [ "$1" = stop ]; then
     stop_member $(($2 + 200)) # etcdops waits a little longer
     exit
@@ -21,7 +24,6 @@ fi
 # A command that somebody ran as root may have left files there that etcd cannot open.
 is_adopted || [ ! -d "$member_data" ] ||
     find "$member_data/" "$member_wal/" ! -user etcd -exec chown -h etcd:etcd {} + 2>/dev/null
-remember_dependents
 systemctl reset-failed "$member_unit" 2>/dev/null
 # Whether somebody listens on PORT, in hexadecimal. Stops after the sockets that listen, which come first: the kernel
 # takes 10 ms to list the others.
@@ -65,11 +67,11 @@ if [ "$1" = start ] && [ $failed = 1 ] && [ "${before:-0}" != 0 ]; then
     timeout "$2" systemctl start "$member_unit" 2>/dev/null
     failed=$?
 fi
-if [ $failed = 0 ] && [ -e /etc/etcd/previous-settings.json ]; then # the new settings are no longer pending
+if [ $failed = 0 ] && [ -e /etc/etcd/previous-settings.json ]; then # the unit of 0.5.0 does not delete it
     rm -f /etc/etcd/previous-settings.json && to_disk /etc/etcd
 fi
 case $failed in
-0) start_dependents && member_property Type && exit 0 ;;
+0) member_property Type && exit 0 ;;
 124) echo "not ready after $2 s" && exit 75 ;; # NOT_READY in apply.py
 esac
 exit 1

@@ -8,9 +8,9 @@ data=$home/default.etcd
 aside=$home/aside-$1
 shift
 find_member
-remember_dependents
+remember_dependents task
 systemctl disable --quiet etcd.service 2>/dev/null || :
-timeout 100 systemctl stop etcd.service 2>/dev/null || : # the unit may be gone, if this was interrupted before
+stop_unit etcd.service 100 # the unit may be gone, if this was interrupted before
 expect_no_etcd
 systemctl disable --now --quiet etcdops-times.timer 2>/dev/null || :
 systemctl stop etcdops-times.service 2>/dev/null || :

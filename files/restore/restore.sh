@@ -97,7 +97,13 @@ bar() { # ID: from here on etcd does not start, not even at boot
 
 # Services that require etcd keep running where systemd allows it. One that is slow to stop must not block a restore,
 # and Patroni, which is paused in the restored data, would not start PostgreSQL again.
-stop_only_member() { stop_member 100 --job-mode=ignore-dependencies; }
+stop_only_member() {
+    remember_dependents restore BoundBy
+    if [ -n "$member_unit" ] && ! grep -qsF "$home/restoring" /etc/systemd/system/etcd.service; then
+        [ -z "$(member_property FragmentPath)" ] || hold_unit "$member_unit" "$home/restoring"
+    fi
+    stop_member 100 --job-mode=ignore-dependencies
+}
 
 halt() { # ID
     if [ -e "$home/restoring" ]; then
@@ -165,16 +171,18 @@ undo() { # ID
     fi
     delete_data "$restore" "$home/restoring"
     [ ! -d "$home" ] || to_disk "$home"
+    release_units
     # The API server was stopped with the pod, also where etcd did not run.
     [ "$member_kind" != kubeadm ] || start_member
 }
 
 resume() { # ID: `undo`, and start etcd, even if the connection is lost in between
     undo "$1"
-    start_member
+    keep_dependents
+    start_member && record_action start
 }
 
-release() { rm -f -- "$home/restoring" && to_disk "$home"; } # from here on etcd may start again, also after a power cut
+release() { rm -f -- "$home/restoring" && to_disk "$home" && release_units; } # from here on etcd may start again, also after a power cut
 
 seal() { # ID: on every host before the first `commit`, because that leaves no trace on a host that had no data
     [ -e "$home/restore-$1/swapping" ] || return 0

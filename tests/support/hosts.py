@@ -87,6 +87,7 @@ rm -rf /etc/etcd /etc/systemd/system/etcd.service* /etc/systemd/system/multi-use
     /etc/systemd/system/etcdops-* /etc/systemd/system/timers.target.wants/etcdops-* /var/lib/systemd/timers/*etcdops-* \
     /usr/local/lib/etcdops* /var/backups/etcd /var/lib/prometheus \
     /etc/systemd/system/var-lib-etcd.mount /etc/systemd/system/*/var-lib-etcd.mount
+rm -f /etc/systemd/system/test-* /etc/systemd/system/*.wants/test-* /run/systemd/system/*.d/zz-etcdops-hold.conf
 userdel etcd 2>/dev/null
 if [ -d /srv/disk ]; then # the data disk of a lived-in host
     rm -rf /srv/disk/*

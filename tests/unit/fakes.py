@@ -15,9 +15,9 @@ from tests.unit.build import NAMES, member, view
 def given_run(run: Run, fake: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap ``fake`` in a function whose additional first argument must be ``run``."""
 
-    def call(first: Run, *arguments: Any) -> Any:
+    def call(first: Run, *arguments: Any, **options: Any) -> Any:
         assert first is run
-        return fake(*arguments)
+        return fake(*arguments, **options)
 
     return call
 

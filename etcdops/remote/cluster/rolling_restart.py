@@ -21,6 +21,10 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
 
 
+class UnrelatedFailure(HostError):
+    """A member fails in its previous state too, so the change is not the cause."""
+
+
 @dataclass(frozen=True)
 class Rollback:
     """How to undo a change to a member that fails to start with it.
@@ -158,6 +162,8 @@ def roll_back(
         run.ui.step(f"Roll {name} back to {rollback.old}")
         with run.interrupts.rolling_back(activity):
             rollback.undo()
+    except UnrelatedFailure as error:
+        return error
     except OpsError as error:
         return HostError(
             f"{message}; the rollback to {rollback.old} also failed:"
@@ -226,6 +232,7 @@ def restart_and_wait(run: Run, name: str) -> None:
         settle=health_gate.SETTLE,
         is_ready=is_ready,
     )
+    run.resume_dependents()
 
 
 def _hint(error: OpsError) -> str:

@@ -19,10 +19,12 @@ PEER_RESPONSE_TIMEOUT = 8
 MESSAGE_DELAY = 5  # seconds before the "waiting" message
 
 
-def start_members(
+def start_without_rollback(
     run: Run, verbs: Mapping[str, str], with_data: Collection[str], size: int = 0
 ) -> None:
     """Start members and wait until all of them are ready.
+
+    Use ``start_members`` instead, unless the members have no settings to return to.
 
     Some members are started ahead of the others. With that, a cluster with data serves
     in half a second instead of 7 to 15 s, and a new nine-member cluster in one second
@@ -34,6 +36,7 @@ def start_members(
         size: The database size in bytes, if known. It extends the timeout.
     """
     run.announce_stop(name for name, verb in verbs.items() if verb == "restart")
+    run.dependents.started.update(verbs)
     # An upgrade that was killed may have left behind its temporary setting, which slows
     # etcd down.
     run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)
@@ -46,28 +49,15 @@ def start_members(
             lambda host: apply.control_etcd(host, verbs[host.name], seconds=seconds),
             verbs,
         )
-    # A crash of etcd during this run stops its dependents without leaving a record.
-    run.resume_dependents()
 
 
 def begin_members(run: Run, names: Collection[str]) -> None:
     """Start members without waiting for a quorum."""
+    run.dependents.started.update(names)
     run.fleet.all(
         lambda host: apply.control_etcd(host, "begin", seconds=PEER_RESPONSE_TIMEOUT),
         names,
     )
-
-
-def restart_unresponsive(run: Run, names: Collection[str]) -> None:
-    """Restart members that are running but do not respond to clients.
-
-    They are restarted one at a time, because they may still be voting and be needed for
-    the quorum.
-    """
-    for name in names:
-        run.ui.step(f"Restart {name}, where etcd is not responding")
-        run.restarted.add(name)
-        start_members(run, {name: "restart"}, [name])
 
 
 def start_first(

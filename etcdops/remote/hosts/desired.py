@@ -447,11 +447,12 @@ def _unit(target: DesiredHost) -> bytes:
     return unit(target.config, target.facts)
 
 
-def unit(config: Config, facts: HostFacts, *, follows_links: bool = False) -> bytes:
+def unit(config: Config, facts: HostFacts, *, for_fingerprint: bool = False) -> bytes:
     """Render etcd.service for a host.
 
-    With ``follows_links``, render the missing-data guard as earlier etcdops releases
-    did, where systemd itself follows the symlink to the WAL.
+    With ``for_fingerprint``, render it as earlier etcdops releases did: systemd itself
+    follows the symlink to the WAL, and nothing deletes the previous settings. Both
+    matter only during a start, so they require no restart.
     """
     cluster = config.cluster
     directory = wal_path(config.member(facts.name), facts)
@@ -459,7 +460,8 @@ def unit(config: Config, facts: HostFacts, *, follows_links: bool = False) -> by
         "etcd.service.j2",
         cluster=cluster,
         log_folder=directory,
-        log_is_link=bool(directory) and not follows_links,
+        log_is_link=bool(directory) and not for_fingerprint,
+        for_fingerprint=for_fingerprint,
         extra=partial(_unit_lines, cluster.unit),
     )
 
@@ -472,7 +474,7 @@ def _fingerprint(target: DesiredHost) -> str:
     """
     guard = f"AssertPathExistsGlob=|{paths.WAL_DIR}/*.wal".encode()
     earlier = f"AssertPathExists=|{paths.WAL_DIR}".encode()
-    text = unit(target.config, target.facts, follows_links=True)
+    text = unit(target.config, target.facts, for_fingerprint=True)
     return hashlib.sha256(text.replace(guard, earlier)).hexdigest()[:16]
 
 

@@ -190,6 +190,8 @@ class HostFacts:
     other_cas: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     # The state of each unit that systemd stops with etcd; see runs/dependents.py.
     dependents: Mapping[str, str] = field(default_factory=dict, kw_only=True)
+    # The timers and self-restarting services that start etcd whenever they run.
+    starters: tuple[str, ...] = field(default=(), kw_only=True)
 
     @property
     def running_version(self) -> str:
@@ -580,6 +582,7 @@ def parse(
         other_cas=other_etcd.trusted_cas(report),
         other_units=tuple(unit for (unit,) in report.of_kind("other_unit")),
         dependents=dict(report.of_kind("dependent")),
+        starters=tuple(unit for unit, _ in report.of_kind("starter")),
         package_manager=report.get("package_manager", ""),
     )
 

@@ -110,7 +110,7 @@ class Run:
     # The members that this run has restarted. Shared with derived runs.
     restarted: set[str] = field(default_factory=set)
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
-    _dependents: Dependents = field(default_factory=Dependents)
+    dependents: Dependents = field(default_factory=Dependents)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
     # All fleets to close at the end, including those of derived runs.
@@ -160,7 +160,7 @@ class Run:
             shared=shared,
             clock=self._clock,
             task=self.task,
-            on_facts=self._dependents.observe,
+            on_facts=self.dependents.observe,
             cluster_check=self._cluster_check,
             is_rolling_back=lambda: self.interrupts.is_rolling_back,
         )
@@ -411,27 +411,34 @@ class Run:
         """
         # A task that has not named the members that stop affects all of them.
         stops = ClientImpact.RESTARTS in effects or ClientImpact.OUTAGE in effects
-        if stops and not self._dependents.affected:
-            self.announce_stop([*self._dependents.states])
+        if stops and not self.dependents.stopped:
+            self.announce_stop([*self.dependents.states])
         if self.listener and effects:
             self.listener.announce(self, {*effects})
 
     def announce_stop(self, names: Iterable[str]) -> None:
         """Name the services that stop together with the members ``names``."""
-        for line in reason_lines(self._dependents.warnings(names)):
+        for line in reason_lines(self.dependents.warnings(names)):
             self.ui.warn(line)
 
-    def resume_dependents(self) -> None:
-        """Start any service that is still down because a task has stopped etcd.
+    def resume_dependents(self, *, is_final: bool = False) -> None:
+        """Start the services that etcdops has stopped, wherever etcd is ready again.
 
-        Only a run that holds the lock does so, and a failure is merely a warning.
+        Only a run that holds the lock does so, and a failure is merely a warning. The
+        final call, which follows every task, also reports the services that stay down.
+        It does nothing unless the task has stopped or started a member.
         """
-        names = [name for name in self._dependents.to_resume if name in self.names]
-        if names and self.operation:
-            with tolerate(OpsError):
-                # The task may have changed the members since it connected.
-                fleet = self.with_config(self.config).fleet
-                for reason in self._dependents.resume(fleet, names):
+        names = [name for name in self.dependents.to_resume if name in self.names]
+        is_unrelated = is_final and not self.dependents.affected
+        if not names or not self.operation or is_unrelated:
+            return
+        with tolerate(OpsError):
+            # The task may have changed the members since it connected.
+            fleet = self.with_config(self.config).fleet
+            for line in reason_lines(self.dependents.start(fleet, names)):
+                self.ui.line(line)
+            if is_final:
+                for reason in self.dependents.find_stopped(fleet, names):
                     self.warn_and_continue(reason.message, reason)
 
     def warn_and_continue(self, warning: str, to_do: Reason) -> None:

@@ -42,7 +42,8 @@ from etcdops.remote.cluster import (
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.rolling_restart import require_third_member
-from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.cluster.settings_rollback import restart_all
+from etcdops.remote.cluster.start import start_members
 from etcdops.remote.hosts import connected_clients, desired, preflight
 from etcdops.remote.hosts.facts import Facts, fingerprints, read_facts, views_of
 from etcdops.remote.hosts.resources import File, diff
@@ -52,7 +53,6 @@ from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.certificates import external_ca
 from etcdops.tasks.certificates.rotate_certs import inspect_cluster, send_certificates
 from etcdops.tasks.deploy import client_access, deploy
-from etcdops.tasks.deploy.settings_rollback import restart_all, starting
 
 RENEW_HINT = "for applications added with client.add: `inv client.renew`"
 INTERACTIVE_HINT = (
@@ -380,8 +380,7 @@ class Rotation:
             host_changes.push(run, {name: changes[name] for name in together})
             run.ui.step(f"Start {', '.join(together)}")
             # With expired CAs, no member serves yet, whatever its settings.
-            with starting(run, facts, together, has_quorum=not self.expired):
-                start_members(run, together, together)
+            start_members(run, facts, together, can_serve=not self.expired)
         running = [name for name in missing if name not in together]
         restart_all(run, facts, dict.fromkeys(running, what), changes)
         self._require_stage_complete()

@@ -31,13 +31,15 @@ from etcdops.remote.cluster import (
     excluded_hosts,
     health_gate,
     host_changes,
+    pending_settings,
     rolling_restart,
+    settings_rollback,
 )
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback
-from etcdops.remote.cluster.start_order import restart_unresponsive, start_members
+from etcdops.remote.cluster.start import restart_unresponsive, start_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight, tls_stage, unmanaged_files
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
@@ -53,8 +55,6 @@ from etcdops.remote.runs.steps import Step, host_lines, plan_lines, run_steps
 from etcdops.tasks.deploy import (
     client_access,
     guide_steps,
-    pending_settings,
-    settings_rollback,
     trust_changes,
     unused_settings,
 )
@@ -610,12 +610,11 @@ def start_stopped_members(run: Run, plan: DeployPlan) -> None:
     """Start the members that are down, then restart the unresponsive ones."""
     hanging = hanging_members(views_of(plan.facts))
     stopped = {name: verb for name, verb in plan.start.items() if name not in hanging}
-    with settings_rollback.starting(run, plan.facts, plan.start, plan.changes):
-        if stopped:
-            run.ui.step(f"Start {', '.join(stopped)}")
-            with_data = [name for name, fact in plan.facts.items() if fact.has_data]
-            start_members(run, stopped, with_data)
-        restart_unresponsive(run, hanging)
+    if stopped:
+        run.ui.step(f"Start {', '.join(stopped)}")
+        start_members(run, plan.facts, stopped, plan.changes)
+    restart_unresponsive(run, plan.facts, hanging, plan.changes)
+    run.resume_dependents()  # an interrupted run may have started only etcd
 
 
 def restart_members(

@@ -24,7 +24,12 @@ from etcdops.errors import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import leader_last
 from etcdops.output import count
-from etcdops.remote.cluster import excluded_hosts, health_gate
+from etcdops.remote.cluster import (
+    excluded_hosts,
+    health_gate,
+    pending_settings,
+    settings_rollback,
+)
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import (
     require_third_member,
@@ -33,7 +38,6 @@ from etcdops.remote.cluster.rolling_restart import (
 )
 from etcdops.remote.firewall import closed_ports, ports
 from etcdops.remote.hosts import preflight
-from etcdops.remote.hosts.apply import control_etcd
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -41,7 +45,6 @@ from etcdops.remote.runs.steps import Step, execute_plan, within
 from etcdops.remote.ssh import CommandKilled, Host
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.echo import HiddenArgument
-from etcdops.tasks.deploy import pending_settings, settings_rollback
 from etcdops.tolerated import tolerate
 
 BOOT_TIMEOUT = 1800.0  # seconds; large servers run a long memory test
@@ -184,10 +187,6 @@ class RebootPlan:
         _reboot_host(run, name, pending_settings.find(run.config, fact).names)
         with settings_rollback.starting(run, facts, [name]):
             _wait_until_serving(run, name)
-        if fact.previous_settings:  # a later failure must not bring these back
-            run.fleet.on(
-                name, lambda host: control_etcd(host, "start", seconds=run.timeout)
-            )
         self.rebooted.append(name)
 
 

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 import time
-from collections.abc import Collection, Sequence
-from functools import partial
+from collections.abc import Collection, Iterator, Sequence
 
 from etcdops.config.settings import Config
-from etcdops.errors import HostsFailed, Reason, Refused, Unhealthy, Unreachable
+from etcdops.errors import (
+    HostsFailed,
+    Reason,
+    Refused,
+    Unhealthy,
+    Unreachable,
+    reason_lines,
+)
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, leader_last, quorum
@@ -22,11 +29,8 @@ from etcdops.remote.cluster import (
 )
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import require_third_member
-from etcdops.remote.cluster.start_order import (
-    begin_members,
-    restart_unresponsive,
-    start_members,
-)
+from etcdops.remote.cluster.settings_rollback import restart_all
+from etcdops.remote.cluster.start import restart_unresponsive, start_members
 from etcdops.remote.hosts import apply, desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
@@ -43,7 +47,6 @@ from etcdops.tasks.deploy.deploy import (
     warn_of_drop_ins,
 )
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
-from etcdops.tasks.deploy.settings_rollback import restart_all, starting
 
 RESTART = "systemctl restart etcd"
 
@@ -188,16 +191,24 @@ def start_existing_members(
     stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
     preflight.refuse(preflight.restart_safety.data_at_risk(facts, [*stopped, *hanging]))
-    has_quorum = len(members) >= quorum(len(run.names))
-    start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
-    steps = [
-        Step.on(stopped, "systemctl start etcd", start),
-        Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging)),
-    ]
     up = {name for name in members if name in stopped or not _is_down(facts[name])}
-    can_serve = len(up) >= quorum(len(run.names))
-    rollback = starting(run, facts, [*stopped, *hanging], has_quorum=can_serve)
-    steps = [within(rollback, steps)]
+    needed = quorum(len(run.names))
+
+    def start_stopped() -> None:
+        run.ui.step(f"Start {', '.join(stopped)}")
+        start_members(
+            run,
+            facts,
+            dict.fromkeys(stopped, "start"),
+            can_serve=len(up) >= needed,
+            waits=len(members) >= needed,  # otherwise, none would become ready
+        )
+
+    steps = [
+        Step.on(stopped, "systemctl start etcd", start_stopped),
+        Step.on(hanging, RESTART, lambda: restart_unresponsive(run, facts, hanging)),
+        Step([], run.resume_dependents),
+    ]
     started = ", ".join([*stopped, *hanging])
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd is running on {started}")
@@ -212,14 +223,6 @@ def _why_skipped(fact: HostFacts) -> str:
     if fact.unit.enabled == "disabled":
         return "its unit is disabled"
     return "it has lost its data, or has never joined the cluster"
-
-
-def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
-    run.ui.step(f"Start {', '.join(names)}")
-    if has_quorum:
-        start_members(run, dict.fromkeys(names, "start"), names)
-    else:  # without a quorum, no member would become ready
-        begin_members(run, names)
 
 
 def stop(run: Run, members: Sequence[str] = ()) -> None:
@@ -246,6 +249,8 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     ]
     preflight.refuse(preflight.restart_safety.data_at_risk(facts, names))
     run.announce_stop(names)
+    for line in reason_lines(_starter_warnings(names, facts)):
+        run.ui.warn(line)
     step = stop_step(run, names, facts)
     if execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION]) is None:
         return
@@ -255,6 +260,19 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
         else "stopped"
     )
     run.ui.result(f"{done}; to start it again: `inv start`")
+
+
+def _starter_warnings(names: Sequence[str], facts: Facts) -> Iterator[Reason]:
+    """Name the units that outlive the stop, and start etcd whenever they start."""
+    for name in names:
+        fact = facts[name]
+        if units := [unit for unit in fact.starters if unit not in fact.dependents]:
+            yield Reason(
+                f"{', '.join(units)} can start etcd again",
+                "to keep etcd stopped, on that host:"
+                f" `systemctl stop {shlex.join(units)}`",
+                name,
+            )
 
 
 def stop_step(run: Run, names: Sequence[str], facts: Facts) -> Step:
@@ -330,10 +348,9 @@ def restart(run: Run, members: str = "") -> None:
             lambda: compare_data.require_same_data(run, health_gate.wait_healthy(run)),
         ),
     ]
-    unresponsive = Step.on(hanging, RESTART, lambda: restart_unresponsive(run, hanging))
     steps = [
         Step([], lambda: warn_of_drop_ins(run, facts)),
-        within(starting(run, facts, hanging), [unresponsive]),
+        Step.on(hanging, RESTART, lambda: restart_unresponsive(run, facts, hanging)),
         within(running_canary(run), rolling),
     ]
     run.announce_stop(names)

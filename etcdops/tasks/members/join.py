@@ -330,6 +330,7 @@ class Join:
         name = self.name
         self._add()
         run.ui.step(f"Start {name} and wait until it is in sync")
+        run.dependents.started.add(name)
         run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
         started_at = last_progress_at = time.monotonic()
         copied = (0, 0)

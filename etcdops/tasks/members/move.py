@@ -23,7 +23,7 @@ from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.cluster.query_members import query_members
-from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.cluster.start import start_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
@@ -32,7 +32,7 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines
-from etcdops.tasks.deploy import client_access, pending_settings, settings_rollback
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.members import member_list
 
 UNUSED_PORT = 1  # no etcd listens there
@@ -137,9 +137,9 @@ class Move:
         urls = {
             key: value for key, value in conf.items() if self.member.address in value
         }
-        pending = pending_settings.find(self.run.config, self.fact, changes)
-        with settings_rollback.applying(self.run, [pending.keeping(urls)]):
-            start_members(self.run, {self.name: verb}, [self.name])
+        start_members(
+            self.run, self.facts, {self.name: verb}, {self.name: changes}, keep=urls
+        )
 
     def _wait_until_known(self) -> None:
         member_list.wait_until_known(

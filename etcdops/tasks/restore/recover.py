@@ -51,6 +51,7 @@ from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import certificates
 from etcdops.remote.cluster.query_members import query_member
+from etcdops.remote.cluster.settings_rollback import starting
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
@@ -59,7 +60,6 @@ from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
 from etcdops.remote.ssh import Host
-from etcdops.tasks.deploy.settings_rollback import starting
 from etcdops.tasks.restore import (
     host_steps,
     old_cluster,
@@ -85,6 +85,7 @@ PATRONI_PLAN_LINE = (
 
 def recover(run: Run) -> None:
     """Build a new cluster on all reachable hosts from the survivors' data."""
+    run.dependents.scope = "restore"
     hosts = old_cluster.read_reachable(run)
     reachable_run = run.only(list(hosts.facts))
     if hosts.unfinished_swap:

@@ -63,7 +63,6 @@ from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
-from etcdops.tasks.deploy import settings_rollback
 from etcdops.tasks.restore import (
     old_cluster,
     post_restore,
@@ -105,6 +104,7 @@ def restore(
     See ``parse_source`` for how the arguments select the source.
     """
     source = parse_source(run, which, at, revision, raw, timeline)
+    run.dependents.scope = "none" if as_it_is else "restore"
     old = old_cluster.read(run)
     if old.with_quorum and not isinstance(source, MemberSource):
         diverged_member.warn(run, old.stopped)
@@ -402,6 +402,7 @@ def undo(run: Run) -> None:
 
     A restore that had already succeeded on every host is completed instead.
     """
+    run.dependents.scope = "restore"
     old = old_cluster.read(run)
     if _is_sealed(old):
         _finish_interrupted(run, old)
@@ -526,8 +527,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
         try:
             facts = run.fleet.all(read_facts, list(undone))
             names = [name for name, fact in facts.items() if fact.has_data]
-            with settings_rollback.starting(run, facts, names):
-                swap_data.start(run, names, OldCluster(facts).database_size)
+            swap_data.start_old_members(run, OldCluster(facts), names)
         except OpsError as error:
             start_error = error
     if undone.errors and start_error:

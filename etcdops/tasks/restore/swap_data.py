@@ -36,7 +36,8 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.remote.cluster.query_members import query_members
-from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.cluster.start import start_members
+from etcdops.remote.cluster.start_order import start_without_rollback
 from etcdops.remote.hosts import desired, tls_stage
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.resources import (
@@ -50,7 +51,6 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
-from etcdops.tasks.deploy import settings_rollback
 from etcdops.tasks.restore import host_steps
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.stale_tokens import raise_raft_index
@@ -261,7 +261,9 @@ class DataSwap:
             host_changes.push(run, late)
             run.fleet.all(lambda host: host_steps.step(host, "release"))
             restored = run.without_password()
-            start(restored, run.names, self.snapshot.info.size)
+            verbs = dict.fromkeys(run.names, "start")
+            start_without_rollback(restored, verbs, verbs, self.snapshot.info.size)
+            wait_for_quorum(restored, run.names)
             views = wait_for_ids(restored)
             self._check(restored, views)
             if self.old.is_kubeadm:
@@ -319,6 +321,7 @@ class DataSwap:
             if running
             else "Block etcd from starting (no member is running)"
         )
+        run.dependents.leave_running(self.old.facts.values())
         leader = running[-1:]
         for names in ([name for name in run.names if name not in leader], leader):
             run.fleet.all(lambda host: host_steps.step(host, "halt", self.id), names)
@@ -367,8 +370,7 @@ class DataSwap:
         start_errors: Sequence[OpsError] = ()
         try:
             names = [name for name in old.running if name in undone]
-            with settings_rollback.starting(run, old.facts, names):
-                start(run, names, old.database_size)
+            start_old_members(run, old, names)
         except OpsError as error:
             start_errors = error.failures
         for failure in (*undone.errors.values(), *start_errors):
@@ -444,14 +446,12 @@ def set_old_data_aside(
     run.fleet.all(lambda host: host_steps.step(host, "seal", id_), names)
     on_sealed()
     run.fleet.all(lambda host: host_steps.step(host, "commit", id_), names)
+    run.resume_dependents()
 
 
-def start(run: Run, names: Sequence[str], size: int) -> None:
-    """Start these members from their existing data and wait for each to have a quorum.
-
-    ``size`` is the size of their database in bytes.
-    """
-    start_members(run, dict.fromkeys(names, "start"), names, size)
+def start_old_members(run: Run, old: OldCluster, names: Sequence[str]) -> None:
+    """Start these members from their old data and wait for each to have a quorum."""
+    start_members(run, old.facts, dict.fromkeys(names, "start"), size=old.database_size)
     wait_for_quorum(run, names)
 
 

@@ -25,7 +25,13 @@ from etcdops.formats.etcd.releases import (
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import Repository
-from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
+from etcdops.remote.cluster import (
+    auth_state,
+    compare_data,
+    health_gate,
+    host_changes,
+    pending_settings,
+)
 from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.query_members import query_member, query_members
 from etcdops.remote.cluster.rolling_restart import (
@@ -39,7 +45,7 @@ from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
-from etcdops.tasks.deploy import client_access, pending_settings
+from etcdops.tasks.deploy import client_access
 from etcdops.tasks.deploy.access_changes import Harm
 from etcdops.tasks.deploy.start_stop_restart import require_running
 from etcdops.tasks.upgrade import downgrade_state, raft_log, version_pin

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.support.cluster.adoption import skeleton
@@ -45,6 +47,7 @@ FILES = f"{SSL}/* /etc/patroni/* /etc/systemd/system/test-patroni.service"
 FILE_STATE = f"sha256sum {FILES}; stat -c '%n %a %U:%G' {FILES}"
 # systemd then fails to restart etcd, and stops Patroni.
 LOSE_DATA = "rm -rf /var/lib/etcd/* /var/lib/etcdops/*; systemctl kill -s KILL etcd"
+START_ADVICE = r"not running on (\w+).*?(systemctl start test-patroni\.service)"
 INSERT = "create table if not exists w(n int); insert into w values (1) returning n"
 STREAMING = "select count(*) from pg_stat_replication where sent_lsn = replay_lsn"
 
@@ -94,6 +97,9 @@ def test_postgres_accepts_writes_after_every_task(project, disposable):
         done = ours.start(*task.split()).end(LONG)
         print(f"$ inv {task}", done.stderr, done.stdout, sep="\n")
         done.ok()
+        # A task does not start a service that stopped when etcd crashed.
+        for name, command in re.findall(START_ADVICE, done.stderr):
+            hosts.sh(name, command)
         if leaves_patroni_paused:
             hosts.eventually(follow_doctor, 240)
         check()

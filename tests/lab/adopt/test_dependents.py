@@ -3,17 +3,28 @@
 from __future__ import annotations
 
 import re
+import signal
 from dataclasses import replace
 
 import pytest
 
 from tests.support.hosts import NAMES, members
+from tests.support.phrases import phrase
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import built
 from tests.support.scenarios.layouts import PLAIN
 
 FIRST = NAMES[0]
 ALL = ("test-requires", "test-binds", "test-part", "test-indirect")
+RESTORE = ("restore", "latest", "--yes")
+
+
+@pytest.fixture
+def single(project):
+    ours = project(members=members(FIRST))
+    ours.inv("deploy").ok()
+    ours.inv("backup").ok()
+    return ours
 
 
 def add_services(hosts, etcd="etcd.service"):
@@ -40,15 +51,38 @@ def running(hosts):
     return {*re.findall(r"test-\w+", units)} - {"test-wants"}
 
 
+def started_by(done):
+    """Return the services that a task reports having started, each only once."""
+    ending = phrase(", which had stopped with etcd")
+    lines = [line for line in done.stderr.splitlines() if ending in line]
+    names = re.findall(r"test-\w+", " ".join(lines))
+    assert len(names) == len({*names}), done
+    return {*names}
+
+
+def follow_advice(hosts, done, unit):
+    (command,) = re.findall(f"systemctl start {unit}.*", done.stderr)
+    hosts.sh(FIRST, command)
+    assert unit in running(hosts)
+
+
+def kill_at_start(project, *task):
+    """Kill a task when it runs ``systemctl start etcd``, which still takes effect."""
+    held = project.hosts.hold(FIRST, "systemctl", '[ "$*" = "start etcd.service" ]')
+    process = project.start(*task)
+    held.reached()
+    process.signal(signal.SIGKILL)
+    held.release()
+    process.end()
+
+
 def assert_named(done):
     (line,) = [line for line in done.stderr.splitlines() if "Wants=" in line]
     assert {*re.findall(r"test-\w+", line)} == {*ALL}
 
 
-def test_tasks_name_dependents_and_leave_them_running(project, bare):
-    ours = project(members=members(FIRST))
-    ours.inv("deploy").ok()
-    ours.inv("backup").ok()
+def test_tasks_name_dependents_and_leave_them_running(single, bare):
+    ours = single
     add_services(bare)
     assert "Wants=" not in ours.inv("deploy").ok().stderr
     for task in ("restart --dry-run", "restart", "restore latest --yes"):
@@ -61,44 +95,160 @@ def test_tasks_name_dependents_and_leave_them_running(project, bare):
 
     assert_named(ours.inv("stop", "--yes").ok())
     assert not running(bare)
-    ours.inv("start").ok()
-    assert running(bare) == {*ALL}
+    assert started_by(ours.inv("start").ok()) == running(bare) == {*ALL}
     assert_named(ours.inv("destroy", "--yes").ok())
     assert not running(bare)
 
 
 @pytest.mark.slow
-def test_repeated_run_starts_only_what_a_task_has_stopped(project, bare):
-    ours = project(members=members(FIRST))
-    ours.inv("deploy").ok()
+def test_start_skips_what_the_operator_has_changed(single, bare):
     add_services(bare)
-    ours.inv("stop", "--yes").ok()
-    # A run that is killed while etcd starts leaves the same state.
-    bare.sh(FIRST, "systemctl start etcd; touch /run/broken-test-part")
-    output = ours.inv("deploy").ok().stderr
-    assert running(bare) == {*ALL} - {"test-part"}
-    (command,) = re.findall("systemctl start test-part.*", output)
-    bare.sh(FIRST, f"rm /run/broken-test-part; {command}")
+    single.inv("stop", "--yes").ok()
+    bare.sh(FIRST, "touch /run/broken-test-part")
+    done = single.inv("deploy").ok()
+    assert running(bare) == started_by(done) == {*ALL} - {"test-part"}
+    bare.sh(FIRST, "rm /run/broken-test-part")
+    follow_advice(bare, done, "test-part")
     assert running(bare) == {*ALL}
 
     bare.sh(FIRST, "systemctl stop test-indirect")
-    ours.inv("stop", "--yes").ok()
-    bare.sh(FIRST, "systemctl start test-requires; systemctl stop test-requires")
-    ours.inv("deploy").ok()
-    assert running(bare) == {"test-binds", "test-part"}
+    single.inv("stop", "--yes").ok()
+    bare.sh(FIRST, "systemctl disable --quiet test-requires")
+    bare.sh(FIRST, "rm /etc/systemd/system/test-binds.*; systemctl daemon-reload")
+    assert started_by(single.inv("start").ok()) == running(bare) == {"test-part"}
 
 
 @pytest.mark.slow
-def test_repair_starts_a_service_that_a_crash_has_stopped(project, bare):
-    ours = project(members=members(FIRST))
-    ours.inv("deploy").ok()
-    ours.inv("backup").ok()
+@pytest.mark.timeout(300)
+def test_record_ends_when_someone_else_starts_etcd(single, bare):
     add_services(bare)
-    bare.sh(FIRST, "systemctl start test-off; systemctl stop test-off")
+    for by_hand in ("start", "start stop"):
+        single.inv("stop", "--yes").ok()
+        for verb in by_hand.split():
+            bare.sh(FIRST, f"systemctl {verb} etcd")
+        for task in ("deploy", "restart"):
+            single.inv(task).ok()
+            assert not running(bare), (by_hand, task)
+        bare.sh(FIRST, f"systemctl start {' '.join(ALL)}")
+
+    single.inv("stop", "--yes").ok()
+    bare.lab.off(FIRST)
+    bare.lab.on(FIRST)
+    bare.eventually(lambda: running(bare) == {"test-requires", "test-off"})
+    bare.sh(FIRST, "systemctl disable --quiet --now test-requires test-off")
+    single.inv("deploy").ok()
+    assert not running(bare)
+
+
+@pytest.mark.slow
+def test_record_survives_a_failed_and_a_killed_start(single, bare):
+    add_services(bare)
+    single.inv("stop", "--yes").ok()
+    bare.sh(FIRST, "mv /etc/etcd/ssl/peer.pem /root")
+    single.inv("start", FIRST).failed(4)
+    retries = "systemctl show etcd --property=NRestarts --value"
+    bare.eventually(lambda: bare.sh(FIRST, retries) != "0")
+    bare.sh(FIRST, "mv /root/peer.pem /etc/etcd/ssl")
+    assert started_by(single.inv("start").ok()) == running(bare) == {*ALL}
+
+    single.inv("stop", "--yes").ok()
+    kill_at_start(single, "start")
+    bare.eventually(lambda: single.inv("health").code == 0)
+    single.inv("compact").ok()
+    assert not running(bare)
+    assert started_by(single.inv("start").ok()) == running(bare) == {*ALL}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_restore_starts_only_what_it_has_stopped(single, bare):
+    add_services(bare)
+    done = single.inv(*RESTORE, "--as-it-is").ok()
+    assert running(bare) == {*ALL} - {"test-binds"}
+    follow_advice(bare, done, "test-binds")
+
+    kill_at_start(single, *RESTORE)
+    bare.eventually(lambda: bare.sh(FIRST, "systemctl is-active etcd; :") == "active")
+    assert "test-binds" not in running(bare)  # the data has not been verified
+    bare.sh(FIRST, "systemctl stop test-part")
+    assert started_by(single.inv(*RESTORE).ok()) == {"test-binds"}
+    assert running(bare) == {*ALL} - {"test-part"}
+
+    single.inv("stop", "--yes").ok()
+    done = single.inv(*RESTORE).ok()
+    single.inv("start").ok()
+    assert not running(bare)
+    follow_advice(bare, done, "test-indirect")
+
     bare.sh(FIRST, "rm -r /var/lib/etcd/default.etcd; systemctl kill -s KILL etcd")
-    bare.eventually(lambda: "test-requires" not in running(bare))
-    ours.inv("restore", "latest", "--yes").ok()
-    assert running(bare) & {"test-requires", "test-off"} == {"test-requires"}
+    bare.eventually(lambda: not running(bare))
+    done = single.inv(*RESTORE).ok()
+    assert not running(bare)
+    follow_advice(bare, done, "test-requires")
+
+
+@pytest.mark.slow
+def test_timer_runs_its_job_only_if_it_had_to_be_started(single, bare):
+    job = "[Unit]\nRequires=etcd.service\nAfter=etcd.service\n[Service]\nType=oneshot\n"
+    job += "ExecStart=/bin/sh -c 'echo run >>/run/test-job'"
+    timer = "[Unit]\nRequires=test-job.service\n[Timer]\nOnActiveSec=1d"
+    bare.put(FIRST, "/etc/systemd/system/test-job.service", job, 0o644)
+    bare.put(FIRST, "/etc/systemd/system/test-job.timer", timer, 0o644)
+    bare.sh(FIRST, "systemctl start test-job.timer test-job; : >/run/test-job")
+    single.inv("restart").ok()
+    single.inv(*RESTORE).ok()
+    assert bare.sh(FIRST, "cat /run/test-job") == ""
+    single.inv("stop", "--yes").ok()
+    assert "test-job.timer" in single.inv("start").ok().stderr
+    assert bare.sh(FIRST, "cat /run/test-job; systemctl stop test-job.timer") == "run"
+
+
+def add_restarting_service(hosts, dependency, etcd="etcd.service"):
+    """Make etcd slow to stop, and add a service that restarts until etcd is back."""
+    slow = "[Service]\nExecStop=/bin/sleep 3"
+    hosts.put(FIRST, f"/etc/systemd/system/{etcd}.d/slow.conf", slow, 0o644)
+    unit = f"""[Unit]
+{dependency}={etcd}
+After={etcd}
+StartLimitIntervalSec=0
+[Service]
+ExecStart=/bin/sh -c 'while systemctl is-active {etcd} etcd; do sleep .3; done; false'
+Restart=on-failure
+RestartSec=1"""
+    hosts.put(FIRST, "/etc/systemd/system/test-app.service", unit, 0o644)
+    hosts.sh(FIRST, "systemctl daemon-reload; systemctl start test-app")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dependency", ["Requires", "Wants"])
+def test_restarting_service_cannot_fail_a_restore(single, bare, dependency):
+    add_restarting_service(bare, dependency)
+    single.inv(*RESTORE).ok()
+    bare.eventually(lambda: running(bare) == {"test-app"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["etcd.service", "etcd3.service"])
+def test_restarting_service_cannot_fail_a_takeover(project, bare, name):
+    kind = replace(PLAIN, unit=f"/etc/systemd/system/{name}")
+    ours = built(project, bare, kind, [FIRST])
+    add_restarting_service(bare, "Wants", name)
+    for task in (f"adopt {guide.ALL[0]}", "put /kept yes", "deploy"):
+        ours.inv(*task.split()).ok()
+    assert ours.inv("get", "/kept").ok().lines == ["yes"]
+    assert bare.sh(FIRST, "find /run/systemd/system -name '*etcdops*'") == ""
+    bare.eventually(lambda: running(bare) == {"test-app"})
+
+
+@pytest.mark.slow
+def test_stop_and_destroy_name_the_service_that_starts_etcd(single, bare):
+    add_restarting_service(bare, "Wants")
+    for task in ("destroy", "stop"):
+        done = single.inv(task, "--yes").failed(4, "test-app.service started it again")
+        bare.eventually(lambda: running(bare) == {"test-app"})
+    (command,) = re.findall("systemctl stop test-app.*", done.stderr)
+    bare.sh(FIRST, command)
+    assert "test-app" not in single.inv("stop", "--yes").ok().stderr
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ import pytest
 from etcdops import paths
 from tests.lab.conftest import NewProject
 from tests.support.cluster.certificates import expire_cas
+from tests.support.cluster.members import address
 from tests.support.cluster.restarts import PROCESS
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
@@ -26,6 +27,7 @@ done
 [ "$pid" = 1 ] || kill -KILL "$pid"
 """
 ROLLED_BACK = phrase("; rolled back to ")
+NEW_ONES_STAY = phrase(" new ones stay")
 
 
 @pytest.fixture
@@ -113,6 +115,33 @@ def test_settings_that_survived_a_reboot_are_kept(
         hosts.sh("etcd01", f"echo damaged >{paths.DATA_DIR}/member/snap/db")
         assert single.inv("start").code != 0
     assert "MAX_TXN_OPS" in hosts.sh("etcd01", FILES)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_unrelated_outage_keeps_the_new_settings(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project(cluster={"start_timeout": 10})
+    ours.inv("deploy").ok()
+    loaded = "grep -zc MAX_TXN_OPS=256 /proc/$(pidof etcd)/environ"
+    with ours.changed("cluster", settings={"max-txn-ops": 256}):
+        ours.inv("configure").ok()
+        files = hosts.each(FILES)
+        hosts.sh("etcd03", "systemctl restart etcd")
+        for name, has_served in (("etcd03", True), ("etcd02", False)):
+            peers = " ".join(address(other) for other in NAMES if other != name)
+            routes = f"for peer in {peers}; do ip route {{}} blackhole $peer; done"
+            hosts.sh(name, f"{routes.format('add')}; systemctl stop etcd")
+            try:
+                output = ours.inv("start").failed(4).stderr
+            finally:
+                hosts.sh(name, routes.format("del"))
+            assert (NEW_ONES_STAY in output) != has_served
+            assert phrase("did not start with ") not in output
+            assert hosts.each(FILES) == files
+            hosts.eventually(lambda: ours.inv("health").code == 0)
+            hosts.sh(name, loaded)
 
 
 @pytest.mark.slow
@@ -204,7 +233,11 @@ def test_failed_rollback_without_a_quorum_is_reported(
     hosts.put("etcd01", drop_in, "[Service]\nExecStartPre=/bin/false\n", 0o644)
     with ours.changed("cluster", **BAD_UNIT):
         ours.inv("configure").ok()
-        ours.inv("start", "etcd01").failed(4, phrase(" also failed:"))
+        files = hosts.each(FILES)
+        ours.inv("start", "etcd01").failed(4, NEW_ONES_STAY)
+        assert hosts.each(FILES) == files
+        hosts.sh("etcd01", f"rm {drop_in}; systemctl daemon-reload")
+        ours.inv("start", "etcd01").failed(4, ROLLED_BACK)
 
 
 @pytest.mark.slow

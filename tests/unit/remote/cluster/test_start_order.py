@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
-from etcdops.output import Reporter
 from etcdops.remote.cluster import start_order
 from tests.unit.build import NAMES, config
-from tests.unit.fleet import FakeFleet
+from tests.unit.fleet import FakeFleet, run_of
 
 
 def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
@@ -23,12 +21,11 @@ def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
             name=name, run=lambda script, word: done.append(word)
         )
     )
-    run: Any = SimpleNamespace(config=config(), timeout=9, fleet=fleet, ui=Reporter())
-    run.announce_stop = run.resume_dependents = list
+    run = run_of(fleet)
     monkeypatch.setattr(
         start_order.apply, "control_etcd", lambda host, verb, seconds: done.append(verb)
     )
-    start_order.start_members(run, {"etcd02": "start"}, ["etcd02"])
+    start_order.start_without_rollback(run, {"etcd02": "start"}, ["etcd02"])
     assert done[0] == "end"
     assert done[-1] == "start"
 

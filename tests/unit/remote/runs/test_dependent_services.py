@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from etcdops.remote.runs.dependents import Dependents
+from etcdops.remote.runs.dependents import START, Dependents
 from tests.unit.build import serving
 from tests.unit.fleet import FakeFleet
 
@@ -19,35 +19,47 @@ def observed(**units_by_member):
 
 
 def resume(dependents, response=""):
-    """Return the units that each host is told to start, and the resulting advice."""
+    """Return the arguments of each host's start script, and the resulting advice."""
     started = {}
 
     def host(name):
-        def run(script, *units, timeout):
-            started[name] = units
+        def run(script, *arguments, **_):
+            if script is START:
+                started[name] = arguments
             return SimpleNamespace(stdout=response)
 
         return SimpleNamespace(name=name, run=run)
 
-    advice = [*dependents.resume(FakeFleet(host), dependents.to_resume)]
-    return started, advice
+    fleet = FakeFleet(host)
+    assert not [*dependents.start(fleet, dependents.to_resume)]
+    return started, [*dependents.find_stopped(fleet, dependents.to_resume)]
 
 
-def test_only_running_services_of_stopped_members_are_named_and_started():
+def test_only_running_services_of_stopped_members_are_named():
     dependents = observed(etcd01=UNITS, etcd02=UNITS, etcd03={})
     (warning,) = dependents.warnings(["etcd01", "etcd03"])
     assert warning.message == "systemd stops up.service together with etcd"
     assert not [*dependents.warnings(["etcd01"])]
     dependents.observe(serving("etcd01", dependents=dict.fromkeys(UNITS, "stopped")))
-    assert resume(dependents) == ({"etcd01": ("up.service",)}, [])
+    assert resume(dependents) == ({"etcd01": ("any",)}, [])
 
 
 def test_service_of_an_earlier_run_is_started_and_checked():
     dependents = observed(etcd01={**UNITS, "left.service": "waiting"})
     response = "dependent\tleft.service\tidle\ndependent\tjob.service\tidle"
     started, (advice,) = resume(dependents, response)
-    assert started == {"etcd01": ("left.service",)}
+    assert started == {"etcd01": ("any",)}
     assert "systemctl start left.service" in advice.hint
+
+
+def test_restore_starts_the_units_that_it_left_running_once_or_never():
+    for scope, units in (("restore", ["up.service"]), ("none", [])):
+        dependents = observed(etcd01=dict.fromkeys(UNITS, "running"))
+        dependents.scope = scope
+        assert [*dependents.warnings(["etcd01"])]
+        dependents.leave_running([serving("etcd01", dependents=UNITS)])
+        assert resume(dependents)[0] == {"etcd01": (scope, *units)}
+        assert resume(dependents)[0] == {"etcd01": (scope,)}
 
 
 def test_services_of_a_replaced_host_are_not_started_on_the_new_one():

@@ -270,13 +270,13 @@ def test_restore_undo_starts_the_members_despite_one_ctrl_c(
             ctrl_c()
         return HostResults(dict.fromkeys(NAMES))
 
-    def start(run: Run, names: list[str], size: int) -> None:
+    def start(run: Run, old: object, names: list[str]) -> None:
         assert run.operation
         run.operation.stop_if_interrupted()
         done.append("started")
 
     monkeypatch.setattr(restore.swap_data, "roll_back_data", put_back)
-    monkeypatch.setattr(restore.swap_data, "start", start)
+    monkeypatch.setattr(restore.swap_data, "start_old_members", start)
     undo._fleet = Answering(three(cut_short))
     if presses == 1:
         with undo.locked_operation("restore-undo"):

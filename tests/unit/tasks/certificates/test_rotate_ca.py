@@ -447,8 +447,8 @@ class Hosts:
         self.push(changes)
         self.log.append(f"certificates {' '.join(facts)}")
 
-    def start(self, verbs: dict[str, str], with_data: dict[str, str]) -> None:
-        self.loaded |= {name: self.files[name] for name in with_data}
+    def start(self, _facts: object, verbs: dict[str, str], can_serve: bool) -> None:
+        self.loaded |= {name: self.files[name] for name in verbs}
         self.stopped -= verbs.keys()
         self.log.append(verbs)
 

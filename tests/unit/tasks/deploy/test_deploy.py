@@ -18,7 +18,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.cluster import host_changes, start_order
+from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
@@ -100,7 +100,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     monkeypatch.setattr(
         deploy,
         "start_members",
-        lambda run, start, with_data: done.append(("start", [*start])),
+        lambda run, facts, start, changes: done.append(("start", [*start])),
     )
     monkeypatch.setattr(
         deploy.health_gate,
@@ -382,9 +382,8 @@ def test_members_that_hang_are_restarted_one_after_the_other(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They may still be voting, and the quorum may depend on them."""
-    monkeypatch.setattr(start_order, "start_members", deploy.start_members)
     monkeypatch.setattr(
-        deploy.settings_rollback, "_wait_until_serving", lambda *_: None
+        "etcdops.remote.cluster.start.start_members", deploy.start_members
     )
     facts = three(
         serving,

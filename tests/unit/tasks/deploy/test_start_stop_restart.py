@@ -52,9 +52,8 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Start:
             start_stop_restart, "read_facts", lambda host: facts[host.name]
         )
         monkeypatch.setattr(
-            start_stop_restart,
-            "start_members",
-            lambda run, verbs, old: done.append(("until ready", [*verbs])),
+            "etcdops.remote.cluster.start.start_without_rollback",
+            lambda run, verbs, *_: done.append(("until ready", [*verbs])),
         )
         monkeypatch.setattr(
             start_stop_restart.apply,

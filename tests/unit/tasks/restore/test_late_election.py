@@ -23,7 +23,12 @@ def run(request, monkeypatch):
     polls = map(HostResults, [early, early, HEALTHY])
     monkeypatch.setattr(swap_data, "query_members", Mock(side_effect=polls))
     monkeypatch.setattr(swap_data.health_gate, "POLL_INTERVAL", 0)
-    for name in ("start_members", "host_changes", "host_steps"):
+    for name in (
+        "start_members",
+        "start_without_rollback",
+        "host_changes",
+        "host_steps",
+    ):
         monkeypatch.setattr(swap_data, name, Mock())
     monkeypatch.setattr(DataSwap, "_check", Mock())
     run = run_of(FakeFleet())
@@ -62,5 +67,5 @@ def test_resumed_recovery_records_the_ids_of_every_member(run, monkeypatch):
 
 def test_starting_the_old_cluster_does_not_wait_for_a_status(run):
     """With authentication, etcd may deny the status to a user who is not root."""
-    swap_data.start(run, NAMES, 0)
+    swap_data.start_old_members(run, Mock(), NAMES)
     assert swap_data.query_members.call_count == 1

@@ -287,7 +287,7 @@ def undo(
 
     def undo(*broken: str) -> None:
         def start_members(
-            run: Run, verbs: Mapping[str, str], with_data: Sequence[str], size: int
+            run: Run, facts: object, verbs: Mapping[str, str], size: int
         ) -> None:
             assert size == 8 << 30
             output.append(f"started {list(verbs)}")

@@ -53,9 +53,7 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
         {name: view(name, status=status(name, cluster_id=0xC2)) for name in NAMES}
     )
 
-    def start_members(
-        run: Run, verbs: Mapping[str, str], with_data: Sequence[str], size: int
-    ) -> None:
+    def start(run: Run, verbs: Mapping[str, str], *_: object) -> None:
         calls.append(f"start {','.join(verbs)}")
 
     ui: Any = SimpleNamespace(
@@ -65,9 +63,9 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     run.config = config()
     run._fleet = Fleet()  # type: ignore[assignment]
     monkeypatch.setattr(Run, "reconnect", lambda run: None)
-    monkeypatch.setattr(swap_data, "start_members", start_members)
+    monkeypatch.setattr(swap_data, "start_without_rollback", start)
     monkeypatch.setattr(
-        swap_data.settings_rollback, "starting", lambda *_: nullcontext()
+        swap_data, "start_members", lambda run, facts, verbs, size: start(run, verbs)
     )
     monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: None)
     monkeypatch.setattr(swap_data, "wait_for_ids", lambda run: new)
@@ -124,9 +122,7 @@ def test_rollback_timeout_depends_on_the_old_data_size(
     swap: DataSwap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sizes = []
-    monkeypatch.setattr(
-        swap_data, "start_members", lambda *words: sizes.append(words[-1])
-    )
+    monkeypatch.setattr(swap_data, "start_members", lambda *_, size: sizes.append(size))
     old = three(
         lambda name: serving(
             name, view=view(name, status=status(name, db_size=8 << 30))
@@ -264,7 +260,9 @@ def done(swap: DataSwap, monkeypatch: pytest.MonkeyPatch) -> Mock:
     monkeypatch.setattr(swap_data.desired, "wal_path", lambda *args: args)
     monkeypatch.setattr(DataSwap, "_check", done.check)
     monkeypatch.setattr(DataSwap, "_record_pods", done.record_pods)
-    for name in ("start", "wait_for_ids", "record_joined", "start_timeline"):
+    monkeypatch.setattr(swap_data, "start_without_rollback", done.start_new)
+    monkeypatch.setattr(swap_data, "start_old_members", done.start)
+    for name in ("wait_for_ids", "record_joined", "start_timeline"):
         monkeypatch.setattr(swap_data, name, getattr(done, name))
     return done
 
@@ -342,7 +340,12 @@ def test_new_cluster_is_recorded_only_after_it_is_verified(
         *steps("swap", ID),
         call.push(swap.run, {"etcd02": [LATE]}),
         *steps("release"),
-        call.start("by certificate", [*NAMES], swap.snapshot.info.size),
+        call.start_new(
+            "by certificate",
+            dict.fromkeys(NAMES, "start"),
+            ANY,
+            swap.snapshot.info.size,
+        ),
         call.wait_for_ids("by certificate"),
         call.check("by certificate", views),
         call.record_pods(views)
@@ -366,7 +369,7 @@ def test_any_error_in_the_new_cluster_puts_the_old_data_back(swap, done, error) 
     assert done.mock_calls[-5:] == [
         call.reconnect(),
         *steps("undo", ID),
-        call.start(swap.run, swap.old.running, swap.old.database_size),
+        call.start(swap.run, swap.old, swap.old.running),
     ]
     if isinstance(error, OpsError):
         assert caught.value.reasons == error.reasons
@@ -388,7 +391,7 @@ def test_rollback_starts_only_members_that_ran_and_have_their_data_back(
     swap.run.fleet.broken = broken
     done.start.side_effect = start_error
     assert outcome in replace(swap, old=OldCluster(three(host)))._roll_back()
-    done.start.assert_called_once_with(swap.run, started, ANY)
+    done.start.assert_called_once_with(swap.run, ANY, started)
     assert done.warn.called is bool(broken or start_error)
 
 

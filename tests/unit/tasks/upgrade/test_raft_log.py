@@ -144,6 +144,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             check_canary=lambda: None,
             said=said,
             restarted=set(),
+            resume_dependents=lambda: None,
             interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
             announce=lambda *effects: None,
             announce_stop=lambda names: None,

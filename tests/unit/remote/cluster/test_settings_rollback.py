@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,12 +15,12 @@ from etcdops import paths
 from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_down import ServiceFacts
+from etcdops.remote.cluster import settings_rollback
+from etcdops.remote.cluster.pending_settings import find, saved_files, with_saved_files
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File, Symlink, facts_after
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import settings_rollback
-from etcdops.tasks.deploy.pending_settings import find, saved_files, with_saved_files
 from tests.unit.build import VERSION, config, path, serving, view
 from tests.unit.fleet import Answering
 
@@ -36,6 +37,7 @@ CHANGES = [
     Change(File(paths.CONF, b"ETCD_LOG_LEVEL=loud\n"), ""),
     Change(File(paths.UNIT, f"{UNIT}MemoryMax=1M\n".encode()), ""),
 ]
+CHANGED = {"etcd01": MEMBER}, ["etcd01"], {"etcd01": CHANGES}
 
 
 def configured(facts: HostFacts, changes: list[Change]) -> HostFacts:
@@ -68,7 +70,7 @@ def test_previous_files_and_release_are_put_back_unchanged(
     run, push = Mock(), Mock()
     run.fleet = Answering({"etcd01": replace(MEMBER, paths={})})
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
-    monkeypatch.setattr(settings_rollback, "start_members", Mock())
+    monkeypatch.setattr(settings_rollback, "start_without_rollback", Mock())
     monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
     ours = {**OLD, "ETCDOPS_STARTED_WITH": "0"}
     pending = find(config(), replace(MEMBER, conf=ours, running=ours), CHANGES)
@@ -170,7 +172,7 @@ def test_ctrl_c_during_a_failing_start_does_not_cancel_the_rollback(
     run.config = config()
     with (
         pytest.raises(BaseException, match=r"etcd did not start.*rolled back"),
-        settings_rollback.applying(run, [find(config(), MEMBER, CHANGES)]),
+        settings_rollback.starting(run, *CHANGED),
     ):
         run.interrupts._stop_requested = True
         run.interrupts.stop_if_interrupted()  # as before each round of commands
@@ -185,7 +187,7 @@ def test_unreachable_host_does_not_cancel_the_other_rollbacks(
     down = replace(MEMBER, unit=UnitFact())
     run.fleet = Answering({"etcd01": down, "etcd02": HostError("timed out")})
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
-    monkeypatch.setattr(settings_rollback, "start_members", start)
+    monkeypatch.setattr(settings_rollback, "start_without_rollback", start)
     monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
     members = dict.fromkeys(["etcd01", "etcd02"], find(config(), MEMBER, CHANGES))
     with pytest.raises(HostError, match="only etcd01"):
@@ -204,12 +206,80 @@ def test_only_a_failed_unit_is_rolled_back_without_a_quorum(
     views: dict[str, View] = {}
     run = Run(Path("config.yaml"), _fleet=Answering(views))
     run.config = config()
-    pending = [find(config(), MEMBER, CHANGES)]
-    with settings_rollback.applying(run, pending, has_quorum=False):
+    with settings_rollback.starting(run, *CHANGED, has_quorum=False):
         views["etcd01"] = View(service=ServiceFacts("activating"))
     with (
         pytest.raises(HostError, match="rolled back"),
-        settings_rollback.applying(run, pending, has_quorum=False),
+        settings_rollback.starting(run, *CHANGED, has_quorum=False),
     ):
         views["etcd01"] = View(service=ServiceFacts("activating", "exit-code"))
     undo.assert_called_once()
+
+
+def test_previous_files_are_saved_before_they_are_replaced() -> None:
+    first, *rest = with_saved_files(config(), MEMBER, CHANGES)
+    assert (first.resource.path, rest) == (paths.PREVIOUS_SETTINGS, CHANGES)
+
+
+def test_new_unit_clears_an_outdated_record_and_is_not_pending() -> None:
+    facts = configured(MEMBER, CHANGES[:1])
+    unit = f"{UNIT}ExecStartPost={paths.DELETE_PREVIOUS_SETTINGS}\n"
+    update = [Change(File(paths.UNIT, unit.encode()), "")]
+    assert with_saved_files(config(), MEMBER, update) == update
+    assert with_saved_files(config(), facts, update) == update
+    restarted = replace(facts, running=facts.conf)
+    assert configured(restarted, update).previous_settings == {}
+
+
+WAITING = View(service=ServiceFacts("activating"))
+CRASHED = View(service=ServiceFacts("activating", "exit-code"))
+
+
+@pytest.mark.parametrize(
+    ("with_new", "with_previous", "keeps_new"),
+    [
+        (WAITING, WAITING, True),
+        (CRASHED, CRASHED, True),
+        (WAITING, CRASHED, True),
+        (CRASHED, WAITING, False),
+        (WAITING, view(), False),
+        (WAITING, HostError("timed out"), False),
+    ],
+)
+def test_new_files_return_unless_the_previous_ones_may_have_helped(
+    monkeypatch: pytest.MonkeyPatch, with_new: View, with_previous: Any, keeps_new: bool
+) -> None:
+    run, push, revert_others = Mock(names=["etcd01"]), Mock(), Mock()
+    new = replace(configured(MEMBER, CHANGES), unit=UnitFact(), view=with_new, paths={})
+    run.fleet = Answering({"etcd01": new})
+    views = Answering({"etcd01": with_previous}).try_all(None)
+    monkeypatch.setattr(settings_rollback.host_changes, "push", push)
+    for name, fake in {
+        "start_without_rollback": Mock(side_effect=HostError("no leader")),
+        "query_members": Mock(return_value=views),
+        "begin_members": Mock(),
+        "_revert_others": revert_others,
+    }.items():
+        monkeypatch.setattr(settings_rollback, name, fake)
+    members = {"etcd01": find(config(), MEMBER, CHANGES)}
+    with pytest.raises(HostError, match="no leader"):
+        settings_rollback._rollback(run, members).undo()
+    last = [change.resource for change in push.call_args.args[1]["etcd01"]]
+    assert (CHANGES[0].resource in last) == keeps_new
+    assert revert_others.called != keeps_new
+
+
+def test_only_these_modules_start_a_member_without_start_members() -> None:
+    bare_start = re.compile(
+        r"start_without_rollback\(|begin_members\(|control_etcd\(host, (?!\"stop)"
+    )
+    sources = Path(paths.__file__).parent.rglob("*.py")
+    assert {file.stem for file in sources if bare_start.search(file.read_text())} == {
+        "start",
+        "start_order",
+        "settings_rollback",
+        "rolling_restart",  # its callers pass a rollback
+        "rolling_upgrade",  # its own rollback
+        "join",  # a learner has no previous settings
+        "swap_data",  # neither has a restored cluster
+    }

@@ -1,8 +1,9 @@
 """Determine what a member's next start changes, and which files would undo that.
 
-Settings are *pending* from when they are written until the member starts with them. If
+Settings are *pending* from when they are written until the member serves with them. If
 a run leaves them pending, as ``configure`` does, it saves the previous files in
-``paths.PREVIOUS_SETTINGS``. service.sh deletes that file after the next start.
+``paths.PREVIOUS_SETTINGS``. The unit deletes that file as soon as etcd is ready, so a
+restart by the operator or a reboot counts too.
 """
 
 from __future__ import annotations
@@ -46,6 +47,10 @@ class PendingSettings:
             return False
         return facts.view.has_failed or facts.is_manually_edited(paths.CONF)
 
+    def record(self, conf: Mapping[str, str]) -> Mapping[str, object]:
+        """Return the record from which a later run can roll back ``conf``."""
+        return {"files": self.previous, "pending": conf}
+
     def keeping(self, variables: Mapping[str, str]) -> PendingSettings:
         """Return a copy whose rollback keeps these new values in etcd.conf."""
         kept = {*map(flag_for_variable, variables)}
@@ -72,6 +77,7 @@ def find(
     conf = facts_after(changes, facts).conf
     old_conf = parse_conf(previous[paths.CONF]) if paths.CONF in previous else conf
     lines = {*unit_lines(previous.get(paths.UNIT, unit))} ^ {*unit_lines(unit)}
+    lines.discard(("Service", "ExecStartPost", paths.DELETE_PREVIOUS_SETTINGS))
     keys = sorted({f"cluster.unit.{section}.{key}" for section, key, _ in lines})
     return PendingSettings(facts, [*_differing_flags(old_conf, conf), *keys], previous)
 
@@ -79,16 +85,25 @@ def find(
 def with_saved_files(
     config: Config, facts: HostFacts, changes: Sequence[Change]
 ) -> Sequence[Change]:
-    """Extend ``changes`` so that a later run can roll back the new settings."""
-    if paths.CONF not in written_paths(changes):
+    """Extend ``changes`` so that a later run can roll back the new settings.
+
+    An outdated record is cleared. The unit of 0.5.0 left one after a manual restart.
+    """
+    if {paths.CONF, paths.UNIT}.isdisjoint(written_paths(changes)):
         return changes
     pending = find(config, facts, changes)
-    if not pending.names or pending.may_fix_failure:
+    record: Mapping[str, object] = {}
+    if pending.names and not pending.may_fix_failure:
+        record = pending.record(facts_after(changes, facts).conf)
+    if record == facts.previous_settings:
         return changes
-    record = {"files": pending.previous, "pending": facts_after(changes, facts).conf}
-    file = File(paths.PREVIOUS_SETTINGS, json.dumps(record).encode(), 0o600)
+    why = "for a rollback" if record else "no longer needed"
     # Files are renamed in order, so an interruption cannot lose the previous ones.
-    return (Change(file, "for a rollback"), *changes)
+    return (Change(record_file(record), why), *changes)
+
+
+def record_file(record: Mapping[str, object]) -> File:
+    return File(paths.PREVIOUS_SETTINGS, json.dumps(record).encode(), 0o600)
 
 
 def saved_files(facts: HostFacts) -> Mapping[str, str]:

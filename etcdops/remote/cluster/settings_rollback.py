@@ -1,31 +1,37 @@
 """Put back the previous files of a member that does not start with new settings.
 
 etcd's own validation ends before it opens its data and its client port, and it cannot
-check the unit. Some settings therefore fail only when the member starts.
+check the unit. Some settings therefore fail only when the member starts. If it fails
+with the previous files too, the settings are not the cause, and the new files return.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from functools import partial
 
 from etcdops import paths
 from etcdops.errors import HostError, LockLost, OpsError, Reason, cause, reason_lines
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.remote.cluster import health_gate, host_changes, rolling_restart
+from etcdops.formats.etcd.why_down import STATUS_HINT
+from etcdops.remote.cluster import (
+    health_gate,
+    host_changes,
+    pending_settings,
+    rolling_restart,
+)
 from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.pending_settings import PendingSettings
 from etcdops.remote.cluster.query_members import query_members
-from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
-from etcdops.remote.cluster.start_order import begin_members, start_members
+from etcdops.remote.cluster.rolling_restart import Rollback, UnrelatedFailure, roll_back
+from etcdops.remote.cluster.start_order import begin_members, start_without_rollback
 from etcdops.remote.hosts import apply
-from etcdops.remote.hosts.facts import Facts, read_facts
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.remote.hosts.resources import Change, File, Resource, Symlink, diff
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
-from etcdops.tasks.deploy import pending_settings
-from etcdops.tasks.deploy.pending_settings import PendingSettings
 
 # Keyed by member name.
 Members = Mapping[str, PendingSettings]
@@ -55,6 +61,7 @@ def restart_all(
         )
 
 
+@contextmanager
 def starting(
     run: Run,
     facts: Facts,
@@ -62,38 +69,27 @@ def starting(
     changes: Mapping[str, Sequence[Change]] = {},
     *,
     has_quorum: bool = True,
-) -> AbstractContextManager[None]:
-    """Return ``applying`` for a block that starts the members ``names``.
-
-    A member is left alone if its previous settings may be what had stopped it.
-    """
-    settings = [
-        pending_settings.find(run.config, facts[name], changes.get(name, ()))
-        for name in names
-    ]
-    revertible = [pending for pending in settings if not pending.may_fix_failure]
-    return applying(run, revertible, has_quorum=has_quorum)
-
-
-@contextmanager
-def applying(
-    run: Run, settings: Sequence[PendingSettings], *, has_quorum: bool = True
+    keep: Mapping[str, str] = {},
 ) -> Iterator[None]:
     """Roll back the members that do not serve after the block has started them.
 
-    No member can serve without a quorum, so then only a failed unit is rolled back.
+    ``start_members`` applies this, and describes the arguments. Use it directly only
+    where etcd starts by other means, such as a reboot.
     """
-    members = {pending.facts.name: pending for pending in settings if pending.names}
+    members = {}
+    for name in names:
+        pending = pending_settings.find(run.config, facts[name], changes.get(name, ()))
+        if keep:  # these variables fix the failure, and they stay
+            pending = pending.keeping(keep)
+        if pending.names and (keep or not pending.may_fix_failure):
+            members[name] = pending
     if not members:
         yield
         return
     with run.interrupts.defer():
         try:
             yield
-            if has_quorum:
-                _wait_until_serving(run, members)
-            elif _failed(run, members):
-                raise HostError("its unit has failed")
+            _require_up(run, members, has_quorum=has_quorum)
         except LockLost:
             raise
         except OpsError as error:
@@ -118,10 +114,14 @@ def _rollback(run: Run, members: Members, *, has_quorum: bool = True) -> Rollbac
         hint += "; then `inv configure`"
 
     def undo() -> None:
+        others = [name for name in run.names if name not in members]
         try:
             _restart_with_previous_files(run, members, has_quorum=has_quorum)
-        finally:
-            _revert_others(run, [name for name in run.names if name not in members])
+        except OpsError as error:
+            if not isinstance(error, UnrelatedFailure):
+                _revert_others(run, others)
+            raise
+        _revert_others(run, others)
 
     return Rollback(
         new=f"the change of {settings}",
@@ -137,10 +137,20 @@ def _not_serving(run: Run, names: Collection[str]) -> list[str]:
     return [name for name in names if not (name in views and views[name].can_commit)]
 
 
-def _failed(run: Run, names: Collection[str]) -> list[str]:
+def _failed(run: Run, names: Collection[str]) -> dict[str, View]:
     time.sleep(health_gate.SETTLE)
     views = query_members(run, names, queries="")
-    return [name for name, view in views.items() if view.has_failed]
+    return {name: view for name, view in views.items() if view.has_failed}
+
+
+def _require_up(run: Run, names: Collection[str], *, has_quorum: bool) -> None:
+    """Raise unless the members serve or, without a quorum, at least keep running."""
+    if has_quorum:
+        _wait_until_serving(run, names)
+        return
+    for view in _failed(run, names).values():
+        failure = view.service.failure if view.service else ""
+        raise HostError(failure or "its unit has failed")
 
 
 def _wait_until_serving(run: Run, names: Collection[str]) -> None:
@@ -153,8 +163,12 @@ def _wait_until_serving(run: Run, names: Collection[str]) -> None:
     )
 
 
-def _previous_files(pending: PendingSettings) -> list[Resource]:
-    return [File(path, text.encode()) for path, text in pending.previous.items()]
+def _files(texts: Mapping[str, str], facts: HostFacts) -> list[Resource]:
+    """Return these files, and the link to the release in ``facts``."""
+    files: list[Resource] = [File(path, text.encode()) for path, text in texts.items()]
+    if facts.installed_version in facts.releases:
+        files.append(Symlink(paths.CURRENT, facts.installed_version))
+    return files
 
 
 def _restart_with_previous_files(
@@ -169,28 +183,65 @@ def _restart_with_previous_files(
     names = []
     for name, now in facts.items():
         before = members[name].facts
-        files = _previous_files(members[name])
-        if before.installed_version in before.releases:
-            files.append(Symlink(paths.CURRENT, before.installed_version))
-        changes[name] = diff(files, now)
+        changes[name] = diff(_files(members[name].previous, before), now)
         # A member that still has its old process was never restarted.
         is_same = (now.boot_id, now.unit.pid) == (before.boot_id, before.unit.pid)
         if not (now.is_running and is_same):
             names.append(name)
     host_changes.push(run, changes, conf_is_tested=True)
-    if has_quorum:
-        start_members(run, dict.fromkeys(names, "restart"), names)
-        _wait_until_serving(run, facts)
-    else:
-        # Otherwise, systemd delays the start until its own next attempt.
-        stop = partial(apply.control_etcd, action="stop", seconds=run.timeout)
-        run.fleet.all(stop, names)
-        for name in names:  # members that start together delay each other
-            begin_members(run, [name])
-        if _failed(run, names):
-            raise HostError("its unit has failed")
+    try:
+        if has_quorum:
+            start_without_rollback(run, dict.fromkeys(names, "restart"), names)
+        else:
+            _restart_without_waiting(run, names)
+        _require_up(run, facts, has_quorum=has_quorum)
+    except LockLost:
+        raise
+    except OpsError as error:
+        if len(names) < len(members) or _may_have_helped(run, facts):
+            raise
+        _put_new_files_back(run, members, facts)
+        raise UnrelatedFailure(
+            f"{cause(error).message}; it fails with the previous settings too, so the"
+            " new ones stay",
+            host=", ".join(names),
+            hint=STATUS_HINT,
+        ) from None
     if facts.errors:
         raise HostError(f"only {', '.join(facts)} could be rolled back")
+
+
+def _may_have_helped(run: Run, with_new_files: Facts) -> bool:
+    """Return whether any member gets further with its previous files.
+
+    One that crashed with the new files may now only be waiting for a quorum.
+    """
+    views = query_members(run, [*with_new_files]).map(View.without_alarms)
+    return bool(views.errors) or any(
+        view.can_commit
+        or (with_new_files[name].view.has_failed and not view.has_failed)
+        for name, view in views.items()
+    )
+
+
+def _put_new_files_back(run: Run, members: Members, with_new_files: Facts) -> None:
+    """Undo a rollback. The settings stay pending, since they have not served yet."""
+    run.ui.step(f"Put the new settings back on {', '.join(members)}")
+    changes = {}
+    for name, now in run.fleet.all(read_facts, members).items():
+        new = with_new_files[name]
+        record = pending_settings.record_file(members[name].record(new.conf))
+        changes[name] = diff([record, *_files(new.setting_files, new)], now)
+    host_changes.push(run, changes, conf_is_tested=True)
+    _restart_without_waiting(run, [*members])
+
+
+def _restart_without_waiting(run: Run, names: Sequence[str]) -> None:
+    # Otherwise, systemd delays the start until its own next attempt.
+    stop = partial(apply.control_etcd, action="stop", seconds=run.timeout)
+    run.fleet.all(stop, names)
+    for name in names:  # members that start together delay each other
+        begin_members(run, [name])
 
 
 def _revert_others(run: Run, names: Sequence[str]) -> None:
@@ -207,7 +258,7 @@ def _revert_others(run: Run, names: Sequence[str]) -> None:
         change = f"the change of {', '.join(pending.names)}"
         if not pending_settings.saved_files(facts):
             return f"still has {change}, so etcd may not start again: `inv deploy`"
-        apply.push(host, diff(_previous_files(pending), facts))
+        apply.push(host, diff(_files(pending.previous, facts), facts))
         return f"also reverted {change}, which etcd had not loaded yet"
 
     results = run.fleet.try_all(revert, names)

@@ -1,0 +1,63 @@
+# Stops etcd's unit although other units may start it again. Whenever a service with
+# Wants= or Requires=etcd.service starts, systemd replaces a pending stop job for etcd
+# with a start job. It needs member.sh.
+
+# UNIT: prints the active timers and self-restarting services that can start it
+starters() {
+    for client in $(unit_property "$1" WantedBy,RequiredBy,BoundBy,UpheldBy); do
+        case $client in *.service) ;; *) continue ;; esac
+        candidates=$(unit_property "$client" TriggeredBy)
+        [ "$(unit_property "$client" Restart)" = no ] ||
+            candidates="$candidates $client"
+        for starter in $candidates; do
+            case $(unit_property "$starter" ActiveState,Job) in
+            activ* | *[1-9]*) printf '%s\n' "$starter" ;;
+            esac
+        done
+    done 2>/dev/null | sort -u
+}
+
+# UNIT SECONDS [OPTION of systemctl]: returns once it has no process, or gives up
+stop_unit() {
+    old_pid=$(unit_property "$1" MainPID)
+    stop_status=0
+    stop_error=$(timeout "$2" systemctl stop "$1" ${3:+"$3"} 2>&1) || stop_status=$?
+    [ $stop_status != 124 ] || give_up 'etcd does not stop'
+    [ $stop_status = 0 ] || wait_for_exit "$1" "$2"
+    case $(unit_property "$1" MainPID) in '' | 0) return 0 ;; esac
+    started_by=$(starters "$1" | paste -s -d ' ' -)
+    give_up "${started_by:-another unit} started it again; stop that first"
+}
+
+wait_for_exit() { # UNIT SECONDS: after its stop job was canceled
+    polls=0
+    while [ "$old_pid" != 0 ] && [ "$(unit_property "$1" MainPID)" = "$old_pid" ]; do
+        [ $polls -lt $(($2 * 5)) ] || give_up 'etcd does not stop'
+        # The job may still have been waiting for a dependent to stop.
+        [ "$(unit_property "$1" ActiveState)" = deactivating ] ||
+            systemctl stop "$1" --no-block --job-mode=ignore-dependencies 2>/dev/null ||
+            give_up "etcd does not stop: $stop_error"
+        sleep 0.2
+        polls=$((polls + 1))
+    done
+    sleep 0.2 # systemd now runs the start job
+}
+
+# UNIT PATH: keeps another tool's unit from starting while the path exists. Our own unit
+# has assertions for that.
+hold_unit() {
+    hold=/run/systemd/system/$1.d/zz-etcdops-hold.conf
+    (
+        umask 022
+        mkdir -p -- "${hold%/*}"
+        printf '[Unit]\nAssertPathExists=!%s\n' "$2" >"$hold"
+    ) && systemctl daemon-reload
+}
+
+release_units() {
+    set -- /run/systemd/system/*.d/zz-etcdops-hold.conf
+    [ -e "$1" ] || return 0
+    rm -f -- "$@"
+    for hold; do rmdir -- "${hold%/*}" 2>/dev/null || :; done
+    systemctl daemon-reload
+}

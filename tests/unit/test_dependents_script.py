@@ -1,0 +1,74 @@
+"""dependents.sh, run against a systemctl that answers from a table."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops import host_scripts
+
+pytestmark = pytest.mark.linux
+
+RECORD = "/var/lib/etcdops-dependents"
+SYSTEMCTL = """
+for word; do
+    case $word in --property=*) names=${word#*=} ;; *.*) unit=$word ;; esac
+done
+for name in $(echo "$names" | tr , ' '); do sed -n "s/^$unit $name=//p" /run/units; done
+"""
+
+
+def run(fake_hosts, command, *properties):
+    host = fake_hosts["etcd01"]
+    host.program("systemctl", SYSTEMCTL)
+    host.put("/run/units", "".join(f"{line}\n" for line in properties))
+    script = host_scripts.DEPENDENTS.then(f"find_member; {command}")
+    return fake_hosts.run().fleet["etcd01"].run(script).stdout.split()
+
+
+@pytest.mark.parametrize(
+    ("first", "expected"),
+    [("", "b.service a.service c.timer"), ("BoundBy", "b.service c.timer")],
+)
+def test_indirect_dependents_are_followed(fake_hosts, first, expected):
+    units = (
+        "etcd.service RequiredBy=app.target",
+        "etcd.service BoundBy=b.service",
+        "app.target ConsistsOf=a.service b.service",
+        "b.service RequiredBy=c.timer",
+    )
+    assert run(fake_hosts, f"dependents {first}", *units) == expected.split()
+
+
+@pytest.mark.parametrize(
+    ("action", "started_at", "retries", "is_waiting"),
+    [
+        ("boot-of-etcd01 stop 5", 5, 0, True),
+        ("boot-of-etcd01 stop 5", 0, 0, True),
+        ("boot-of-etcd01 stop 5", 9, 0, False),
+        ("boot-of-etcd01 stop 5", 9, 1, False),
+        ("boot-of-etcd01 start 5", 9, 1, True),
+        ("boot-of-etcd01 start 5", 9, 0, False),
+        ("boot-of-etcd01", 9, 0, True),
+        ("earlier-boot stop 5", 0, 0, False),
+        ("earlier-boot", 0, 0, False),
+    ],
+)
+def test_record_ends_with_a_start_by_someone_else(
+    fake_hosts, action, started_at, retries, is_waiting
+):
+    fake_hosts["etcd01"].put(RECORD, f"a.service 7 task\netcd.service {action}\n")
+    waiting = run(
+        fake_hosts,
+        "waiting_dependents any; waiting_dependents restore",
+        "a.service ActiveEnterTimestampMonotonic=7",
+        f"etcd.service InactiveExitTimestampMonotonic={started_at}",
+        f"etcd.service NRestarts={retries}",
+    )
+    assert waiting == ["a.service"] * is_waiting
+
+
+@pytest.mark.parametrize(("pid", "expected"), [(0, ["a.service"]), (99, [])])
+def test_record_of_0_5_0_applies_only_while_etcd_is_stopped(fake_hosts, pid, expected):
+    fake_hosts["etcd01"].put(RECORD, "a.service 7\n")
+    units = "a.service ActiveEnterTimestampMonotonic=0", f"etcd.service MainPID={pid}"
+    assert run(fake_hosts, "waiting_dependents any", *units) == expected
