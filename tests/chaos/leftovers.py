@@ -25,7 +25,7 @@ find /etc /opt /usr/local /var/lib /var/tmp /tmp /root /run /dev/shm -xdev \
     -o -path '/run/systemd' -o -path '/run/credentials' -o -path /root/saved.old \) -prune \
     -o \( -name '*.etcdops-*' -o -name '.etcdops*' -o -name 'etcdops*' -o -name '*.part' -o -name 'restore-*' \
     -o -name restoring -o -name 'etcd-v*' \) -print 2>/dev/null |
-    grep -vxE '/(usr/local/lib|run|var/lib)/etcdops|/etc/systemd/system/.*etcdops-times\.[a-z]*'
+    grep -vxE '/(usr/local/lib|run|var/lib)/etcdops(-dependents)?|/etc/systemd/system/.*etcdops-times\.[a-z]*'
 [ ! -e /run/etcdops/lock ] || flock -n /run/etcdops/lock true || echo '/run/etcdops/lock is held'
 systemctl list-units --all --plain --no-legend 'etcdops-*' 'etcd*' | cut -d' ' -f1-4 |
     grep -vE '^(etcd.service|etcdops-times\.[a-z]*) '

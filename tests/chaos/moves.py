@@ -318,7 +318,8 @@ def by_cron(walk: Walk) -> tuple[str, str]:
         lambda: runs.append(for_cron.start("backup", "--json")),
     )
     cron.start()
-    name, outcome = move.make(walk)
+    with walk.watching(move):
+        name, outcome = move.make(walk)
     cron.join()
     done = runs[0].end(LONGEST)
     walk.say(

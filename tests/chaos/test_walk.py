@@ -1,8 +1,9 @@
 """A random walk of tasks and faults that must lose no acknowledged write.
 
 It starts from a new cluster, or from a hand-built one whose application shares the
-members' certificate. moves.py lists the moves. They do not include a full quota (see
-tests/lab/space/test_space.py), and authentication is enabled only at the end.
+members' certificate. moves.py and by_hand.py list the moves. They do not include a full
+quota (see tests/lab/space/test_space.py), and authentication is enabled only at the
+end.
 
 ETCDOPS_WALK_SECONDS sets the duration. ETCDOPS_WALK_SEED selects the walk; set it to
 the printed seed to repeat one.
@@ -20,9 +21,11 @@ from pathlib import Path
 import pyrage
 import pytest
 
+from tests.chaos.by_hand import BY_HAND
 from tests.chaos.clients import Clients
 from tests.chaos.crash_tasks import new_project
 from tests.chaos.moves import MOVES
+from tests.chaos.side_effects import UNITS
 from tests.chaos.walk import NEW, OLD, Walk
 from tests.support.cluster.addresses import new_address
 from tests.support.cluster.archiver import ArchiverProcess
@@ -95,20 +98,38 @@ def walk(
             Clients(project, {name: address(name) for name in FIVE}) as clients,
             ArchiverProcess(project) as archiver,
         ):
-            yield Walk(
+            walk = Walk(
                 hosts, project, clients, random.Random(SEED), say, archiver, files
             )
+            for name in walk.names:
+                for unit in UNITS:
+                    walk.intentions.start(name, unit)
+            yield walk
 
 
 @pytest.mark.timeout(SECONDS + 1200)
 def test_nothing_is_lost_on_a_random_walk(walk: Walk) -> None:
-    moves = [*MOVES]
+    moves = [*MOVES, *BY_HAND]
     if walk.shared_files:  # new CAs end the application's access, so keep them rare
         moves = [move for move in moves if move.name != "rotate-ca"]
     try:
         walk.go(SECONDS, moves)
         walk.full_check()
         walk.everything_burns()
+    finally:
+        for line in walk.table():
+            walk.say(line)
+
+
+@pytest.mark.timeout(SECONDS + 1200)
+@pytest.mark.parametrize("walk", ["new"], indirect=True)
+def test_everyday_tasks_have_no_side_effects(walk: Walk) -> None:
+    """Without the slow repairs, manual steps and tasks meet in many more orders."""
+    everyday = {"deploy", "restart", "compact", "backup", "restore", "rotate-certs"}
+    moves = [move for move in MOVES if move.name.split(" with ")[0] in everyday]
+    try:
+        walk.go(SECONDS, [*moves, *BY_HAND], limit=200)
+        walk.full_check()
     finally:
         for line in walk.table():
             walk.say(line)

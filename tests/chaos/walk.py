@@ -12,7 +12,8 @@ import re
 import statistics
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import mkdtemp
@@ -21,6 +22,7 @@ from tests.chaos import leftovers
 from tests.chaos.clients import Clients, Origin, longest
 from tests.chaos.folders import copied
 from tests.chaos.password_client import PasswordClient
+from tests.chaos.side_effects import Intentions
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import FIVE, listed, reread
@@ -61,6 +63,10 @@ class Walk:
     events: list[Event] = field(default_factory=list)
     # Copies of the project directory, one from before each move.
     copies: list[Project] = field(default_factory=list)
+    is_watching: bool = False
+
+    def __post_init__(self) -> None:
+        self.intentions = Intentions(self.hosts)
 
     # Current state
 
@@ -94,9 +100,12 @@ class Walk:
         ]
 
     def inv(self, *words: str) -> Done:
-        """Run ./inv, then reload config.yaml, which the task may have changed."""
+        """Run ./inv, check for side effects, and reload config.yaml."""
+        before = self.intentions.read(self.names) if self.is_watching else None
         done = self.project.start(*words).end(LONGEST)
         assert "Traceback" not in done.stderr, done
+        if before:
+            self.intentions.check_task(before, done.stdout + done.stderr)
         reread(self.project)
         return done
 
@@ -114,13 +123,14 @@ class Walk:
 
     # Moves
 
-    def go(self, seconds: float, moves: Sequence[Move]) -> None:
-        """Make random moves for ``seconds``, checking for lost writes every fifth move.
+    def go(self, seconds: float, moves: Sequence[Move], limit: int = 10_000) -> None:
+        """Make up to ``limit`` random moves within ``seconds``.
 
-        A move becomes less likely each time it is chosen.
+        Check for lost writes after every fifth one. A move becomes less likely each
+        time it is chosen.
         """
         until, done = time.monotonic() + seconds, Counter[str]()
-        while time.monotonic() < until:
+        while time.monotonic() < until and len(self.events) < limit:
             able = [move for move in moves if move.may(self)]
             move = self.chance.choices(
                 able, [move.weight / (1 + done[move.name]) for move in able]
@@ -136,8 +146,10 @@ class Walk:
         self.copies.append(copied(self.project, f"copy-{len(self.copies)}"))
         began = time.monotonic()
         self.say(f"{len(self.events) + 1:3}  {move.name} ...")
-        name, outcome = move.make(self)
+        with self.watching(move):
+            name, outcome = move.make(self)
         self.whole()
+        self.intentions.check(self.intentions.read(self.names))
         # Keep the disk from filling up.
         self.hosts.each(f"rm -rf {DATA}/aside-*", FIVE)
         self.events.append(Event(name, outcome, began, time.monotonic(), move.harm))
@@ -146,6 +158,16 @@ class Walk:
             f"{len(self.events):3}  {name}: {outcome}; {time.monotonic() - began:.1f}"
             f" s, {len(self.names)} members of {self.version}, longest wait {gap:.1f} s"
         )
+
+    @contextmanager
+    def watching(self, move: Move) -> Iterator[None]:
+        """Check each task of ``move`` for side effects, unless it includes a fault.
+
+        A fault stops units too, so such a move is checked only once it has ended.
+        """
+        self.is_watching = not move.harm
+        yield
+        self.is_watching = False
 
     def kill_archiver_sometimes(self) -> None:
         """Occasionally kill the archiver, so that it misses the next move."""
