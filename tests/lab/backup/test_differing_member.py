@@ -7,7 +7,6 @@ from functools import partial
 
 import pytest
 
-from etcdops import paths
 from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import scheduled_backups
@@ -21,12 +20,10 @@ DIFFERS = f"etcd01 holds {phrase('different data from the majority')}"
 
 def scheduled_backup_source(hosts: Hosts, turn: str) -> str:
     """Run the scheduled backup on the turn of one member, and return who took it."""
-    choice = f'next=$(echo "$voters" | grep "|{turn}|")'
-    hosts.each(f"sed -i.orig 's/^next=.*/{choice}/' {paths.BACKUP}")
-    _, ((source, _),) = scheduled_backups.run(hosts)
+    source = scheduled_backups.on_turn_of(hosts, turn)
     if source != turn:
         assert phrase("holds different data") in scheduled_backups.said(hosts, turn)
-    hosts.each(f"mv {paths.BACKUP}.orig {paths.BACKUP}; systemctl reset-failed")
+    hosts.each("systemctl reset-failed")
     return source
 
 

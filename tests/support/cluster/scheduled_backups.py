@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from etcdops import paths
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.process import Done
 
@@ -59,6 +60,15 @@ def one(hosts: Hosts, names: tuple[str, ...] = NAMES) -> str:
     assert len(made) == 1, {name: said(hosts, name) for name in names}
     ((name, _),) = made
     return name
+
+
+def on_turn_of(hosts: Hosts, turn: str) -> str:
+    """Run the scheduled backup on the turn of one member, and return who took it."""
+    choice = f'next=$(echo "$voters" | grep "|{turn}|")'
+    hosts.each(f"sed -i.orig 's/^next=.*/{choice}/' {paths.BACKUP}")
+    _, ((source, _),) = run(hosts)
+    hosts.each(f"mv {paths.BACKUP}.orig {paths.BACKUP}")
+    return source
 
 
 def schedule_only(project: Project) -> Done:
