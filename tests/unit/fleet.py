@@ -45,6 +45,9 @@ class FakeFleet(ssh.Fleet):
         except OpsError as error:
             return error
 
+    def give_up_on_dead_hosts(self) -> None:
+        pass
+
     def close(self) -> None:
         pass
 

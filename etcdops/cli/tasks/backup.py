@@ -56,6 +56,7 @@ def backup(
         from etcdops.tasks.backup.backup import backup
 
         with synced(run, Sync.REPORTS_STALE | Sync.OBSERVES):
+            run.fleet.give_up_on_dead_hosts()
             backup(run, file, new_store=new_store, new_timeline=new_timeline)
             if stale := run.sync.stale:
                 message = f"the backup is complete, but {stale.message}"

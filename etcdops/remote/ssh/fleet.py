@@ -182,6 +182,15 @@ class Fleet:
         """Run ``work`` like ``all``, but on one host, and return its result."""
         return self.all(work, [name])[name]
 
+    def give_up_on_dead_hosts(self) -> None:
+        """Stop retrying hosts that are unreachable and have never been connected.
+
+        Each attempt can take ssh.connect_timeout. This is for tasks that work without
+        such a host, and not for those that wait for one, such as the archiver.
+        """
+        for host in self._hosts.values():
+            host.retries_if_unreachable = False
+
     def close(self) -> None:
         """Close every connection immediately, even while work is running."""
         with self._lock:

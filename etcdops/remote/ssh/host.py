@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from etcdops import host_scripts
 from etcdops.config.settings import Member
-from etcdops.errors import CommandTimeout, ConnectionLost, HostError
+from etcdops.errors import CommandTimeout, ConnectionLost, HostError, Unreachable
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.host_scripts import HostScript
 from etcdops.remote.ssh import echo
@@ -121,6 +121,7 @@ class Host:
         self.task = access.task
         self.on_facts = access.on_facts
         self.cluster_check = access.cluster_check
+        self.retries_if_unreachable = True
         self._access = access
         self._hooks = access.hooks
         self._lock = threading.Lock()
@@ -248,10 +249,16 @@ class Host:
         """
         with self._lock:
             if self._open is None or not self._open.link.is_alive:
-                if self._last_failure and time.monotonic() < self._last_failure[0]:
+                if self._last_failure and not self._may_retry(*self._last_failure):
                     raise copy.copy(self._last_failure[1])
                 self._open = self._open_session()
             return self._open
+
+    def _may_retry(self, earliest: float, error: HostError) -> bool:
+        is_dead = self._open is None and isinstance(error, Unreachable)
+        if is_dead and not self.retries_if_unreachable:
+            return False
+        return time.monotonic() >= earliest
 
     def retry_open(self) -> Session:
         """Call ``open``, retrying even if an attempt has just failed."""

@@ -120,6 +120,7 @@ def read_state(repository: Repository, *, backups_on_hosts: bool = True) -> Upke
     If ``backups_on_hosts`` is False, consider only the backups in the store.
     """
     run = repository.run
+    run.fleet.give_up_on_dead_hosts()  # the state is read again after every job
     cluster = inspection.collect(run, SCHEDULE, WALS, RECORD, REJECTIONS)
     cluster = inspection.with_store(repository, cluster)
     state = UpkeepState(
