@@ -41,6 +41,9 @@ def _lazy_mock(**options: Any) -> Any:
     return Mock(**options)
 
 
+# The standard `inv` disables bytecode caching before it imports tasks.py.
+sys.dont_write_bytecode = False
+
 with _fast_import():
     # The .venv/bin/inv script of every release imports main from this module.
     from etcdops.cli.program import main

@@ -303,3 +303,8 @@ def test_launcher_exits_with_the_code_of_a_failed_command(monkeypatch, capsys):
         Inv().run(["inv", "own"])
     assert raised.value.code == 7
     assert "Stderr:\n\nthe reason" in capsys.readouterr().err
+
+
+def test_bytecode_is_cached(tmp_path) -> None:
+    invoke("--list", env={"PYTHONPYCACHEPREFIX": str(tmp_path)}).ok()
+    assert [*tmp_path.rglob("etcdops/cli/task.*.pyc")]

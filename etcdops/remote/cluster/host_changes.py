@@ -28,7 +28,6 @@ from etcdops.remote.hosts import (
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.hosts.preflight.settings import files_to_read
-from etcdops.remote.hosts.release_archives import ReleaseArchives
 from etcdops.remote.hosts.resources import Change, File, Release, diff
 from etcdops.remote.hosts.unmanaged_files import UnmanagedFile
 from etcdops.remote.runs.run import Run
@@ -148,6 +147,8 @@ def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archiv
     }
     if not needed:
         return {}
+    from etcdops.remote.hosts.release_archives import ReleaseArchives  # slow to import
+
     with run.ui.transfer("download") as progress:
         releases = ReleaseArchives(
             run.config.release, run.config.resolve, run.cache, progress

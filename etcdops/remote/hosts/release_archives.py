@@ -141,7 +141,10 @@ class ReleaseArchives:
         if digest != expected:
             raise checksum_mismatch(str(path), digest, expected)
         archive = Archive(version, arch, path, digest, path.stat().st_size)
-        _check_contents(archive)
+        # Listing an archive decompresses all of it, and an official one is complete.
+        official_name = f"{archive_root_dir(version, arch)}.tar.gz"
+        if digest != official_checksums().get(official_name):
+            _check_contents(archive)
         return archive
 
     def _download(self, version: str, arch: str) -> Archive:

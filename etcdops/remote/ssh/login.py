@@ -11,12 +11,14 @@ import shlex
 import socket
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 from paramiko import (
     AuthenticationException,
     ECDSAKey,
@@ -42,6 +44,7 @@ from etcdops.remote.ssh.transport import BannerTransport
 AGENT_SIGN_TIMEOUT = 60.0
 
 _DEFAULT_KEY_FILES = ("id_ed25519", "id_ecdsa", "id_rsa")
+_PARSE_LOCK = threading.Lock()  # all hosts log in at the same time
 NO_ED25519_HINT = (
     "the host does not offer Ed25519, as in FIPS mode: set ssh.key to an ECDSA or RSA"
     " key that it accepts; to create one: `ssh-keygen -t ecdsa`"
@@ -369,7 +372,8 @@ def load_key(path: Path) -> PKey:
         serialization.load_pem_private_key,
     ):
         try:
-            return _to_paramiko_key(load(text, password=None))
+            with _PARSE_LOCK:
+                return _to_paramiko_key(_parse_once(load, text))
         except TypeError:  # raised by `cryptography` if a passphrase is missing
             raise EncryptedKeyError from None
         except UnsupportedAlgorithm:
@@ -382,7 +386,14 @@ def load_key(path: Path) -> PKey:
     raise InvalidKey("is not a valid private key")
 
 
+@cache  # validating a 4096-bit RSA key takes about 0.4 s
+def _parse_once(load: Callable[..., Any], text: bytes) -> Any:
+    return load(text, password=None)
+
+
 def _to_paramiko_key(key: Any) -> PKey:
+    if isinstance(key, RSAPrivateKey):
+        return RSAKey(key=key)  # from text, paramiko would validate it again
     text = key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.OpenSSH,
@@ -392,7 +403,7 @@ def _to_paramiko_key(key: Any) -> PKey:
         serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
     )
     kind = public.split()[0].decode()  # such as ssh-ed25519
-    for key_class in (RSAKey, ECDSAKey, Ed25519Key):
+    for key_class in (ECDSAKey, Ed25519Key):
         if kind in key_class.identifiers():
             return key_class(file_obj=io.StringIO(text.decode()))
     raise ValueError("paramiko does not know this type")

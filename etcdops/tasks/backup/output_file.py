@@ -13,13 +13,14 @@ from pathlib import Path
 from etcdops import atomic_file, local_files
 from etcdops.errors import UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.recovery.data_dir.source import parse_path_argument
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import temporary_dir
 
 
 def new_snapshot_path(to: str) -> Path:
     """Return the --to path, or raise ``UsageError`` if it cannot be a new file."""
+    from etcdops.recovery.data_dir.source import parse_path_argument  # slow to import
+
     target = parse_path_argument(to, "--to")
     hint = "pass the path of a new file to --to"
     require_new_file(target, hint)

@@ -575,6 +575,19 @@ def test_pinned_sha256_of_another_architecture_is_ignored(
 # Archive contents
 
 
+def test_official_archive_is_listed_only_for_a_different_architecture(
+    site: Site, tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / NAME
+    file.write_bytes(b"cannot be listed")
+    known = {NAME: hashlib.sha256(file.read_bytes()).hexdigest()}
+    monkeypatch.setattr(release_archives, "official_checksums", lambda: known)
+    archives = releases(site, cache, archive=str(file))
+    assert archives.obtain(VERSION, ARCH).path == file
+    with pytest.raises(OpsError, match="is not a valid tar"):
+        archives.obtain(VERSION, "arm64")
+
+
 def test_archive_for_a_different_architecture_is_rejected(
     site: Site, tmp_path: Path, cache: Path
 ) -> None:

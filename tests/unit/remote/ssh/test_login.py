@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -98,3 +99,15 @@ def test_key_of_an_unsupported_type_is_not_reported_as_invalid(tmp_path: Path) -
     (tmp_path / "key").write_bytes(b"\n".join([begin, base64.b64encode(newer), end]))
     with pytest.raises(InvalidKey, match="is of a type that etcdops cannot read"):
         load_key(tmp_path / "key")
+
+
+def test_rsa_key_is_parsed_once_until_its_file_changes(tmp_path: Path) -> None:
+    path = tmp_path / "key"
+    for key in (RSA, rsa.generate_private_key(65537, 2048)):
+        text = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+        path.write_bytes(text)
+        with ThreadPoolExecutor(2) as pool:
+            first, second = pool.map(load_key, [path, path])
+        assert first.key is second.key
+        assert first is not second  # a login may attach a certificate to its copy
+        assert first.public_numbers == key.public_key().public_numbers()
