@@ -21,7 +21,7 @@ from pathlib import Path
 
 from ruamel.yaml.error import YAMLError
 
-from etcdops import atomic_file, file_encoding
+from etcdops import atomic_file, file_encoding, local_files
 from etcdops.config import values, yaml_edit
 from etcdops.config.load import (
     ConfigError,
@@ -228,7 +228,7 @@ def replace_file(path: Path, old: bytes, new: bytes) -> None:
     Raise ``Refused`` if its current content differs from ``old``.
     """
     with atomic_file.locked(path.parent):
-        if not path.exists() or path.read_bytes() != old:
+        if not local_files.exists(path) or path.read_bytes() != old:
             raise _concurrent_change_error(path)
         file_stat = path.stat()
         mode = stat.S_IMODE(file_stat.st_mode)

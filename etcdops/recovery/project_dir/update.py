@@ -19,7 +19,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
-from etcdops import atomic_file, file_encoding
+from etcdops import atomic_file, file_encoding, local_files
 from etcdops.atomic_file import NewFile, file_errors
 from etcdops.config import edit_config
 from etcdops.config.keys import format_value
@@ -544,7 +544,9 @@ class Update:
         previous = dict(self.directory.files)
         for name in files.keys() - previous.keys():
             path = self.directory.path_of(name)
-            if path.is_file():  # a file that is never stored, such as an SSH key
+            if local_files.is_file(
+                path
+            ):  # a file that is never stored, such as an SSH key
                 with file_errors(path, "read"):
                     previous[name] = path.read_bytes()
         if previous.items() <= files.items():

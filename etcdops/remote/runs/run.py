@@ -13,7 +13,7 @@ from getpass import getpass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from etcdops import paths
+from etcdops import local_files, paths
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import (
@@ -127,7 +127,7 @@ class Run:
     @property
     def has_config(self) -> bool:
         """Whether there is a configuration. Tasks that take a file do not need one."""
-        return "config" in vars(self) or self.path.exists()
+        return "config" in vars(self) or local_files.exists(self.path)
 
     def reload_config(self) -> None:
         """Reload config.yaml after this run has edited it.

@@ -15,7 +15,7 @@ from datetime import datetime
 from textwrap import indent
 from typing import Any
 
-from etcdops import atomic_file, file_encoding, host_scripts, output, paths
+from etcdops import atomic_file, file_encoding, host_scripts, local_files, output, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
@@ -270,7 +270,7 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
 def _read_config_text(run: Run) -> str:
     """Return the text of config.yaml, or '' if it is missing or is the sample."""
     try:
-        content = run.path.read_bytes() if run.path.exists() else b""
+        content = run.path.read_bytes() if local_files.exists(run.path) else b""
         return "" if is_sample_config(content) else file_encoding.decode(content)
     except OSError as error:
         raise UsageError(f"{run.path}: cannot be read: {error}") from None
@@ -592,12 +592,12 @@ def _write_adoption(run: Run, old: ExistingConfig, plan: Adoption) -> None:
 def _write_config(run: Run, old: ExistingConfig, text: str) -> None:
     run.ui.step(f"Write {old.path}")
     path = old.path.resolve()
-    mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
-    before = path.read_bytes() if path.exists() else b""
+    mode = stat.S_IMODE(path.stat().st_mode) if local_files.exists(path) else 0o644
+    before = path.read_bytes() if local_files.exists(path) else b""
     new = [NewFile(path, file_encoding.encode(text, before), mode)]
     copy = path.with_name(f"{path.name}.before-adopt")
     # A second run must not overwrite the saved original with a file that adopt wrote.
-    if old.text.strip() and not copy.exists():
+    if old.text.strip() and not local_files.exists(copy):
         run.ui.line(f"original file: {copy}")
         new.insert(0, NewFile(copy, before, mode))
     with atomic_file.locked(path.parent):

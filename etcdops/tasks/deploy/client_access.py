@@ -41,7 +41,7 @@ from etcdops.tasks.deploy.access_changes import (
     Transition,
 )
 from etcdops.tasks.deploy.unused_settings import ONLY_WITH_TLS
-from etcdops.tolerated import tolerate
+from etcdops.tolerated import report_tolerated, tolerate
 
 # For each flag, a pattern for its harmless values, and whom other values lock out.
 RESTRICTIONS = {
@@ -235,7 +235,8 @@ def _has_authentication(run: Run, name: str) -> bool:
         return False
     try:
         return auth_state.is_on(run.only([name]))
-    except OpsError:
+    except OpsError as error:
+        report_tolerated(error)
         return True
 
 

@@ -13,6 +13,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from etcdops import local_files
 from etcdops.errors import (
     ConnectionLost,
     HostError,
@@ -296,4 +297,4 @@ def _wait_until_serving(run: Run, name: str) -> None:
 
 def _local_boot_id() -> str:
     path = Path("/proc/sys/kernel/random/boot_id")
-    return path.read_text().strip() if path.exists() else ""
+    return path.read_text().strip() if local_files.exists(path) else ""

@@ -11,7 +11,7 @@ from datetime import timedelta
 from ipaddress import ip_network
 from pathlib import Path
 
-from etcdops import paths
+from etcdops import local_files, paths
 from etcdops.config.settings import NEW_LIFETIME_HOURS, Config, MemberDefaults
 from etcdops.errors import OpsError, Reason
 from etcdops.output import format_duration
@@ -168,9 +168,9 @@ def unused_on_control_machine(config: Config) -> Iterator[UnusedSetting]:
         why = "monitoring/rules.yml does not contain it"
         yield UnusedSetting("monitoring.runbook_url", why, "`inv monitoring`")
     if config.ssh.key and not _exists(config.resolve(config.ssh.key)):
-        yield UnusedSetting(
-            "ssh.key", "there is no such file", f"correct it, or {REMOVE_HINT}"
-        )
+        is_missing = local_files.is_missing(config.resolve(config.ssh.key))
+        why = "there is no such file" if is_missing else "the file cannot be read"
+        yield UnusedSetting("ssh.key", why, f"correct it, or {REMOVE_HINT}")
 
 
 def _runs_upkeep(config: Config) -> bool:
@@ -186,7 +186,7 @@ def _runs_upkeep(config: Config) -> bool:
 def _exists(path: Path) -> bool:
     """Return whether ``path`` exists, without raising ``PermissionError``.
 
-    ``Path.exists`` raises it in another user's directory, such as $HOME after su.
+    ``local_files.exists`` raises it in another user's directory, such as $HOME after su.
     """
     return os.access(path, os.F_OK)
 

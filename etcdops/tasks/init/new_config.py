@@ -10,7 +10,7 @@ from pathlib import Path
 
 from jinja2 import Template
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file, local_files, paths
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import NEW_LIFETIME_HOURS
 from etcdops.config.yaml_edit import format_yaml
@@ -90,7 +90,9 @@ def _prompt_for_name(path: Path) -> str:
 
 
 def refuse_existing(path: Path) -> None:
-    if path.is_symlink() or (path.exists() and not is_sample_config(path.read_bytes())):
+    if path.is_symlink() or (
+        local_files.exists(path) and not is_sample_config(path.read_bytes())
+    ):
         variable = "ETCDOPS_CONFIG"
         named = f", and {variable} points to it" if os.environ.get(variable) else ""
         raise Refused(

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from etcdops import atomic_file
+from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import NEW_LIFETIME_HOURS
 from etcdops.errors import OpsError, UsageError
@@ -108,7 +108,7 @@ class Lab:
     def other_owner(self) -> Path | None:
         """The lab/ directory of the project that created the hosts, if not this one."""
         # A killed run can leave the owner file behind without any hosts.
-        if not self.status() or not self.engine.owner_file.exists():
+        if not self.status() or not local_files.exists(self.engine.owner_file):
             return None
         owner = Path(self.engine.owner_file.read_text().strip())
         return owner if owner != self._directory.absolute() else None
@@ -163,7 +163,7 @@ class Lab:
         """Return the project's public key, generating a key pair if necessary."""
         self._directory.mkdir(parents=True, exist_ok=True)
         public = self._key.with_suffix(".pub")
-        if not (self._key.exists() and public.exists()):
+        if not (local_files.exists(self._key) and local_files.exists(public)):
             private_text, public_text = new_ssh_key("etcdops-lab")
             atomic_file.write(
                 [
