@@ -23,9 +23,13 @@ from etcdops.errors import UsageError
 EXTRA_MODULES = {"s3": "boto3", "age": "pyrage", "verify": "testinfra"}
 
 
+class MissingExtra(UsageError):
+    """An optional package that a setting or task needs is not installed."""
+
+
 def missing_extra_error(extra: str, message: str) -> UsageError:
     """Return an error whose hint is the command that installs ``extra``."""
-    return UsageError(message, hint=f"run: `{shlex.join(_install_command(extra))}`")
+    return MissingExtra(message, hint=f"run: `{shlex.join(_install_command(extra))}`")
 
 
 def _install_command(extra: str) -> list[str]:

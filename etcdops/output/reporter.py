@@ -46,6 +46,7 @@ class Reporter:
         self._lock = threading.Lock()
         self._position = ""  # see ``position``
         self.details = False  # list every change, even above MANY_CHANGES
+        self._warned_once: set[str] = set()
         # Called with each printed line, except for tables, JSON, prompts and --echo.
         self.on_line: Callable[[str], None] = lambda text: None
 
@@ -99,6 +100,12 @@ class Reporter:
 
     def warn(self, text: str) -> None:
         self._print_message(f"warning: {text}")
+
+    def warn_once(self, text: str) -> None:
+        """Warn about a problem that several steps of a task may run into."""
+        if text not in self._warned_once:
+            self._warned_once.add(text)
+            self.warn(text)
 
     def error(self, error: OpsError) -> None:
         """Print an error as one line per failure, and then its procedures."""

@@ -30,6 +30,7 @@ from etcdops.config.keys import full_key
 from etcdops.config.load import load_config
 from etcdops.config.values import is_within
 from etcdops.errors import OpsError, Reason
+from etcdops.extras import MissingExtra
 from etcdops.pki import passwords
 from etcdops.recovery.project_dir import applied, received, save, versions
 from etcdops.recovery.project_dir.comparison import StoreComparison
@@ -232,7 +233,7 @@ class Syncer:
                 if comparison.newer_copy:
                     stale = Reason(message, MERGE_HINT)
                 else:
-                    self._warn(message)
+                    self._warn(message, error)
         if comparison.history.intact:
             issued = comparison.stored_facts.applications
             run.sync.issued = {int(serial, 16): issued[serial] for serial in issued}
@@ -291,7 +292,9 @@ class Syncer:
             )
             history = wait_for_store(run, reading, STORE_TIMEOUT)
         except (OpsError, OSError) as error:
-            self._fail(f"could not compare this directory with the store: {error}")
+            self._fail(
+                f"could not compare this directory with the store: {error}", error
+            )
             return History()
         self._has_compared = True
         if directory.is_included and directory.origin.path and not history.number:
@@ -488,7 +491,8 @@ class Syncer:
                 return False  # a restore is about to move the cluster to these hosts
             self._fail(
                 "could not record this directory's current state in the store:"
-                f" {error}; retry: `inv backup`"
+                f" {error}; retry: `inv backup`",
+                error,
             )
             return False
         finally:
@@ -636,11 +640,14 @@ class Syncer:
     def _sync_lock(self) -> AbstractContextManager[None]:
         return nullcontext() if self._is_dry else sync_lock(self._run.path)
 
-    def _fail(self, text: str) -> None:
+    def _fail(self, text: str, error: Exception) -> None:
         self._run.sync.store_error = text
-        self._warn(text)
+        self._warn(text, error)
 
-    def _warn(self, text: str) -> None:
+    def _warn(self, text: str, error: Exception | None = None) -> None:
+        if isinstance(error, MissingExtra):  # every step of the sync fails with it
+            self._run.ui.warn_once(Reason(error.message, error.hint).text)
+            text = "this directory is not synced with the store without that package"
         if text not in self._warned:
             self._warned.add(text)
             self._run.ui.warn(text)

@@ -207,7 +207,7 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
         run.ui.warn(f"{run.path.name} still has an error: {problem.text}")
     if old.valid_part and new.valid_part:
         for warning in _warnings(key, old.valid_part, new.valid_part):
-            run.ui.warn(warning)
+            run.ui.warn_once(warning)
     _warn_of_new_store(run, _with_store(old), _with_store(new))
 
 

@@ -186,7 +186,7 @@ def _runs_upkeep(config: Config) -> bool:
 def _exists(path: Path) -> bool:
     """Return whether ``path`` exists, without raising ``PermissionError``.
 
-    ``local_files.exists`` raises it in another user's directory, such as $HOME after su.
+    ``local_files.exists`` raises it in a foreign directory, such as $HOME after su.
     """
     return os.access(path, os.F_OK)
 

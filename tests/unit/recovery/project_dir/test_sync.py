@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 
 import pytest
 
@@ -15,6 +16,7 @@ from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.sync import syncing
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import unreadable_reasons
+from etcdops.tasks.config.get_set import set_value
 from tests.unit import keystore, snapshots
 from tests.unit.machines import Machines, change, push, refusal
 
@@ -289,3 +291,16 @@ def test_second_machine_does_not_stop_a_keyless_one(machines: Machines) -> None:
 def test_unsupported_recipient_is_not_reported_as_a_typo(machines, prefix) -> None:
     with pytest.raises(UsageError, match="are not supported"):
         machines.set("first", RECIPIENTS, [prefix + "q" * 59])
+
+
+@pytest.mark.parametrize("key", ["backup.keep.last", "ssh.port"])
+def test_missing_pyrage_is_reported_once(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch, capsys, key: str
+) -> None:
+    monkeypatch.setitem(sys.modules, "pyrage", None)
+    run = machines.run("first")
+    with syncing(run, Sync.LOCAL):
+        set_value(run, key, "3", dry_run=False)
+    warnings = capsys.readouterr().err
+    assert warnings.count("package pyrage") == warnings.count("pip install") == 1
+    assert warnings.count("not synced") == 1
