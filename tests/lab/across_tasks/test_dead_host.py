@@ -42,8 +42,11 @@ def test_dead_host_is_contacted_once(project: NewProject, hosts: Hosts) -> None:
     hosts.sh("etcd01", "systemctl stop etcd")  # hands over the leadership
     hosts.firewall("etcd01", "drop")
     exit_codes = {"upkeep": 5, "backup": 0, "health": 4, "status": 4}
-    attempts = {
-        task: connection_attempts(cluster, task, code)
-        for task, code in exit_codes.items()
-    }
+    try:
+        attempts = {
+            task: connection_attempts(cluster, task, code)
+            for task, code in exit_codes.items()
+        }
+    finally:
+        hosts.firewall("etcd01", "")
     assert attempts == dict.fromkeys(exit_codes, 1)
