@@ -266,7 +266,13 @@ def _starter_warnings(names: Sequence[str], facts: Facts) -> Iterator[Reason]:
     """Name the units that outlive the stop, and start etcd whenever they start."""
     for name in names:
         fact = facts[name]
-        if units := [unit for unit in fact.starters if unit not in fact.dependents]:
+        # A stop does not reach a timer that requires its job while that is idle.
+        units = [
+            unit
+            for unit in fact.starters
+            if unit.endswith(".timer") or unit not in fact.dependents
+        ]
+        if units:
             yield Reason(
                 f"{', '.join(units)} can start etcd again",
                 "to keep etcd stopped, on that host:"

@@ -188,19 +188,18 @@ def test_restore_starts_only_what_it_has_stopped(single, bare):
 
 
 @pytest.mark.slow
-def test_timer_runs_its_job_only_if_it_had_to_be_started(single, bare):
+def test_tasks_do_not_run_the_job_of_a_timer(single, bare):
     job = "[Unit]\nRequires=etcd.service\nAfter=etcd.service\n[Service]\nType=oneshot\n"
     job += "ExecStart=/bin/sh -c 'echo run >>/run/test-job'"
     timer = "[Unit]\nRequires=test-job.service\n[Timer]\nOnActiveSec=1d"
     bare.put(FIRST, "/etc/systemd/system/test-job.service", job, 0o644)
     bare.put(FIRST, "/etc/systemd/system/test-job.timer", timer, 0o644)
     bare.sh(FIRST, "systemctl start test-job.timer test-job; : >/run/test-job")
-    single.inv("restart").ok()
-    single.inv(*RESTORE).ok()
-    assert bare.sh(FIRST, "cat /run/test-job") == ""
-    single.inv("stop", "--yes").ok()
-    assert "test-job.timer" in single.inv("start").ok().stderr
-    assert bare.sh(FIRST, "cat /run/test-job; systemctl stop test-job.timer") == "run"
+    for task in (["restart"], RESTORE, ["stop", "--yes"], ["start"]):
+        done = single.inv(*task).ok()
+        assert bare.sh(FIRST, "cat /run/test-job") == "", task
+        bare.sh(FIRST, "systemctl is-active test-job.timer")
+        assert ("systemctl stop test-job.timer" in done.stderr) == ("stop" in task)
 
 
 def add_restarting_service(hosts, dependency, etcd="etcd.service"):
