@@ -10,7 +10,6 @@ from contextlib import suppress
 from datetime import timedelta
 from itertools import pairwise
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, get_args, get_origin
 from xml.etree import ElementTree
 
@@ -27,7 +26,6 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.formats.etcd import releases
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.status.collect import PROBES
 from etcdops.tasks.status.health import health
 from etcdops.tasks.status.members import members
@@ -39,6 +37,7 @@ from tests.unit.fleet import Answering
 from tests.unit.json_manual import ROOT, documented
 from tests.unit.only_parses import OnlyParses
 from tests.unit.probes import asked
+from tests.unit.runs import build_run
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 MANUAL = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -377,11 +376,8 @@ def test_every_json_field_is_documented(step: Any) -> None:
         "etcd02": asked(view("etcd02"), *PROBES),
         "etcd03": OpsError("away"),
     }
-    run: Any = SimpleNamespace(
-        now=Clock().now,
-        config=config(),
+    run = build_run(
         fleet=Answering(views),
-        stores={},
         keystore=Keystore(Path("/nonexistent"), config().pki),
         emit=lambda value, show: seen.append(value),
     )

@@ -8,9 +8,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -36,6 +34,8 @@ from etcdops.tasks.clients import auth
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import restore_preflight
 from tests.unit import build, snapshots
+from tests.unit.build import config
+from tests.unit.runs import build_run
 from tests.unit.shell import functions_of
 from tests.unit.snapshots import info
 
@@ -193,7 +193,7 @@ def test_denied_login_stops_the_run_on_all_hosts() -> None:
 
 
 def words(who: Credentials, *users: str) -> list[str]:
-    run: Any = SimpleNamespace(names=["etcd01"], credentials=who)
+    run = build_run(config=config(members=("etcd01",)), credentials=who)
     lines = plan_lines(auth._enable_steps(run, users))
     return [line.removeprefix("etcd01  ") for line in lines]
 
@@ -323,19 +323,12 @@ TEXT = (
 
 def one(etcd: Etcd, directory: Path) -> Any:
     """Return a fake run on a single-member cluster with this project directory."""
-    return SimpleNamespace(
-        names=["etcd01"],
-        credentials=Credentials(),
-        dry_run=False,
+    return build_run(
         fleet=Hosts(etcd01=etcd),
         config=parse_config(TEXT, directory / "config.yaml"),
         keystore=PkiDir(directory / "pki"),
-        record_plan=lambda lines, document: None,
-        announce=lambda *effects: None,
-        confirm=lambda words: None,
+        yes=True,
         reconnect=lambda: None,
-        interrupts=SimpleNamespace(rolling_back=lambda activity: nullcontext()),
-        ui=SimpleNamespace(step=lambda words: None),
     )
 
 

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from etcdops.errors import DamagedData, Refused
-from etcdops.output import Reporter
 from etcdops.recovery.data_dir import comparison, rebuild
 from etcdops.recovery.data_dir.rebuild import RebuildResult
 from etcdops.recovery.data_dir.source import DataDirSource
@@ -41,6 +40,7 @@ from tests.unit.recovery.data_dir.synthetic import (
     scan,
     write_snapshot,
 )
+from tests.unit.runs import build_run
 
 A, B, C = put(b"a"), put(b"b"), put(b"c")
 BASE, RAW, GUESS = "base.db", "raw.db", "guess.db"
@@ -71,7 +71,7 @@ class Scenario:
         return StartPoint(snapshot, contents["entry"], "that it fits" * (name == GUESS))
 
     def source(self, *starts: StartPoint, is_forced: bool = False) -> DataDirSource:
-        run = SimpleNamespace(ui=Reporter())
+        run = build_run()
         locator: Any = SimpleNamespace(run=run, work=self.work, find=Path)
         candidates = StartPoints([*starts], no_start_point_error())
         return DataDirSource(

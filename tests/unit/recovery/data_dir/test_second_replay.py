@@ -11,7 +11,6 @@ import pytest
 
 from etcdops.errors import Refused
 from etcdops.formats.etcd_files.wal import WalBeginning
-from etcdops.output import Reporter
 from etcdops.recovery.data_dir import rebuild
 from etcdops.recovery.data_dir.audit import Mismatch
 from etcdops.recovery.data_dir.comparison import RecordComparison
@@ -27,6 +26,7 @@ from etcdops.recovery.data_dir.start_points import (
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
 from tests.unit.recovery.data_dir.starts import start_at
+from tests.unit.runs import build_run
 
 NEW = start_at(LATEST, revision=5, entry=8)
 OLD = start_at(PREVIOUS, revision=4, entry=7)
@@ -40,7 +40,7 @@ def result(start: StartPoint, **evidence: Any) -> RebuildResult:
 
 
 def source_with(*starts: StartPoint) -> DataDirSource:
-    locator: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()), find=Path)
+    locator: Any = SimpleNamespace(run=build_run(), find=Path)
     wal = ScannedWal([], WalBeginning(), [range(1, 10)])
     return DataDirSource(
         None, wal, StartPoints([*starts], no_start_point_error()), locator

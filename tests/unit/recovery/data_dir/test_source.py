@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
-from etcdops.output import Reporter
 from etcdops.recovery.data_dir.source import DataDirFlags, DataDirSource, open_source
 from tests.unit.recovery.data_dir.synthetic import (
     PADDING,
@@ -19,6 +16,7 @@ from tests.unit.recovery.data_dir.synthetic import (
     put,
     write_snapshot,
 )
+from tests.unit.runs import build_run
 
 CREATED = [entry(1), entry(2, term=2)]
 ROTATED = [entry(5, put(b"a"), term=2)]
@@ -32,7 +30,7 @@ def opened(data: Path, records: list[WalRecord], members: int) -> DataDirSource:
     if members:
         recorded = [(b"%d" % number, b"{}") for number in range(1, members + 1)]
         write_snapshot(data / "snap/db", history(b"a"), entry=5, members=recorded)
-    run: Any = SimpleNamespace(ui=Reporter())
+    run = build_run()
     with open_source(run, DataDirFlags(str(data)), data) as source:
         return source
 

@@ -44,6 +44,7 @@ from tests.unit.recovery.data_dir.synthetic import (
     write_commits,
     write_snapshot,
 )
+from tests.unit.runs import build_run
 
 pytestmark = pytest.mark.usefixtures("no_system_tmp")
 
@@ -79,7 +80,7 @@ class Member:
         )
 
     def find(self, wal: ScannedWal, base=None, **options: bool) -> StartPoints:
-        run = SimpleNamespace(ui=SimpleNamespace(warn=self.warnings.append))
+        run = build_run(ui=SimpleNamespace(warn=self.warnings.append))
         locator: Any = SimpleNamespace(run=run, work=self.work, find="etcd {}".format)
         files = MemberFiles(self.database, [*wal.files])
         return find_start_points(files, wal, base, locator, **options)

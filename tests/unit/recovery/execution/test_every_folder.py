@@ -25,6 +25,7 @@ from etcdops.recovery.repository.listing import UnsentRecords
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from tests.unit.recovery.plan.model import STEP, World, worlds
+from tests.unit.runs import build_run
 from tests.unit.snapshots import config
 from tests.unit.stored_log import record
 
@@ -51,7 +52,7 @@ def local_records(world: World, number: int) -> list:
 
 def latest(world: World, records: list, id_: str = ""):
     with tempfile.TemporaryDirectory() as directory:
-        run = SimpleNamespace(config=config(Path(directory)), now=lambda: world.now)
+        run = build_run(config=config(Path(directory)), now=lambda: world.now)
         for one in records:
             one.write(run.config)
         repository = Repository(run, id_, STORE)

@@ -17,7 +17,7 @@ from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.update import Copy
 from etcdops.recovery.store.host_trust import HostTrust
-from tests.unit import snapshots
+from tests.unit import build, snapshots
 from tests.unit.project_dirs import (
     FACTS,
     FILES,
@@ -35,6 +35,7 @@ from tests.unit.project_dirs import (
     record,
     seal,
 )
+from tests.unit.runs import build_run
 
 OURS = FILES | {"pki/ours": b""}
 OFF = {"files": configured(include=False)}
@@ -60,7 +61,7 @@ class FakeRepository:
     def __init__(self, addresses=("192.0.2.2",), purposes=()) -> None:
         self.store = MemoryStore()
         self.warnings = []
-        self.run = SimpleNamespace(ui=SimpleNamespace(warn=self.warnings.append))
+        self.run = build_run(ui=SimpleNamespace(warn=self.warnings.append))
         backups = [SimpleNamespace(name=name, purpose=name) for name in purposes]
         self.catalog = lambda: SimpleNamespace(
             history=SimpleNamespace(chosen=["a1"]),
@@ -251,8 +252,8 @@ def test_only_locked_members_are_observed(
         host = SimpleNamespace(run=run_script)
         return {"bare": ""} | {name: action(host) for name in names}
 
-    run = SimpleNamespace(
-        names=["etcd01", "removed"],
+    run = build_run(
+        config=build.config(members=("etcd01", "etcd09")),
         operation=locked and SimpleNamespace(lock=SimpleNamespace(hosts=locked)),
         fleet=SimpleNamespace(try_all=try_all),
     )

@@ -11,7 +11,6 @@ import pytest
 
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.wal_entries import WalEntry
-from etcdops.output import Reporter
 from etcdops.recovery.replay import replay
 from etcdops.recovery.replay.replay import END, Verifier, WalReplay
 from etcdops.recovery.replay.replay_input import ReplayInput
@@ -19,9 +18,10 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
 from tests.unit.recovery.data_dir.starts import start_at
 from tests.unit.recovery.data_dir.synthetic import put
+from tests.unit.runs import build_run
 from tests.unit.snapshots import NOW, manifest
 
-RUN: Any = SimpleNamespace(ui=Reporter())
+RUN = build_run()
 
 
 @dataclass

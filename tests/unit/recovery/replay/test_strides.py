@@ -19,11 +19,12 @@ from etcdops.recovery.replay.replay import END, WalReplay
 from etcdops.recovery.replay.replay_input import LoggedRequest, ReplayInput
 from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
 from tests.unit.recovery.data_dir.synthetic import compact, delete, grant, put
+from tests.unit.runs import build_run
 from tests.unit.snapshots import NOW
 
 PUT, NO_OP, LEASE = put(b"a"), delete(), grant(1)
 COMPACT, USER = compact(0), root_request("user add", (1, b"app"))
-RUN = SimpleNamespace(ui=Mock())
+RUN = build_run(ui=Mock())
 DAY = 600  # entries, each with a witness
 PER_HASH = 6
 

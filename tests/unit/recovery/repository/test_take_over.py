@@ -12,6 +12,7 @@ from etcdops.errors import HostError, Refused
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository import take_over
+from tests.unit.runs import build_run
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, ID, THERE, base, catalog, config_at, file
 
@@ -60,7 +61,7 @@ def check(
     said: list[str] = []
     settings = BackupSection.model_validate(dict(backup))
     archive = segments(70, 60) if archive is None else archive
-    run = SimpleNamespace(
+    run = build_run(
         config=config_at(address).model_copy(update={"backup": settings}),
         ui=SimpleNamespace(warn=said.append, step=lambda _: None),
         now=lambda: NOW,

@@ -18,6 +18,7 @@ from tests.unit.build import config
 from tests.unit.fleet import FakeFleet
 from tests.unit.keystore import NOW
 from tests.unit.project_dirs import certificate
+from tests.unit.runs import build_run
 
 
 def bundle(cas: str) -> bytes:
@@ -80,6 +81,6 @@ def test_hosts_without_a_report_do_not_outvote_the_others(tls: bool) -> None:
 
         return Mock(run=run)
 
-    run = Mock(config=config(tls=tls), fleet=FakeFleet(host))
+    run = build_run(config=config(tls=tls), fleet=FakeFleet(host))
     result = read_trust(run, ["deployed", "down", "new", "adopted"])
     assert result == (trust("a") if tls else None)

@@ -19,7 +19,7 @@ from etcdops.remote.cluster.canary import (
     running_canary,
 )
 from etcdops.remote.ssh import line_splitter
-from tests.unit.build import config
+from tests.unit.runs import build_run
 
 # Each write is (time, duration, attempts). A negative time marks a failed write.
 WRITES: dict[str, tuple[list[tuple[float, float, int]], float, CanaryReport]] = {
@@ -239,16 +239,14 @@ class Host:
 def test_running_canary_fails_over_and_prints_its_report() -> None:
     said: list[str] = []
     no_check = lambda: None  # noqa: E731
-    run = SimpleNamespace(
+    run = build_run(
         max_gap=5.0,
-        dry_run=False,
         check_canary=no_check,
-        config=config(),
-        names=["etcd01", "etcd02"],
+        without="etcd03",
         fleet={"etcd01": Host(lost=True), "etcd02": Host()},
         ui=SimpleNamespace(line=said.append),
     )
-    with running_canary(cast(Any, run)) as canary:
+    with running_canary(run) as canary:
         assert canary
         deadline = time.monotonic() + 10
         while canary.report().writes < 6 and time.monotonic() < deadline:

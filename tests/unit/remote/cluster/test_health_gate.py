@@ -29,9 +29,11 @@ from etcdops.host_results import HostResults
 from etcdops.remote.cluster import compare_data, health_gate
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.cluster.query_members import query_member
+from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
-from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
+from tests.unit.build import NAMES, member, silent, status, unstarted, view
 from tests.unit.clock import FakeClock
+from tests.unit.runs import build_run
 
 FIVE = tuple(f"etcd0{number}" for number in range(1, 6))
 UNREACHABLE = HostError("cannot be reached: Connection refused", host="etcd03")
@@ -306,12 +308,11 @@ def test_require_quorum_accepts_a_healthy_cluster() -> None:
     health_gate.require_quorum(make_run(views()))
 
 
-def make_run(*looks: Views, timeout: float = 60) -> Any:
-    """Return a fake `inv restart` run whose members respond with ``looks``."""
+def make_run(*looks: Views, timeout: float = 60) -> Run:
+    """Return an `inv restart` run whose members respond with ``looks``."""
     said: list[str] = []
-    return SimpleNamespace(
+    return build_run(
         fleet=Fleet(*looks),
-        config=config(),
         ui=SimpleNamespace(line=said.append, said=said),
         timeout=timeout,
         command="inv restart",

@@ -27,10 +27,10 @@ from etcdops.pki.read_certificate import to_pem
 from etcdops.remote.cluster import certificates, host_changes, revoke_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.steps import plan_lines, run_steps
-from etcdops.remote.ssh import Clock
 from tests.unit.build import NAMES, config, fresh, path, serving
 from tests.unit.certificates import IS_CA, KEY, certificate
 from tests.unit.keystore import DAY, make_ca, make_leaves
+from tests.unit.runs import build_run
 
 NOW = datetime.now(UTC)
 LISTS = dict.fromkeys(
@@ -40,17 +40,13 @@ LISTS = dict.fromkeys(
 
 @pytest.fixture
 def run(tmp_path: Path) -> Any:
-    """A run for a cluster that has all its certificates; ``said`` collects warnings."""
+    """A run for a cluster that has all its certificates; ``ui.said`` has warnings."""
     settings, said = config(), list[str]()
     store = Keystore(tmp_path / "pki", settings.pki)
     make_ca(store, NOW)
     make_leaves(store, settings.members, NOW)
-    return SimpleNamespace(
-        now=Clock().now,
-        config=settings,
-        keystore=store,
-        ui=SimpleNamespace(warn=said.append),
-        said=said,
+    return build_run(
+        config=settings, keystore=store, ui=SimpleNamespace(warn=said.append, said=said)
     )
 
 
@@ -73,7 +69,7 @@ def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
     )
     assert not directory.exists()
     revoke_member.revoke(run, "etcd03")  # as when a killed run is repeated
-    assert run.said == []
+    assert run.ui.said == []
     (moved,) = (run.keystore.directory / "revoked").iterdir()
     assert revocation.serials_in(moved) == own
 
@@ -92,7 +88,7 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
         " is replaced; only new CAs can revoke that access, and every client will then"
         " need new files: `inv rotate-ca`"
     )
-    assert run.said == [words]
+    assert run.ui.said == [words]
     revoke_member.revoke(run, "etcd01")  # the last member that has it
     assert not revocation.is_revoked(pki, shared)
 
@@ -128,7 +124,7 @@ def test_inherited_certificates_outlive_all_members(
     revoke_lost_hosts(run, [fresh(name) for name in NAMES])
     revoked = revocation.read(run.keystore.directory)
     assert len(revoked) == 3 * len(NAMES) and revoked.isdisjoint(serials)
-    assert [warning.split()[0] for warning in run.said] == [*NAMES]
+    assert [warning.split()[0] for warning in run.ui.said] == [*NAMES]
 
 
 @pytest.mark.parametrize("is_still_trusted", [False, True])
@@ -147,7 +143,7 @@ def test_inherited_certificate_is_reported_only_while_its_ca_is_trusted(
         shutil.copy(retired / "ca.pem", pki / "trusted")
     revoke_member.revoke(run, "etcd03")
     assert 3 not in revocation.read(pki)
-    assert bool(run.said) == is_still_trusted
+    assert bool(run.ui.said) == is_still_trusted
 
 
 def test_certificate_that_someone_put_on_the_host_is_not_revoked(run: Any) -> None:
@@ -155,7 +151,7 @@ def test_certificate_that_someone_put_on_the_host_is_not_revoked(run: Any) -> No
     own = serving("etcd03", certificates={paths.SERVER: pem.decode()})
     revoke_member.revocation_step(run, ["etcd03"], own).do()
     assert not revocation.is_revoked(run.keystore.directory, pem)
-    assert len(run.said) == 1
+    assert len(run.ui.said) == 1
 
 
 def test_replaced_certificates_without_a_mark_are_revoked_if_never_adopted(
@@ -166,12 +162,12 @@ def test_replaced_certificates_without_a_mark_are_revoked_if_never_adopted(
         make_leaves(run.keystore.for_rotation(later), run.config.members, later)
     revoke_member.revoke(run, "etcd03")
     assert len(revocation.read(run.keystore.directory)) == 3 * 3
-    assert run.said == []
+    assert run.ui.said == []
 
 
 def test_revoking_a_member_without_certificates_only_warns(run: Any) -> None:
     revoke_member.revoke(run, "etcd09")
-    (said,) = run.said
+    (said,) = run.ui.said
     assert said.startswith("pki/members/etcd09 is missing") and "inv rotate-ca" in said
     assert not (run.keystore.directory / "revoked.crl").exists()
 
@@ -195,11 +191,11 @@ def test_warning_names_members_that_need_a_restart_for_the_crl(
         "etcd02": serving("etcd02", running=LISTS),
     }
     revoke_member.warn_of_old_members(run, "etcd03", others)
-    assert run.said == []  # nothing was revoked, so a restart would not help
+    assert run.ui.said == []  # nothing was revoked, so a restart would not help
     revoke_member.revoke(run, "etcd03")
     revoke_member.warn_of_old_members(run, "etcd03", others)
     assert [
-        warning.startswith(words) and "inv deploy" in warning for warning in run.said
+        warning.startswith(words) and "inv deploy" in warning for warning in run.ui.said
     ] == [True] * bool(words)
 
 
@@ -210,7 +206,7 @@ def test_warning_names_a_release_that_ignores_the_crl(run: Any) -> None:
     revoke_member.revoke(run, "etcd03")
     others = {"etcd01": serving("etcd01", running=LISTS)}
     revoke_member.warn_of_old_members(run, "etcd03", others)
-    (said,) = run.said
+    (said,) = run.ui.said
     assert (
         "the certificates of etcd03 still grant access; to fix that, upgrade to this"
         " release or later: `inv upgrade --to=3.6.13`"
@@ -290,11 +286,11 @@ def test_warning_if_another_copy_may_have_renewed_certificates(
 ) -> None:
     others = {"etcd01": host("etcd01", renewed), "etcd02": host("etcd02", run.keystore)}
     revoke_member.warn_of_other_copy(run, "etcd03", host("etcd03", renewed), others)
-    assert run.said == []  # the member's own host reports its certificates
+    assert run.ui.said == []  # the member's own host reports its certificates
     revoke_member.warn_of_other_copy(run, "etcd03", None, {"etcd02": others["etcd02"]})
-    assert run.said == []  # no other copy has renewed any
+    assert run.ui.said == []  # no other copy has renewed any
     revoke_member.warn_of_other_copy(run, "etcd03", fresh("etcd03"), others)
-    (said,) = run.said
+    (said,) = run.ui.said
     assert "has renewed the certificates of etcd01, and possibly of etcd03" in said
     assert "inv rotate-ca" in said
 
@@ -391,7 +387,7 @@ def test_nothing_is_revoked_or_refused_without_tls(run: Any, renewed: Keystore) 
     assert revoke_member.steps(run, "etcd03", others) == []
     revoke_member.refuse_stale_crl(run, others)
     revoke_member.warn_of_other_copy(run, "etcd01", None, others)
-    assert run.said == []
+    assert run.ui.said == []
 
 
 @pytest.mark.parametrize("setting", ["client-crl-file", "peer-crl-file"])
@@ -399,7 +395,7 @@ def test_warning_names_a_custom_crl(run: Any, setting: str) -> None:
     run.config = config(settings={setting: "/srv/own.crl"})
     revoke_member.revoke(run, "etcd03")
     revoke_member.warn_of_old_members(run, "etcd03", {"etcd01": fresh()})
-    (warning,) = run.said
+    (warning,) = run.ui.said
     assert setting in warning
 
 

@@ -21,7 +21,7 @@ from etcdops.pki.keystore import MemberPki
 from etcdops.pki.layout import CLIENT_CA, PEER_CA, PkiDir
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts.tls_stage import TlsStage
-from etcdops.remote.ssh import Clock
+from tests.unit.runs import build_run
 
 NOW = datetime.now(UTC)
 CA_1, CA_2 = (
@@ -106,14 +106,12 @@ def run_with(
         write(directory / stem, certificate(CA_1))
     pki = MemberPki(CA_1.certificate_pem, peers, expected, expected)
     (directory / "ca.pem").write_bytes(CA_1.certificate_pem)
-    return SimpleNamespace(
-        now=Clock().now,
+    return build_run(
         keystore=SimpleNamespace(
             directory=directory,
             member_files=lambda member, now: pki,
             cas=PkiDir(directory).cas,
-        ),
-        fleet=None,
+        )
     )
 
 

@@ -62,6 +62,7 @@ from etcdops.tasks.adopt.running_etcd import (
 from tests.support.releases import UNSUPPORTED
 from tests.unit.build import NAMES, address, member, number, status, view
 from tests.unit.keystore import plan_leaves
+from tests.unit.runs import build_run
 from tests.unit.shell import functions_of
 from tests.unit.tasks.adopt.found_etcd import (
     _CA,
@@ -1113,12 +1114,7 @@ def test_script_reports_are_parsed() -> None:
 
 def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
-    run = cast(
-        Any,
-        SimpleNamespace(
-            ui=SimpleNamespace(step=lambda line: None, line=lambda line: None)
-        ),
-    )
+    run = build_run()
     path.write_text("mine")
     for new in ("first", "second"):
         config = SimpleNamespace(resolve=Path, pki=SimpleNamespace(dir="pki"))
@@ -1172,7 +1168,7 @@ def adopt_with(
     monkeypatch.setattr(
         Run,
         "with_config",
-        lambda self, config: SimpleNamespace(fleet=fleet, config=config),
+        lambda self, config: build_run(fleet=fleet, config=config),
     )
     monkeypatch.setattr(
         adopt.apply,

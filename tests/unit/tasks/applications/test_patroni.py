@@ -14,6 +14,7 @@ from etcdops.remote.runs.client_impact import ClientImpact, NewLogin, OldValues,
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.patroni import postgres, restore
 from etcdops.tasks.applications.patroni.patroni import LeaderLockMonitor, Patroni
+from tests.unit.runs import build_run
 
 PATRONICTL = "patronictl -c /etc/patroni/config.yml "
 DEMO = "/service/demo/"
@@ -300,7 +301,7 @@ def test_restore_fails_if_the_cluster_it_paused_is_not_resumed(monkeypatch, afte
 def test_a_restore_warns_of_an_older_patroni(monkeypatch, version, number):
     monkeypatch.setattr(state_keys, "query_any_member", lambda run, ask: "on\tyes")
     warnings = []
-    run = SimpleNamespace(ui=SimpleNamespace(warn=warnings.append))
+    run = build_run(ui=SimpleNamespace(warn=warnings.append))
     kept = restore.clusters_to_preserve(keys("a", a=PRIMARY | {"version": version}), {})
     restore.warn_of_lost_login(run, kept)
     assert len(warnings) == number

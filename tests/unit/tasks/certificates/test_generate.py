@@ -5,16 +5,15 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from etcdops.errors import UsageError
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.certificates import generate
 from tests.unit.build import config
 from tests.unit.keystore import make_ca
+from tests.unit.runs import build_run
 
 
 @pytest.mark.parametrize("has_key", [True, False])
@@ -31,12 +30,8 @@ def test_signing_requests_are_refused_if_the_ca_key_exists(
     ):
         (tmp_path / name).unlink()
     said: list[str] = []
-    run: Any = SimpleNamespace(
-        config=settings,
-        now=Clock().now,
-        keystore=store,
-        dry_run=False,
-        ui=SimpleNamespace(result=said.append),
+    run = build_run(
+        config=settings, keystore=store, ui=SimpleNamespace(result=said.append)
     )
     if has_key:
         with pytest.raises(UsageError, match="the CA's key is available"):

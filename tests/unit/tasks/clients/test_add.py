@@ -12,13 +12,13 @@ import pytest
 from etcdops import paths
 from etcdops.errors import HostError, Refused, UsageError
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.add import add
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import Access, Command, required_permissions
 from tests.unit.build import config, serving
 from tests.unit.keystore import make_ca
+from tests.unit.runs import build_run
 
 OLD = Application(name="app", prefix="/old/")
 
@@ -36,15 +36,8 @@ class Cluster:
         keystore = Keystore(directory, settings.pki)
         self.cas: dict[str, str] = {}  # on the hosts
         fleet = SimpleNamespace(on=lambda name, work: serving(name, ca_files=self.cas))
-        self.run: Any = SimpleNamespace(
-            config=settings,
-            now=Clock().now,
-            keystore=keystore,
-            ui=ui,
-            fleet=fleet,
-            dry_run=False,
-            confirm=lambda what: None,
-            record_plan=lambda lines, document: None,
+        self.run = build_run(
+            config=settings, keystore=keystore, ui=ui, fleet=fleet, yes=True
         )
         known = Access(users={"app": ["app"]}, roles={"app": required_permissions(OLD)})
         monkeypatch.setattr(

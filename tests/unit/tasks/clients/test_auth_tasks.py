@@ -21,6 +21,7 @@ from etcdops.tasks.clients.users_and_roles import Access
 from tests.unit.build import NAMES, config, serving, three, view
 from tests.unit.fakes import given_run
 from tests.unit.fleet import FakeFleet
+from tests.unit.runs import build_run
 
 OPS = Credentials("ops", "given")
 
@@ -54,19 +55,20 @@ class Cluster:
         self.usage = ClusterUsage()
         self.lockouts: list[Refused] = []
         self.rescue_file = directory / RESCUE_USER
-        self.run = run = Mock(
-            names=[*NAMES],
-            config=config(),
-            credentials=Credentials(),
-            dry_run=False,
+        self.run = run = build_run(
             keystore=Mock(directory=directory),
             fleet=Hosts(self._host),
-            interrupts=Mock(rolling_back=lambda activity: nullcontext()),
+            ui=Mock(),
+            announce=Mock(),
+            confirm=Mock(),
+            reconnect=Mock(),
+            record_plan=Mock(),
         )
+        self.prompt, self.confirm_password = Mock(), Mock()
         monkeypatch.setattr(auth, "etcdctl", self._etcdctl)
         monkeypatch.setattr(auth, "read_facts", self._read_facts)
-        monkeypatch.setattr(auth, "password_prompt", lambda: run.prompt)
-        monkeypatch.setattr(auth.credentials, "confirm_password", run.confirm_password)
+        monkeypatch.setattr(auth, "password_prompt", lambda: self.prompt)
+        monkeypatch.setattr(auth.credentials, "confirm_password", self.confirm_password)
         for module, name, fake in (
             (auth.auth_state, "read_states", self._states),
             (auth.users_and_roles, "read", self._access),
@@ -141,7 +143,7 @@ def test_rescue_user_is_deleted_after_every_member_is_tested(
     assert etcd.users == {ROOT: "unknown"} | ({"ops": "given"} if user.user else {})
     assert not etcd.rescue_file.exists()
     run.announce.assert_called_once_with(NewLogin())
-    run.confirm_password.assert_called_once_with(user, run.prompt)
+    etcd.confirm_password.assert_called_once_with(user, etcd.prompt)
     (question,) = run.confirm.call_args.args
     assert "etcd-cluster" in question
     assert "192.0.2.99" in question

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.list import list_
 from etcdops.tasks.clients.users_and_roles import Access, required_permissions
 from tests.unit.build import config
+from tests.unit.runs import build_run
 
 SHOP = Application(name="shop", prefix="/shop/")
 ROLES = {"shop": required_permissions(SHOP)}
@@ -63,13 +62,7 @@ def listed(directory: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> s
     ui = SimpleNamespace(
         table=lambda header, lines: shown.extend(lines), result=footnotes.append
     )
-    run: Any = SimpleNamespace(
-        now=Clock().now,
-        keystore=Keystore(directory, config().pki),
-        ui=ui,
-        config=config(),
-        emit=lambda document, show: show(),
-    )
+    run = build_run(keystore=Keystore(directory, config().pki), ui=ui)
     list_(run)
     (line,) = shown
     return "\n".join([line[-1], *footnotes])

@@ -6,20 +6,21 @@ import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
 from etcdops import paths
+from etcdops.config.settings import AuthSection
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster.auth_state import AuthState
-from etcdops.remote.ssh import Clock, CommandResult
+from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.lockout_checks import ClusterUsage
 from etcdops.tasks.clients.users_and_roles import Access, Permission
 from tests.unit.build import config, fresh, path
+from tests.unit.runs import build_run
 
 pytestmark = pytest.mark.linux
 
@@ -127,11 +128,9 @@ def test_usage_includes_known_keys_and_all_applications(tmp_path: Path) -> None:
         record = Application(name=name, prefix=f"/{name}/", program="patroni")
         (directory / "application.json").write_text(record.model_dump_json())
     fleet = Fleet(etcd01=SimpleNamespace(run_with_credentials=run_here))
-    run: Any = SimpleNamespace(
-        names=["etcd01"],
-        config=config(),
+    run = build_run(
+        config=config(members=("etcd01",)),
         fleet=fleet,
-        now=Clock().now,
         keystore=Keystore(tmp_path, config().pki),
     )
     used = lockout_checks.read_usage(run, {})
@@ -196,9 +195,8 @@ def test_login_that_would_fail_is_refused(
     monkeypatch, tls: bool, password: str, state: AuthState, schedule: str, kinds: list
 ) -> None:
     user = "ops" if password else ""
-    run = Mock(credentials=Credentials(user, password))
-    run.config.cluster.tls = tls
-    run.config.auth.user = user
+    settings = config(tls=tls).model_copy(update={"auth": AuthSection(user=user)})
+    run = build_run(config=settings, credentials=Credentials(user, password))
     fact = fresh(paths={paths.BACKUP_SERVICE: path()} if schedule else {})
 
     def diff(*args: object) -> bool:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
 from etcdops.errors import HostError
 from etcdops.pki.keystore import Keystore
+from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.add import add
 from etcdops.tasks.clients.password import renew_password
 from etcdops.tasks.clients.users_and_roles import Access
-from tests.unit.build import config, serving
+from tests.unit.build import serving
+from tests.unit.fleet import FakeFleet
 from tests.unit.keystore import NOW, make_ca
+from tests.unit.runs import build_run
 
 
 class Etcd:
@@ -40,25 +42,25 @@ def etcd(monkeypatch: pytest.MonkeyPatch) -> Etcd:
 
 
 @pytest.fixture
-def run(tmp_path: Path) -> Mock:
-    run = Mock(config=config(), dry_run=False, now=lambda: NOW)
+def run(tmp_path: Path) -> Run:
+    run = build_run(now=lambda: NOW, fleet=FakeFleet(), yes=True)
     run.keystore = Keystore(tmp_path, run.config.pki)
     run.fleet.on = lambda name, work: serving(name, ca_files={})
     make_ca(run.keystore, NOW)
     return run
 
 
-def saved_password(run: Mock) -> str:
+def saved_password(run: Run) -> str:
     return (run.keystore.directory / "clients/app/password").read_text().strip()
 
 
-def test_first_password_is_saved_before_it_is_set(run: Mock, etcd: Etcd) -> None:
+def test_first_password_is_saved_before_it_is_set(run: Run, etcd: Etcd) -> None:
     with pytest.raises(HostError):
         add(run, "app", "/app/", "patroni")
     assert saved_password(run) == etcd.password
 
 
-def test_renewed_password_is_saved_before_it_is_set(run: Mock, etcd: Etcd) -> None:
+def test_renewed_password_is_saved_before_it_is_set(run: Run, etcd: Etcd) -> None:
     with pytest.raises(HostError):
         add(run, "app", "/app/", "patroni")
     old_password = etcd.password

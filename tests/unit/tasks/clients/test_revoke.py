@@ -22,8 +22,6 @@ from etcdops.remote.hosts.resources import Change, DaemonReload, File, Resource
 from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.client_impact import ClientImpact, Revoked
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.sync_state import SyncState
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.clients import certificate, revoke, users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import Access
@@ -32,6 +30,7 @@ from etcdops.tasks.deploy.deploy import DeployPlan
 from tests.unit.build import NAMES, config, fresh, serving, three
 from tests.unit.fakes import given_run, two_members
 from tests.unit.keystore import make_ca
+from tests.unit.runs import build_run
 
 NOW = datetime.now(UTC)
 SHOP = Application(name="shop", prefix="/shop/")
@@ -92,13 +91,10 @@ def planned(
         lambda *known: DeployPlan(facts, "", [], changes, {}, start, restarts),
     )
 
-    run: Any = SimpleNamespace(
-        now=Clock().now,
+    run = build_run(
         config=settings,
         keystore=store,
-        names=NAMES,
         dry_run=True,
-        sync=SyncState(),
         record_plan=lambda planned, document: lines.extend(planned),
         announce=lambda *effects: announced.extend(effects),
         confirm=pytest.fail,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,7 +13,6 @@ from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster.handshake import HandshakeResult
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.doctor import check_hosts, doctor, etcd_metrics, inspection
 from etcdops.tasks.doctor.etcd_metrics import MIN_SAMPLES
 from etcdops.tasks.doctor.inspection import (
@@ -29,6 +27,7 @@ from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
 from tests.support.releases import UNSUPPORTED
 from tests.unit.build import NAMES, config, examined, fresh, serving
 from tests.unit.fleet import Answering
+from tests.unit.runs import build_run
 from tests.unit.tasks.doctor.samples import FIGURES, GOOD
 
 JSON = Path(__file__).resolve().parents[4] / "docs" / "json.md"
@@ -242,8 +241,7 @@ def test_every_json_field_is_documented(
     for name in ("etcd01", "etcd02"):
         del exams[name].view.probed[unasked]
     seen: list[Any] = []
-    run: Any = SimpleNamespace(
-        now=Clock().now,
+    run = build_run(
         config=config(tls=False),
         keystore=Keystore(Path("/nonexistent"), config().pki),
         fleet=Answering(exams),
@@ -272,11 +270,8 @@ def test_error_count_matches_the_table_rows(
 ) -> None:
     """A single row reports that nothing is deployed on three hosts."""
     fleet = Answering({name: examined(fresh(name)) for name in NAMES})
-    run: Any = SimpleNamespace(
-        now=Clock().now,
-        config=config(tls=False),
-        fleet=fleet,
-        emit=lambda value, show: None,
+    run = build_run(
+        config=config(tls=False), fleet=fleet, emit=lambda value, show: None
     )
     monkeypatch.setattr(doctor, "_repair_plan", lambda run, cluster: RepairPlan())
     monkeypatch.setattr(inspection, "with_newest_backup", lambda run, cluster: cluster)

@@ -28,6 +28,7 @@ from tests.unit.project_dirs import (
     record,
     write_files,
 )
+from tests.unit.runs import build_run
 
 CA = {"pki/ca.pem": certificate(1)}
 BASE = FILES | CA
@@ -58,7 +59,7 @@ class Fetch:
         ui = SimpleNamespace(
             warn=self.warnings.append, line=self.lines.append, step=self.lines.append
         )
-        run = SimpleNamespace(path=self.root / CONFIG, ui=ui, yes=True)
+        run = build_run(path=self.root / CONFIG, ui=ui, yes=True)
 
         def read_source(*args):
             assert args == (run, "store", "key", name)

@@ -29,6 +29,7 @@ from tests.unit.project_dirs import (
     record,
     write_files,
 )
+from tests.unit.runs import build_run
 
 THEIRS = FILES | {"pki/theirs": b""}
 UNSEALED = record(2, THEIRS, seals="")
@@ -49,7 +50,7 @@ class Search:
         project = origin and directory(origin=origin)
         ui = SimpleNamespace(ask=lambda _: answer)
         ui.warn = ui.step = ui.line = self.shown.append
-        run = SimpleNamespace(path=NOWHERE / "config.yaml", ui=ui)
+        run = build_run(path=NOWHERE / "config.yaml", ui=ui)
         source = StoredProject({}, NOWHERE / "age.txt" if secret else None)
 
         def read_records(*args):

@@ -36,7 +36,9 @@ from etcdops.tasks.keys import etcdctl_task, key_tasks
 from etcdops.tasks.keys.history.historical_keys import read_document
 from tests.unit.build import config
 from tests.unit.fake_host import FakeHosts
+from tests.unit.fakes import given_run
 from tests.unit.fleet import Answer, Fleet, ended, run_of
+from tests.unit.runs import build_run
 
 pytestmark = pytest.mark.linux
 
@@ -665,10 +667,12 @@ def test_delete_sends_and_reports_exactly_the_given_key(
     monkeypatch: pytest.MonkeyPatch, prefix: bool, matches: int, dry_run: bool
 ) -> None:
     """etcd omits a count of zero from its response."""
-    run = Mock(dry_run=dry_run)
+    run = build_run(
+        dry_run=dry_run, ui=Mock(), announce=Mock(), confirm=Mock(), emit=Mock()
+    )
     client = Mock()
     client.send.return_value = {"count": 1, "deleted": 1} if matches else {}
-    monkeypatch.setattr(key_tasks, "KeyClient", {run: client}.get)
+    monkeypatch.setattr(key_tasks, "KeyClient", given_run(run, lambda: client))
     key_tasks.delete(run, "2f61", prefix=prefix, in_hex=True)
     flag = " --prefix" * prefix
     assert client.send.mock_calls == [

@@ -46,6 +46,7 @@ from tests.unit.build import (
 from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca, make_leaves
+from tests.unit.runs import build_run
 from tests.unit.tasks.members.runs import run_of
 
 pytestmark = pytest.mark.usefixtures("open_ports")
@@ -593,7 +594,7 @@ def test_keys_for_another_address_belong_to_a_former_member(
     can_issue: bool,
     expected: bool,
 ) -> None:
-    run = Mock(config=config(tls=tls))
+    run = build_run(config=config(tls=tls), keystore=Mock(), now=Mock())
     run.keystore.update.return_value = [Mock(action=action)]
     keys = SimpleNamespace(
         has_keys=lambda run, name: has_keys, can_issue=lambda run: can_issue

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-from contextlib import nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
@@ -35,6 +34,7 @@ from tests.unit.build import (
     view,
 )
 from tests.unit.keystore import make_ca, make_leaves
+from tests.unit.runs import build_run
 
 BEFORE = tuple(member(name) for name in NAMES)
 AFTER = BEFORE[:2]
@@ -73,13 +73,7 @@ pytestmark = pytest.mark.usefixtures("clock")
 def remove(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> tuple[Any, list[str]]:
     monkeypatch.setattr(member_list, "run_command", cluster.run_command)
     said: list[str] = []
-    run: Any = SimpleNamespace(
-        fleet=cluster,
-        config=config(),
-        ui=SimpleNamespace(line_after=lambda seconds, text: nullcontext()),
-        timeout=60,
-        command="",
-    )
+    run = build_run(fleet=cluster, timeout=60)
     done = lambda members: len(members) == 2  # noqa: E731
     return (
         member_list.change(
@@ -171,7 +165,7 @@ def test_revocation_list_is_sent_with_the_settings_that_use_it(
     If the file is configured but missing, etcd rejects all clients.
     """
     now, settings = datetime.now(UTC), config()
-    run: Any = SimpleNamespace(
+    run = build_run(
         now=lambda: now, config=settings, keystore=Keystore(tmp_path, settings.pki)
     )
     make_ca(run.keystore, now)
@@ -237,7 +231,5 @@ def test_stale_address_warning_has_a_command_for_each_application(
     )
     warnings: list[str] = []
     ui = SimpleNamespace(warn=warnings.append)
-    member_list._warn_stale_addresses(
-        SimpleNamespace(config=None, keystore=None, ui=ui)
-    )
+    member_list._warn_stale_addresses(build_run(ui=ui))
     assert warnings[0].endswith("`inv client.add blog`; and `inv client.add shop`")

@@ -43,6 +43,7 @@ from tests.unit.build import (
     view,
 )
 from tests.unit.fleet import Answering, Fleet, ended, run_of
+from tests.unit.runs import build_run
 
 
 @pytest.mark.parametrize(
@@ -118,7 +119,7 @@ def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
 def test_member_that_hangs_after_the_prompt_counts_as_down() -> None:
     survey = ClusterSurvey(three(serving), tuple(member(name) for name in NAMES))
     now = {name: view(name) for name in NAMES}
-    run: Any = SimpleNamespace(fleet=Answering(now))
+    run = build_run(fleet=Answering(now))
     require_still_removable(run, survey, member("etcd01"), "etcd01")
     now["etcd03"] = View(False)
     with pytest.raises(

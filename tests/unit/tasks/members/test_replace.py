@@ -17,6 +17,7 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.tasks.members import add, replace
 from tests.unit.build import config, fresh, member, serving, unstarted, view
+from tests.unit.runs import build_run
 
 REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is being replaced
 
@@ -74,7 +75,7 @@ def test_replacement_host_cannot_inherit_extra_addresses(
     monkeypatch: pytest.MonkeyPatch, more: dict[str, Any], is_refused: bool
 ) -> None:
     asked = config(members=({"name": "etcd01", "address": "192.0.2.11", **more},))
-    run: Any = SimpleNamespace(names=asked.names, config=asked)
+    run = build_run(config=asked)
     monkeypatch.setattr(
         replace.edit_config, "replace_member", lambda config, old, new: None
     )
@@ -89,7 +90,7 @@ def test_a_new_member_needs_a_peer_address_if_the_others_have_one() -> None:
             {"name": "etcd01", "address": "192.0.2.11", "peer_address": "10.1.0.11"},
         )
     )
-    run: Any = SimpleNamespace(names=asked.names, config=asked)
+    run = build_run(config=asked)
     with pytest.raises(UsageError, match="etcd02 needs one too"):
         add.add_member(run, "etcd02", "192.0.2.12", "")
 
@@ -175,7 +176,7 @@ def test_old_keys_are_kept_only_under_the_same_name(
     join = Mock(entry=Mock(listed=member(new) if is_listed else None))
     join.name = new
     monkeypatch.setattr(replace.revoke_member, "can_issue", {join.run: can_issue}.pop)
-    plan = replace.Replacement(Mock(), config().member("etcd03"), None, None, join)
+    plan = replace.Replacement(build_run(), config().member("etcd03"), None, None, join)
     assert plan.keeps_keys == keeps_keys
 
 
@@ -184,7 +185,9 @@ def test_old_keys_are_kept_only_under_the_same_name(
 def test_replacement_is_done_once_both_members_have_changed(
     listed: ClusterMember | None, has_joined: bool
 ) -> None:
-    plan = replace.Replacement(Mock(), Mock(), listed, None, Mock(is_done=has_joined))
+    plan = replace.Replacement(
+        build_run(), Mock(), listed, None, Mock(is_done=has_joined)
+    )
     assert plan.is_done == (has_joined and not listed)
 
 
@@ -201,7 +204,7 @@ def test_old_host_is_inspected_again_before_it_is_cleaned(
     monkeypatch: pytest.MonkeyPatch, old_host: HostFacts | None, expected: list[str]
 ) -> None:
     survey = Mock(facts={"etcd04": fresh("etcd04")}, members=[member("etcd26")])
-    join, run = Mock(survey=survey), Mock()
+    join, run = Mock(survey=survey), build_run(fleet=Mock())
     join.name = "etcd04"
     error = Unreachable("no answer")
     run.fleet.try_all.return_value = HostResults({"etcd03": old_host or error})

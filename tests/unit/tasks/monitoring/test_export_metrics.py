@@ -8,8 +8,6 @@ from __future__ import annotations
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -22,6 +20,7 @@ from etcdops.remote.runs.steps import Step
 from etcdops.tasks.monitoring import export_metrics
 from etcdops.tasks.monitoring.export_metrics import install_refusals, parse
 from tests.unit.build import config, serving
+from tests.unit.runs import build_run
 
 pytestmark = pytest.mark.linux
 
@@ -56,7 +55,7 @@ def test_install_requires_a_usable_textfile_directory(report: str, reason: str) 
 
 
 def test_deploy_is_not_refused_for_files_that_it_will_write(monkeypatch) -> None:
-    run: Any = SimpleNamespace(config=config())
+    run = build_run()
 
     def update(report: str) -> Step:
         hosts = {"etcd01": parse(Report(report), serving(paths={}))}

@@ -22,7 +22,6 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
-from etcdops.remote.ssh import Clock
 from etcdops.tasks.monitoring.prometheus_files import (
     needs_certificate,
     render_files,
@@ -31,6 +30,7 @@ from etcdops.tasks.monitoring.prometheus_files import (
     write_monitoring,
 )
 from tests.unit.build import config
+from tests.unit.runs import build_run
 
 V6 = ({"name": "etcd01", "address": "fd00::1"},)
 
@@ -130,9 +130,7 @@ class Written:
         lines: list[str] = []
         ui = SimpleNamespace(step=lambda text: None, result=lines.append)
         keystore = Keystore(self.pki, self.config.pki)
-        run: Any = SimpleNamespace(
-            now=Clock().now, config=self.config, ui=ui, keystore=keystore
-        )
+        run = build_run(config=self.config, ui=ui, keystore=keystore)
         write_monitoring(run, directory)
         return lines[0].partition(":")[0]
 

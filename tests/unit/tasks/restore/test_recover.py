@@ -34,6 +34,7 @@ from tests.unit.build import (
     view,
     with_restores,
 )
+from tests.unit.runs import build_run
 from tests.unit.snapshots import info, manifest
 from tests.unit.tasks.restore.failing_hosts import Fleet as FakeFleet
 from tests.unit.tasks.restore.no_applications import NoApplications
@@ -553,8 +554,7 @@ def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
 ) -> None:
     hosts = reachable(*map(make, NAMES), etcd01=SWAPPED, etcd02=SWAPPED, etcd03=third)
     done: list[object] = []
-    reachable_run = Mock()
-    reachable_run.fleet.all = lambda work: [*map(work, NAMES)]
+    reachable_run = build_run(fleet=Mock(all=lambda work: [*map(work, NAMES)]))
 
     def confirm(question: str, facts: object, answer: str) -> None:
         assert (facts, answer) == (hosts.facts, "etcd-cluster")
@@ -584,7 +584,7 @@ def test_interrupted_swap_is_not_undone_under_a_quorum(run: Run) -> None:
 
 
 def test_lost_hosts_are_retried_before_the_swap() -> None:
-    run = Mock(fleet=FakeFleet())
+    run = build_run(fleet=FakeFleet())
     host = run.fleet.host = Mock()
     with pytest.raises(Refused) as caught:
         recover._refuse_if_any_reachable(run, ["etcd03"])

@@ -14,6 +14,7 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.tasks.restore import stale_directory
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from tests.unit.build import config
+from tests.unit.runs import build_run
 
 CURRENT = PkiMetadata(cas=("a",), revoked=("A1",), passwords={"shop": 1})
 OTHER = PkiMetadata(cas=("b",))
@@ -32,7 +33,7 @@ def directory(
         copy=copy and Mock(record=Mock(facts=copy)),
         history=Mock(newest=Mock(facts=stored)),
     )
-    run = Mock(config=config(tls=tls), cluster_name="prod")
+    run = build_run(config=config(name="prod", tls=tls), ui=Mock(), now=Mock())
     return StaleDirectory(run, comparison, Enforced(**enforced))
 
 

@@ -24,7 +24,7 @@ from etcdops.recovery.snapshots import create
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.facts import HostFacts
-from etcdops.remote.runs.sync_state import SyncState
+from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup
 from etcdops.tasks.members import add, member_list, move
 from etcdops.tasks.members.join_state import JoinState
@@ -35,7 +35,6 @@ from etcdops.tasks.space import defrag
 from tests.unit import snapshots
 from tests.unit.build import (
     NAMES,
-    config,
     member,
     serving,
     status,
@@ -45,6 +44,7 @@ from tests.unit.build import (
 )
 from tests.unit.fleet import Answering
 from tests.unit.probes import asked
+from tests.unit.runs import build_run
 
 AWAY = Unreachable("no answer within 10 s", host="etcd03")
 DOWN = View(healthy=False, error=messages.TIMED_OUT)
@@ -93,7 +93,7 @@ class Fleet(Answering):
         )
 
 
-def run_of(answers: Mapping[str, Any]) -> Any:
+def run_of(answers: Mapping[str, Any]) -> Run:
     """Return a run on hosts that give these responses."""
     said: list[str] = []
     ui = SimpleNamespace(
@@ -103,16 +103,11 @@ def run_of(answers: Mapping[str, Any]) -> Any:
         warn=said.append,
         said=said,
     )
-    return SimpleNamespace(
-        names=list(answers),
-        config=config(),
+    return build_run(
+        without=",".join({*NAMES} - {*answers}),
         fleet=Fleet(answers),
         ui=ui,
         timeout=0.0,
-        command="",
-        stores={},
-        dry_run=False,
-        announce_inspection=lambda: None,
     )
 
 
@@ -200,15 +195,7 @@ def test_interrupted_recovery_is_completed_despite_an_alarm(
     facts = three(lambda name: serving(name, view=answer(name)))
     done: list[str] = []
     part: Any = run_of({name: answer(name) for name in NAMES})
-    part.without_password = lambda: part
-    run: Any = SimpleNamespace(
-        dry_run=False,
-        record_plan=lambda lines, document: None,
-        announce=lambda *effects: None,
-        confirm=lambda what, facts, answer: None,
-        config=config(),
-        ui=SimpleNamespace(result=print, line=print),
-    )
+    run = build_run(yes=True)
     monkeypatch.setattr(
         host_changes, "record_joined", lambda *known: done.append("recorded")
     )
@@ -422,7 +409,6 @@ def test_backup_under_corrupt_deletes_no_old_backups(
     def take(run, views, path):
         return snapshots.make(path, cluster_id="c1")
 
-    run.sync = SyncState()
     monkeypatch.setattr(new_backup, "read_trust", lambda *_: None)
     monkeypatch.setattr(new_backup, "snapshot_cluster", take)
     monkeypatch.setattr(backup, "expire", lambda *_: iter(["old"]))
@@ -441,7 +427,6 @@ def test_a_backup_of_an_unknown_release_advises_an_update(monkeypatch, tmp_path)
     def take(run, views, path):
         return snapshots.make(path, cluster_id="c1", etcd_version="3.99.0")
 
-    run.sync = SyncState()
     monkeypatch.setattr(new_backup, "read_trust", lambda *_: None)
     monkeypatch.setattr(new_backup, "snapshot_cluster", take)
     backup.backup(run)

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-from types import SimpleNamespace
-from typing import Any
 from unittest.mock import Mock, call
 
 import pytest
@@ -15,13 +12,11 @@ from etcdops.tasks.space import compact
 from tests.unit.build import NAMES, status, view
 from tests.unit.clock import FakeClock
 from tests.unit.fleet import Answering, run_of
+from tests.unit.runs import build_run
 
 
 def test_compact_does_not_wait_for_unresponsive_members(clock: FakeClock) -> None:
-    run: Any = SimpleNamespace(
-        fleet=Answering({name: View() for name in NAMES}),
-        ui=SimpleNamespace(line_after=lambda *_: nullcontext()),
-    )
+    run = build_run(fleet=Answering({name: View() for name in NAMES}))
     compact._wait_until_compacted(run, [*NAMES], 600)
     assert len(clock.sleeps) == 1
 

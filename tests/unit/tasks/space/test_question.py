@@ -11,6 +11,7 @@ import pytest
 
 from etcdops.cli.tasks.space import space as task
 from etcdops.tasks.space import space
+from tests.unit.runs import build_run
 
 
 @pytest.mark.parametrize(
@@ -29,14 +30,15 @@ def test_space_asks_on_a_terminal_while_clients_can_still_write(
     is_terminal: bool,
     expected: list[str],
 ) -> None:
-    run = Mock()
+    steps = Mock()
+    run = build_run(confirm=steps.confirm, ui=Mock())
     databases = {"etcd01": SimpleNamespace(share=share)}
     monkeypatch.setattr(space, "_inspect_databases", lambda run: (databases, alarms))
     monkeypatch.setattr(space, "defrag_order", lambda run, names: names)
-    monkeypatch.setattr(space, "execute_plan", run.make_room)
+    monkeypatch.setattr(space, "execute_plan", steps.make_room)
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: is_terminal))
     unwrap(task.body)(run)
-    calls = [name for name, _, _ in run.mock_calls if not name.startswith("ui.")]
+    calls = [name for name, _, _ in steps.mock_calls]
     assert calls == expected
 
 
@@ -44,8 +46,7 @@ def test_backup_precedes_the_compaction_and_the_alarm_is_cleared_last(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Only the backup keeps the history, and a full database raises the alarm again."""
-    run = Mock(dry_run=False)
-    run.sync.has_removed_recipient = False
+    run = build_run(ui=Mock())
     databases = {"etcd01": SimpleNamespace(share=1.0)}
     monkeypatch.setattr(space, "_inspect_databases", lambda run: (databases, ["full"]))
     monkeypatch.setattr(space, "read_databases", lambda run: databases)

@@ -8,6 +8,8 @@ import pytest
 
 from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.tasks.upgrade import version_pin
+from tests.unit.fakes import given_run
+from tests.unit.runs import build_run
 
 
 @pytest.mark.parametrize(
@@ -18,12 +20,12 @@ def test_leftover_pin_is_removed_once_by_its_id(
     monkeypatch: pytest.MonkeyPatch, pins: tuple[int, int], via: str
 ) -> None:
     done = Mock()
-    run = Mock(fleet={"a": "host a", "b": "host b"})
+    run = build_run(fleet={"a": "host a", "b": "host b"})
     views = {name: Mock(version_pin=pin) for name, pin in zip("ab", pins, strict=True)}
     facts = {name: Mock(view=views[name], installed_version="3.6.16") for name in views}
     for name, fact in facts.items():
         fact.name = name
-    monkeypatch.setattr(version_pin, "query_members", {run: views}.get)
+    monkeypatch.setattr(version_pin, "query_members", given_run(run, lambda: views))
     monkeypatch.setattr(version_pin, "etcdctl", done.etcdctl)
     monkeypatch.setattr(version_pin.raft_log, "wait_for_cluster_version", done.wait)
     steps = version_pin.remove_leftover(run, facts)

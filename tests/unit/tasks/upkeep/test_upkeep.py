@@ -19,16 +19,14 @@ from etcdops.errors import (
     Unhealthy,
     UsageError,
 )
-from etcdops.output import Reporter
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
 from tests.unit import snapshots
-from tests.unit.build import config
 from tests.unit.clock import FakeClock
+from tests.unit.runs import build_run
 from tests.unit.snapshots import NOW
 from tests.unit.tasks.upkeep.quiet_cluster import look
 
@@ -43,24 +41,13 @@ def own_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-class LockedRun:
-    """A run whose cluster is locked by another run."""
-
-    ui, sync, tries = Reporter(), SyncState(), 0
-
-    def connect(self) -> None:
-        self.tries += 1
-        raise Locked("another run has locked etcd01", kind="locked")
-
-    def close(self) -> None: ...
-
-
 def test_upkeep_gives_up_if_another_run_keeps_the_lock(clock: FakeClock) -> None:
-    run: Any = LockedRun()
+    locked = Locked("another run has locked etcd01", kind="locked")
+    run = build_run(connect=Mock(side_effect=locked))
     with pytest.raises(Locked) as error:
         upkeep._wait_for_lock(run)
     assert sum(clock.sleeps) == upkeep.LOCK_TIMEOUT + upkeep.POLL_INTERVAL
-    assert (run.tries, error.value.exit_code) == (len(clock.sleeps) + 1, 3)
+    assert (run.connect.call_count, error.value.exit_code) == (len(clock.sleeps) + 1, 3)
 
 
 def test_failure_to_start_sends_a_notification(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,7 +60,7 @@ def test_failure_to_start_sends_a_notification(monkeypatch: pytest.MonkeyPatch) 
         "notify",
         lambda run, event, text: told.append((event, text.partition("\n")[2])),
     )
-    run: Any = SimpleNamespace(dry_run=False, config=config(), connect=connect)
+    run = build_run(connect=connect)
     errors = [
         UsageError("etcd requires a password for root"),
         Refused("config.yaml was changed", kind="config-changed"),
@@ -89,7 +76,7 @@ def test_refused_job_is_recorded_as_failed(capsys: pytest.CaptureFixture[str]) -
         print("some progress")
         raise Refused("the disk is full", hint="free some space", kind="no-space")
 
-    run: Any = SimpleNamespace(ui=Reporter(), json=True)
+    run = build_run(json=True)
     result = upkeep._run_if_due(
         run, Job("defrag", lambda state: "half empty", refuse), look()
     )
@@ -103,7 +90,7 @@ def test_os_error_in_a_job_does_not_stop_the_other_jobs() -> None:
     def fail(run: Any, state: UpkeepState) -> None:
         Path("/").read_bytes()
 
-    run: Any = SimpleNamespace(ui=Reporter(), json=False)
+    run = build_run()
     result = upkeep._run_if_due(run, Job("clients", lambda state: "shop", fail), look())
     assert result
     assert (result.result, result.exit_code, "'/'" in result.left) == (
@@ -144,7 +131,7 @@ def test_notification_reports_why_the_run_ended(
     monkeypatch.setattr(upkeep, "record", lambda *known: None)
     monkeypatch.setattr(UpkeepRecord, "read", lambda config: None)
     monkeypatch.setattr(UpkeepRecord, "write", lambda *known: None)
-    run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
+    run = build_run(now=lambda: NOW)
     with pytest.raises(type(error)), upkeep._recorded(run):
         raise error
     assert [told[0], told[1].partition(" ")[0], told[1].splitlines()[-1]] == [
@@ -174,7 +161,7 @@ def test_problems_are_printed_once_at_the_end(written, capsys, is_interrupted) -
         "scrub": OpsError("could not write", hint="free some space"),
         "drill": NeedsAttention("the key is missing", hint="fetch it"),
     }
-    run = Mock(config=config(), now=lambda: NOW, ui=Reporter())
+    run = build_run(now=lambda: NOW)
     with suppress(KeyboardInterrupt), upkeep._recorded(run) as results:
         for name, error in errors.items():
             job = Job(name, lambda state: "due", Mock(side_effect=error))
@@ -192,7 +179,7 @@ def test_problems_are_printed_once_at_the_end(written, capsys, is_interrupted) -
 
 
 def test_failed_space_job_is_recorded_as_attempted(written: list[UpkeepRecord]) -> None:
-    run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
+    run = build_run(now=lambda: NOW)
     with upkeep._recorded(run) as results:
         results += [
             upkeep.JobResult(job, "due", "failed", "no room", 5)
@@ -212,7 +199,7 @@ def test_failed_space_job_is_recorded_as_attempted(written: list[UpkeepRecord]) 
 def test_record_does_not_depend_on_the_wording_of_a_failure(
     written: list[UpkeepRecord], error: OpsError, is_full: bool, is_followed: bool
 ) -> None:
-    run = Mock(config=config(), now=lambda: NOW)
+    run = build_run(now=lambda: NOW)
     job = upkeep.Job("space", lambda state: "due", Mock(side_effect=error))
     with upkeep._recorded(run) as results:
         results.append(upkeep._run_if_due(run, job, look()))
@@ -232,9 +219,7 @@ def test_skipped_space_job_is_not_recorded_as_attempted(
     def full(state: UpkeepState) -> str:
         raise Unhealthy("there is still not enough space")
 
-    run: Any = SimpleNamespace(
-        config=config(), ui=Reporter(), json=False, now=lambda: NOW
-    )
+    run = build_run(now=lambda: NOW)
     with upkeep._recorded(run) as results:
         result = upkeep._run_if_due(
             run, Job("space", full, lambda run, state: None), look()
@@ -251,7 +236,7 @@ def test_dry_run_without_a_cluster_fails_like_a_real_run(
     """Otherwise, upkeep.schedule would accept a timer whose runs all fail."""
     empty: Any = SimpleNamespace(is_new=True, answers={})
     monkeypatch.setattr(upkeep, "read_state", lambda run: empty)
-    run: Any = SimpleNamespace(dry_run=True)
+    run = build_run(dry_run=True)
     with pytest.raises(Unhealthy, match="there is no cluster on these hosts"):
         upkeep.upkeep(run)
 
@@ -289,7 +274,7 @@ def test_store_jobs_run_without_the_lock_and_yield_to_a_restore(
     }
     for name, replacement in replacements.items():
         monkeypatch.setattr(upkeep, name, replacement)
-    run = Mock(dry_run=False, config=config(), sync=SyncState(), now=lambda: NOW)
+    run = build_run(now=lambda: NOW, connect=Mock())
     run.unlock = lambda: events.append("unlock")
     upkeep.upkeep(run)
     assert events == expected
@@ -309,7 +294,7 @@ def test_failed_store_job_is_kept_if_the_next_inspection_fails(monkeypatch) -> N
     monkeypatch.setattr(upkeep, "read_state", Mock(side_effect=KeyboardInterrupt))
     results = []
     with pytest.raises(KeyboardInterrupt):
-        upkeep._run_store_jobs(Mock(), look(), results)
+        upkeep._run_store_jobs(build_run(), look(), results)
     assert [result.left for result in results] == ["error: it is full"]
 
 
