@@ -234,7 +234,7 @@ def main() -> None:
     )
     print(
         "nothing to do / ssh health "
-        f" {three['deploy again'] / three['ssh health']:5.2f}  (at most 2)"
+        f" {three['deploy again'] / three['ssh health']:5.2f}  (at most 3)"
     )
     lock = three["deploy again"] - three["dry run"]
     parts = f"{lock:.2f} s and {three['gate']:.2f} s"

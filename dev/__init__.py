@@ -81,7 +81,7 @@ def bundle_(run: Run, arch: str = "") -> None:
 
 @task(
     help={
-        "what": "deploy, backup, file, past, plan, follow or latency (default: deploy)",
+        "what": "deploy (default), backup, file, past, plan, follow, latency or pauses",
         "rounds": "Number of times to repeat each measurement (default: 5)",
         "size": "Database size in MiB, for --what=backup (default: 300)",
     }

@@ -243,7 +243,10 @@ def chosen(project: Project, sample: Path) -> None:
 
 
 def disputed(project: Project, sample: Path) -> None:
-    """Record a good backup, followed by one of two members with different data."""
+    """Record a good backup, followed by one of two members with different data.
+
+    Only 0.5.0 notices a flipped byte during a backup.
+    """
     (FOLDER / "config.yaml").write_text(config(HOST, "etcd02"))
     for name, value in UNLIKE.items():
         project.inv("config", f"cluster.settings.{name}", value).ok()
