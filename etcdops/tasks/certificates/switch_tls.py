@@ -411,7 +411,8 @@ class TlsChange:
 
         def switch() -> None:
             if not is_set:
-                edit_config.change_settings(run.config, {"cluster.tls": tls}).write()
+                edit = edit_config.change_settings(run.config, {"cluster.tls": tls})
+                run.sync.write_config(edit)
                 run.reload_config()
                 run.ui.line(f"set {value} in {run.path.name}")
             if self.canary:

@@ -751,8 +751,16 @@ def change_files(
         )
     report(run, plan, started, is_checked=False)
     if group is desired.configure:
+        run.sync.applied |= _configured_settings(run.config, plan)
         _warn_of_old_configuration(run, plan)
     return guide_steps.next_step(run.config, facts, group)
+
+
+def _configured_settings(config: Config, plan: DeployPlan) -> set[str]:
+    """Return the parts of config.yaml with which the members will next start."""
+    if any(host_changes.changes_for(plan.configured, desired.install).values()):
+        return {f"cluster.{name}" for name, _ in config.cluster if name != "version"}
+    return {"cluster", "release"}
 
 
 def _warn_of_old_configuration(run: Run, plan: DeployPlan) -> None:

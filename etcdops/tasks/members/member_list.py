@@ -398,7 +398,8 @@ def propagation_steps(
     title = "Write the new member list to"
     steps = [change_hosts(run, title, lambda: initial_cluster_changes(run, others))]
     if edit:
-        steps.append(Step([f"here  {edit.path.name}: {edited}"], edit.write))
+        line = f"here  {edit.path.name}: {edited}"
+        steps.append(Step([line], lambda: run.sync.write_config(edit)))
     return [*steps, Step([], partial(_warn_stale_addresses, run))]
 
 
