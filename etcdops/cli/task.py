@@ -14,7 +14,13 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+)
+from dataclasses import dataclass
 from itertools import dropwhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -113,6 +119,34 @@ class OpsTask(Task[Any]):
         return hash(self.body)
 
 
+@dataclass(frozen=True)
+class _Options:
+    """The arguments of ``task`` that determine how the task runs."""
+
+    flags: Collection[str]
+    canary: bool | None
+    creates_config: bool
+    read_only: bool
+    unless: Collection[str]
+    on_other_cluster: Policy | None
+
+    @property
+    def is_mutating(self) -> bool:
+        return not MUTATING_FLAGS.isdisjoint(self.flags)
+
+    @property
+    def shared_flags(self) -> dict[str, object]:
+        """The default of each flag that the decorator adds."""
+        defaults: dict[str, object] = dict.fromkeys(self.flags, False)
+        if "without" in self.flags:
+            defaults["without"] = ""
+        if self.is_mutating:
+            defaults["break_lock"] = False
+        if self.canary is not None:
+            defaults |= {"canary": self.canary, "max_gap": MAX_GAP}
+        return defaults
+
+
 def task(
     *flags: str,
     positional: str = "",
@@ -156,137 +190,173 @@ def task(
             task with a mutating flag uses ``Sync.DEFAULT``, and others do not sync.
         help: The help text for each of the function's own parameters.
     """
-    defaults: dict[str, object] = dict.fromkeys(flags, False)
-    if "without" in flags:
-        defaults["without"] = ""
-    changes = not MUTATING_FLAGS.isdisjoint(flags)
-    if changes:
-        defaults["break_lock"] = False
-        sync = sync or Sync.DEFAULT
-    if canary is not None:
-        defaults |= {"canary": canary, "max_gap": MAX_GAP}
+    options = _Options(
+        flags, canary, creates_config, read_only, unless, on_other_cluster
+    )
 
     def decorate(function: Callable[..., str | None]) -> Task[Any]:
-        # Developer tasks hand the terminal to pytest and other tools, so they get
-        # neither the spinner nor our signal handlers.
-        is_product = function.__module__ != DEVELOPER_PACKAGE
-
         @functools.wraps(function)
         def body(context: Context, *args: Any, **kwargs: Any) -> None:
-            complete_environment()
-            # Imported here to keep --list and completion fast.
-            from etcdops.remote.runs.interrupts import Interrupts
-
-            with Interrupts():  # a slow import can otherwise swallow Ctrl-C
-                from etcdops.remote.runs.run import Run
-                from etcdops.remote.ssh import echo
-
-            gc.freeze()
-            gc.set_threshold(GC_THRESHOLD)
-            gc.enable()
             arguments = _bind(body, context, args, kwargs)
-            is_dry = context.config.run.dry
-            is_echoed = context.config.run.echo
-            only_reads = read_only and not any(arguments[name] for name in unless)
-            cluster_policy = on_other_cluster or ("warn" if only_reads else "refuse")
-            if is_dry and "dry_run" in arguments:
-                arguments["dry_run"] = True
-            elif is_dry and not only_reads:
-                _refuse_dry(task_.full_name)
-            applications = _ApplicationListener()
-            run = Run(
-                config_path(
-                    context.config._runtime_path, creates_config=creates_config
-                ),
-                words=arguments_after_dashes(),
-                command=program_name.typed_command(),
-                task=task_.runtime_support_key,
-                on_other_cluster=cluster_policy,
-                listener=applications,
-                **{flag: arguments.pop(flag) for flag in flags},
-            )
-            run.dry_run |= bool(is_dry)  # read-only tasks have no --dry-run flag
-            break_lock = arguments.pop("break_lock", False)
-            # A dry run or --plan changes nothing, so it does not take the lock.
-            locked_operation = changes and not (run.dry_run or arguments.get("plan"))
-            name = task_.full_name
-            with (
-                ignore_write_errors() if locked_operation else nullcontext(),
-                error_boundary(run),
-                echo.printing(run.ui.echo) if is_echoed else nullcontext(),
-                # SIGTERM and SIGHUP must not leave an unencrypted database in a
-                # temporary directory.
-                run.interrupts
-                if is_product and not locked_operation
-                else nullcontext(),
-                spinner.during(name) if is_product else nullcontext(),
-                run.locked_operation(name, break_lock=break_lock)
-                if locked_operation
-                else closing(run),
-            ):
-                if canary is not None:
-                    max_gap = arguments.pop("max_gap")
-                    # Identity distinguishes the default from a typed --max-gap=5.
-                    is_implied = not canary and max_gap is not MAX_GAP
-                    run.set_canary(arguments.pop("canary") or is_implied, max_gap)
-                try:
-                    with synced(run, sync, is_dry=changes and not locked_operation):
-                        try:
-                            next_task = function(run, **arguments)
-                        finally:
-                            run.resume_dependents(is_final=True)
-                        if applications.watch:
-                            applications.watch.report(run)
-                finally:
-                    run.show_left_to_do()
-                if next_task and name in last_task and not (run.dry_run or run.json):
-                    run.ui.line(f"next: `inv {next_task}`")
+            _Invocation(task_, function, options, context, arguments).execute()
 
-        signature = inspect.signature(function)
-        _, *own_parameters = signature.parameters.values()
-        added = [
-            inspect.Parameter(flag, inspect.Parameter.KEYWORD_ONLY, default=default)
-            for flag, default in defaults.items()
-        ]
-        parameters = [
-            # Invoke treats a positional argument whose default is None as required.
-            parameter.replace(default=NOT_GIVEN)
-            if parameter.default is None
-            else parameter
-            for parameter in (*signature.parameters.values(), *added)
-        ]
-        body.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
-        texts = {**help, **{flag: FLAGS[flag] for flag in defaults}}
-        # Invoke expects the keys of `help` to use dashes instead of underscores.
-        task_ = OpsTask(
-            body,
-            name=function.__name__.strip("_").replace("_", "-"),
-            positional=[
-                parameter.name
-                for parameter in own_parameters
-                if parameter.default is parameter.empty or parameter.name == positional
-            ],
-            auto_shortflags=False,
-            help={key.replace("_", "-"): text for key, text in texts.items()},
-        )
-        first = next(
-            (
-                parameter
-                for parameter in own_parameters
-                if parameter.default is not parameter.empty
-            ),
-            None,
-        )
-        if first and isinstance(first.default, str | None):
-            task_.optional_positional = first.name
-        task_.full_name = task_.name
-        task_.sync = sync
+        task_ = _new_task(body, options.shared_flags, positional, help)
+        task_.sync = (sync or Sync.DEFAULT) if options.is_mutating else sync
         task_.positionals_optional = positionals_optional
         task_.variadic = variadic
         task_.takes_words = words
         return task_
 
     return decorate
+
+
+def _new_task(
+    body: Callable[..., None],
+    flags: Mapping[str, object],
+    positional: str,
+    help: Mapping[str, str],
+) -> OpsTask:
+    """Describe the parameters of ``body`` and the shared ``flags`` to Invoke."""
+    signature = inspect.signature(body)
+    _, *own_parameters = signature.parameters.values()
+    added = [
+        inspect.Parameter(flag, inspect.Parameter.KEYWORD_ONLY, default=default)
+        for flag, default in flags.items()
+    ]
+    parameters = [
+        # Invoke treats a positional argument whose default is None as required.
+        parameter.replace(default=NOT_GIVEN) if parameter.default is None else parameter
+        for parameter in (*signature.parameters.values(), *added)
+    ]
+    body.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
+    texts = {**help, **{flag: FLAGS[flag] for flag in flags}}
+    task_ = OpsTask(
+        body,
+        name=body.__name__.strip("_").replace("_", "-"),
+        positional=[
+            parameter.name
+            for parameter in own_parameters
+            if parameter.default is parameter.empty or parameter.name == positional
+        ],
+        auto_shortflags=False,
+        # Invoke expects these keys to use dashes instead of underscores.
+        help={key.replace("_", "-"): text for key, text in texts.items()},
+    )
+    task_.full_name = task_.name
+    optional = [
+        parameter
+        for parameter in own_parameters
+        if parameter.default is not parameter.empty
+    ]
+    if optional and isinstance(optional[0].default, str | None):
+        task_.optional_positional = optional[0].name
+    return task_
+
+
+@dataclass(frozen=True)
+class _Invocation:
+    """One call of a task. ``arguments`` includes the shared flags."""
+
+    task: OpsTask
+    function: Callable[..., str | None]
+    options: _Options
+    context: Context
+    arguments: Mapping[str, Any]
+
+    def execute(self) -> None:
+        complete_environment()
+        run = self._new_run()
+        # A dry run or --plan changes nothing, so it does not take the lock.
+        is_mutating = self.options.is_mutating
+        is_dry = is_mutating and bool(run.dry_run or self.arguments.get("plan"))
+        with self._supervised(run, takes_lock=is_mutating and not is_dry):
+            self._set_canary(run)
+            try:
+                with synced(run, self.task.sync, is_dry=is_dry):
+                    next_task = self._call(run)
+            finally:
+                run.show_left_to_do()
+            is_last = self.task.full_name in last_task
+            if next_task and is_last and not (run.dry_run or run.json):
+                run.ui.line(f"next: `inv {next_task}`")
+
+    def _new_run(self) -> Run:
+        # Imported here to keep --list and completion fast.
+        from etcdops.remote.runs.interrupts import Interrupts
+
+        with Interrupts():  # a slow import can otherwise swallow Ctrl-C
+            from etcdops.remote.runs.run import Run
+
+        gc.freeze()
+        gc.set_threshold(GC_THRESHOLD)
+        gc.enable()
+        options = self.options
+        arguments = self.arguments
+        config = self.context.config
+        only_reads = options.read_only and not any(
+            arguments[name] for name in options.unless
+        )
+        if config.run.dry and not (only_reads or "dry_run" in arguments):
+            _refuse_dry(self.task.full_name)
+        default_policy: Policy = "warn" if only_reads else "refuse"
+        run = Run(
+            config_path(config._runtime_path, creates_config=options.creates_config),
+            words=arguments_after_dashes(),
+            command=program_name.typed_command(),
+            task=self.task.runtime_support_key,
+            on_other_cluster=options.on_other_cluster or default_policy,
+            **{flag: arguments[flag] for flag in options.flags},
+        )
+        run.dry_run |= bool(config.run.dry)  # read-only tasks have no --dry-run flag
+        return run
+
+    @contextmanager
+    def _supervised(self, run: Run, *, takes_lock: bool) -> Iterator[None]:
+        """Handle the block's errors, signals and progress, and close the run."""
+        from etcdops.remote.ssh import echo
+
+        name = self.task.full_name
+        with ExitStack() as stack:
+            if takes_lock:
+                stack.enter_context(ignore_write_errors())
+            stack.enter_context(error_boundary(run))
+            if self.context.config.run.echo:
+                stack.enter_context(echo.printing(run.ui.echo))
+            # Developer tasks hand the terminal to pytest and other tools, so they get
+            # neither the spinner nor our signal handlers.
+            if self.function.__module__ != DEVELOPER_PACKAGE:
+                # Even without the lock, SIGTERM and SIGHUP must not leave an
+                # unencrypted database in a temporary directory.
+                if not takes_lock:
+                    stack.enter_context(run.interrupts)
+                stack.enter_context(spinner.during(name))
+            if takes_lock:
+                break_lock = self.arguments["break_lock"]
+                stack.enter_context(run.locked_operation(name, break_lock=break_lock))
+            else:
+                stack.callback(run.close)
+            yield
+
+    def _set_canary(self, run: Run) -> None:
+        if self.options.canary is not None:
+            max_gap = self.arguments["max_gap"]
+            # Identity distinguishes the default from a typed --max-gap=5.
+            is_implied = not self.options.canary and max_gap is not MAX_GAP
+            run.set_canary(self.arguments["canary"] or is_implied, max_gap)
+
+    def _call(self, run: Run) -> str | None:
+        """Call the task's function, and then look after the applications."""
+        own = self.arguments.keys() - self.options.shared_flags.keys()
+        applications = run.listener = _ApplicationListener()
+        try:
+            next_task = self.function(
+                run, **{name: self.arguments[name] for name in own}
+            )
+        finally:
+            run.resume_dependents(is_final=True)
+        if applications.watch:
+            applications.watch.report(run)
+        return next_task
 
 
 def _bind(
@@ -302,6 +372,8 @@ def _bind(
     """
     bound = inspect.signature(body).bind(context, *args, **kwargs)
     bound.apply_defaults()
+    if context.config.run.dry and "dry_run" in bound.arguments:
+        bound.arguments["dry_run"] = True
     _, *arguments = bound.arguments.items()
     return {name: None if value == NOT_GIVEN else value for name, value in arguments}
 
