@@ -75,8 +75,6 @@ def restore(
         )
     from etcdops.tasks.restore.restore import restore
 
-    run.trusts_wal = trust_wal
-    run.takes_over = take_over
     restore(
         run,
         snapshot,
@@ -86,6 +84,8 @@ def restore(
         of_cluster=of_cluster,
         as_it_is=as_it_is,
         timeline=timeline,
+        trusts_wal=trust_wal,
+        takes_over=take_over,
     )
 
 
@@ -215,5 +215,4 @@ def recover(run: Run, trust_wal: bool = False) -> None:
     """
     from etcdops.tasks.restore.recover import recover
 
-    run.trusts_wal = trust_wal
-    recover(run)
+    recover(run, trusts_wal=trust_wal)

@@ -89,7 +89,10 @@ class PlanReplay:
         with self._replay_input(needs_witnesses=True) as replay_input:
             locator = self._executor.locator
             return replay.replay_with_etcd(
-                locator, replay_input, work, trusts_wal=self._run.trusts_wal
+                locator,
+                replay_input,
+                work,
+                trusts_wal=self._executor.backups.trusts_wal,
             )
 
     def replay_for_inspection(self, work: Callable[[WalReplay[Replayer]], T]) -> T:

@@ -44,12 +44,14 @@ class Backups:
 
     Attributes:
         work: A private directory for the snapshots that the run uses.
+        trusts_wal: A replay continues even if a witness contradicts it.
         live_snapshots: The snapshots that this run took of running clusters, by cluster
             ID. They are reused, because each one copies the entire database.
     """
 
     repository: Repository
     work: Path
+    trusts_wal: bool = False
     live_snapshots: dict[str, Snapshot] = field(default_factory=dict)
 
     @property
@@ -181,15 +183,17 @@ class Backups:
 
 
 @contextmanager
-def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
+def open_backups(
+    run: Run, id_: str = "", *, trusts_wal: bool = False, takes_over: bool = False
+) -> Iterator[Backups]:
     """Open the backups in the configured store and on the hosts.
 
     An unavailable store is only a warning. A task that depends on the store must call
     ``Repository.require_store``.
     """
-    repository = Repository(run, id_, is_optional=True)
+    repository = Repository(run, id_, is_optional=True, takes_over=takes_over)
     with workspace_with_fallback(run.config) as work:
-        yield Backups(repository, work)
+        yield Backups(repository, work, trusts_wal)
 
 
 def _backup_name(name: str) -> str:

@@ -57,6 +57,7 @@ class Repository:
 
     Attributes:
         id_: The cluster ID, or '' if unknown.
+        takes_over: A restore may supersede a cluster that still writes to the store.
         failure: The error that prevented listing an optional store, if any.
     """
 
@@ -69,9 +70,11 @@ class Repository:
         store: Store | None = None,
         *,
         is_optional: bool = False,
+        takes_over: bool = False,
     ) -> None:
         self.run = run
         self.id_ = id_
+        self.takes_over = takes_over
         self._store = store
         self._is_optional = is_optional
         self.forget_listing()

@@ -99,7 +99,7 @@ def open_source_backups(cluster: str, own: Backups) -> Iterator[Backups]:
     run.ui = CopyReporter(own.run.ui, cluster)
     repository = SourceRepository(run, is_optional=True)
     try:
-        yield Backups(repository, own.work)
+        yield Backups(repository, own.work, own.trusts_wal)
     except OpsError as error:
         error.hint = rewrite_hint_for_copy(error.hint, cluster)
         raise

@@ -48,7 +48,7 @@ def check_take_over(repository: Repository) -> None:
     for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
         if id_ == repository.id_:  # the same cluster, at new addresses
             continue
-        if not run.takes_over and _is_still_archiving(
+        if not repository.takes_over and _is_still_archiving(
             repository, catalog.timeline(id_)
         ):
             raise Refused(

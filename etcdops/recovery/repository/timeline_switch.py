@@ -70,7 +70,7 @@ def start_timeline(
             f"no member reported the ID of the new timeline; {NEW_TIMELINE_HINT}"
         )
         return
-    record = _new_record(run, cause, id_)
+    record = _new_record(repository, cause, id_)
     if source and source.cluster == record.cluster:
         fork = {
             "parent": source.cluster_id,
@@ -97,7 +97,7 @@ def choose_timeline(repository: Repository, id_: str) -> None:
     """Make this timeline the one that is backed up and restored."""
     run = repository.run
     before = repository.catalog(id_).history.chosen
-    _add_record(repository, _new_record(run, "backup", id_))
+    _add_record(repository, _new_record(repository, "backup", id_))
     for other in sorted(set(before) - {id_}):
         run.ui.line(
             f"timeline {id_} replaces {other}; until retention deletes the old"
@@ -106,14 +106,15 @@ def choose_timeline(repository: Repository, id_: str) -> None:
         )
 
 
-def _new_record(run: Run, cause: str, id_: str) -> TimelineRecord:
+def _new_record(repository: Repository, cause: str, id_: str) -> TimelineRecord:
+    run = repository.run
     now = run.now()
     return TimelineRecord(
         cluster=run.config.cluster.name,
         cluster_id=id_,
         cause=cause,
         chosen=cause != "deploy",
-        takes_over=run.takes_over,
+        takes_over=repository.takes_over,
         began=now,
         order=now,
         addresses=tuple(sorted(run.config.peer_hosts)),

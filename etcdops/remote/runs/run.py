@@ -78,8 +78,6 @@ class Run:
     dry_run: bool = False
     yes: bool = False
     json: bool = False
-    trusts_wal: bool = False  # continue a replay even if a witness contradicts it
-    takes_over: bool = False  # a restore may supersede a cluster that is still running
     is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder
     asks_for_passwords: bool = True
     on_other_cluster: Policy = "refuse"

@@ -83,7 +83,7 @@ PATRONI_PLAN_LINE = (
 )
 
 
-def recover(run: Run) -> None:
+def recover(run: Run, *, trusts_wal: bool = False) -> None:
     """Build a new cluster on all reachable hosts from the survivors' data."""
     run.dependents.scope = "restore"
     hosts = old_cluster.read_reachable(run)
@@ -100,7 +100,9 @@ def recover(run: Run) -> None:
     firewall = ports.for_restore(run, hosts.facts)
     _show_survivors(run, hosts)
     warn_of_new_settings(reachable_run, hosts)
-    with open_backups(reachable_run, hosts.recorded_id) as backups:
+    with open_backups(
+        reachable_run, hosts.recorded_id, trusts_wal=trusts_wal
+    ) as backups:
         executor = Executor.of_store(backups)
         recover_from_wal.show_stored(executor, hosts)
         stale = StaleDirectory.find(backups.repository)

@@ -98,6 +98,8 @@ def restore(
     of_cluster: str,
     as_it_is: bool = False,
     timeline: str | None = None,
+    trusts_wal: bool = False,
+    takes_over: bool = False,
 ) -> None:
     """Replace all data in the cluster with the source given on the command line.
 
@@ -113,7 +115,9 @@ def restore(
     if finished and run.dry_run:
         return
     is_copy = of_cluster not in ("", run.config.cluster.name)
-    with find.open_backups(run, old.recorded_id) as backups:
+    with find.open_backups(
+        run, old.recorded_id, trusts_wal=trusts_wal, takes_over=takes_over
+    ) as backups:
         if isinstance(source, Latest) and not (is_copy or finished):
             # Fail now, before any step continues without the store.
             backups.repository.require_store()

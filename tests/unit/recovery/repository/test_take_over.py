@@ -65,12 +65,13 @@ def check(
         config=config_at(address).model_copy(update={"backup": settings}),
         ui=SimpleNamespace(warn=said.append, step=lambda _: None),
         now=lambda: NOW,
-        takes_over=takes_over,
     )
     store = SimpleNamespace(files=lambda _: {one.name: 1 for one in later()})
     stored = catalog(archive, [base(5, 1)], address=address)
     take_over.check_take_over(
-        SimpleNamespace(run=run, id_=id_, store=store, catalog=lambda: stored)
+        SimpleNamespace(
+            run=run, id_=id_, takes_over=takes_over, store=store, catalog=lambda: stored
+        )
     )
     return said
 

@@ -22,6 +22,7 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.store import Store
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from tests.unit.recovery.plan.situations import NEW, ago
+from tests.unit.runs import build_run
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import ID, base, record
 
@@ -30,9 +31,7 @@ TEXT = RESTORE.model_dump_json()
 
 
 class Desk:
-    """A fake run with its store; ``said`` collects its output lines and warnings."""
-
-    takes_over = False
+    """A run with its store; ``said`` collects its output lines and warnings."""
 
     def __init__(self, directory, monkeypatch):
         self.config = config(directory)
@@ -40,28 +39,23 @@ class Desk:
         (self.directory / "timelines").mkdir(parents=True)
         self.store = LocalStore(self.directory)
         self.said = []
-        self.ui = SimpleNamespace(warn=self.said.append, line=self.said.append)
+        ui = SimpleNamespace(warn=self.said.append, line=self.said.append)
+        self.run = build_run(config=self.config, ui=ui, now=lambda: NOW)
         self.patch = monkeypatch.setattr
         self.patch(repository, "store_of", lambda _: self.store)
         self.patch(timeline_switch, "query_members", lambda *_, **__: {})
-
-    def now(self):
-        return NOW
-
-    def without_password(self):
-        return self
 
     def add(self, backup):
         (self.directory / backup.file).touch()
         (self.directory / backup.document).write_bytes(backup.dump())
 
-    def begin(self, id_, cause, source=None):
+    def begin(self, id_, cause, source=None, **options):
         self.patch(timeline_switch, "cluster_id_of", lambda _: id_)
-        timeline_switch.start_timeline(Repository(self), cause, source)
+        timeline_switch.start_timeline(Repository(self.run, **options), cause, source)
 
     @property
     def catalog(self):
-        return Repository(self).catalog()
+        return Repository(self.run).catalog()
 
 
 @pytest.fixture
@@ -94,13 +88,14 @@ def test_existing_backup_dated_after_the_restore_is_not_ambiguous(desk):
 
 
 def test_empty_cluster_is_backed_up_only_after_it_is_chosen(desk):
-    confirm_empty_cluster(desk)
+    desk.run.yes = True
+    confirm_empty_cluster(desk.run)
     desk.begin("c2", "deploy")
     assert ["inv restore latest" in line for line in desk.said] == [True, True]
     with pytest.raises(TimelineNotChosen, match="this cluster is new") as caught:
         require_chosen(desk.catalog, "c2")
     assert caught.value.kind == "timeline-not-chosen"
-    choose_timeline(Repository(desk), "c2")
+    choose_timeline(Repository(desk.run), "c2")
     require_chosen(desk.catalog, "c2")
     assert desk.said[-1].endswith("`inv restore latest --timeline=c1`")
 
@@ -122,7 +117,7 @@ def test_record_is_queued_while_the_store_is_unreachable(desk, failing):
     assert len(UnsentRecords.of(desk.config)) == 1
     delattr(desk.store, failing)
     assert desk.catalog.history.chosen == ["c2"]
-    send_records(Repository(desk))
+    send_records(Repository(desk.run))
     assert UnsentRecords.of(desk.config) == ()
     assert desk.catalog.history.chosen == ["c2"]
 
@@ -135,7 +130,7 @@ def test_deploy_record_waits_for_a_backup_if_the_store_is_empty(
     desk.begin("c2", "deploy")
     assert (desk.said, desk.store.files("timelines")) == ([], {})
     desk.add(base(5, 1, cluster_id=id_))
-    send_records(Repository(desk))
+    send_records(Repository(desk.run))
     assert [one.chosen for one in desk.catalog.listing.records] == [is_chosen]
 
 
@@ -213,8 +208,7 @@ def test_only_partial_files_of_the_sent_records_are_deleted(desk):
 
 def test_record_notes_a_takeover_and_that_it_replaced_nothing(tmp_path, monkeypatch):
     desk = Desk(tmp_path, monkeypatch)
-    desk.takes_over = True
-    desk.begin("c2", "restore")
+    desk.begin("c2", "restore", takes_over=True)
     (queued,) = UnsentRecords.of(desk.config)
     assert (queued.takes_over, queued.replaced_revision) == (True, 0)
 
@@ -223,7 +217,7 @@ def test_only_the_last_record_counts_as_a_repetition(tmp_path, monkeypatch):
     desk = Desk(tmp_path, monkeypatch)
     steps = [(id_, "restore") for id_ in ("c4", "c2", "c3", "c2")]
     for number, step in enumerate([*steps, ("c2", "backup"), ("c2", "backup")]):
-        desk.now = lambda number=number: NOW + timedelta(minutes=number)
+        desk.run.now = lambda number=number: NOW + timedelta(minutes=number)
         desk.begin(*step)
     assert len(UnsentRecords.of(desk.config)) == 6
 
@@ -232,7 +226,7 @@ def test_queue_keeps_records_that_differ_in_id_cause_or_time(desk):
     changes = [{}, {"cluster_id": "c3"}, {"cause": "backup"}, {"began": NOW}]
     records = tuple(RESTORE.model_copy(update=change) for change in changes)
     for one in (*records, RESTORE):
-        timeline_switch._queue(desk, one)
+        timeline_switch._queue(desk.run, one)
     assert UnsentRecords.of(desk.config) == records
 
 

@@ -86,7 +86,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     )
     repository = SimpleNamespace(manifests=list, catalog=lambda: None)
     backups = nullcontext(SimpleNamespace(work=tmp_path, repository=repository))
-    monkeypatch.setattr(recover, "open_backups", lambda *_: backups)
+    monkeypatch.setattr(recover, "open_backups", lambda *_, **__: backups)
     stale = Mock(revocation=lambda: Step([], lambda: None))
     monkeypatch.setattr(recover.StaleDirectory, "find", lambda repository: stale)
     monkeypatch.setattr(recover.post_restore, "steps", lambda *_: [])

@@ -128,7 +128,7 @@ def restore_again(
             lambda *_: output.append("the last steps"),
         )
         monkeypatch.setattr(
-            restore.find, "open_backups", lambda run, id_: nullcontext(backups)
+            restore.find, "open_backups", lambda *_, **__: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_preflight, "check", check)
         monkeypatch.setattr(restore.ApplicationCutover, "plan", NoApplications)
