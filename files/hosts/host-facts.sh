@@ -41,6 +41,9 @@ stat -c "stat$tab%N$tab%F$tab%a$tab%U:%G" -- "$@" 2>/dev/null
 for path in /etc/etcd /etc/etcd/ssl /opt/etcd; do # a link to a directory counts as that directory
     [ ! -L $path ] || stat -L -c "stat$tab%n$tab%F$tab%a$tab%U:%G" $path 2>/dev/null
 done
+LC_ALL=C ls -dnL /etc/etcd /etc/etcd/ssl /opt/etcd 2>/dev/null | while read -r bits rest; do
+    case $bits in *+) report acl "${rest##* }" ;; esac
+done
 files=
 for path; do
     [ -L "$path" ] || [ ! -f "$path" ] || files="$files $path"

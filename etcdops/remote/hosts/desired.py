@@ -103,7 +103,7 @@ def _shared(target: DesiredHost, new: Directory) -> Directory:
     # takeover.sh keeps its other content private.
     is_data_dir = new.path == target.facts.runtime.data_dir == paths.RELEASES
     if fact and target.was_adopted and not is_data_dir:
-        return admit_etcd(new.path, fact.mode, fact.owner)
+        return admit_etcd(new.path, fact.mode, fact.owner, has_acl=fact.has_acl)
     return new
 
 

@@ -90,6 +90,7 @@ class PathFact:
     # Whether etcdops wrote this content. None if no digest was recorded, as with files
     # from earlier releases.
     is_ours: bool | None = None
+    has_acl: bool = False  # known only for the directories in shared_dirs.py
 
 
 @dataclass(frozen=True)
@@ -636,6 +637,7 @@ def _paths(report: Report, written: str) -> dict[str, PathFact]:
         "regular empty file": "file",
         "symbolic link": "link",
     }
+    with_acl = {path for (path,) in report.of_kind("acl")}
     facts = {}
     for name, kind, mode, owner in report.of_kind("stat"):
         # A symlink is printed as '/opt/etcd/current' -> '3.6.16'. BusyBox's stat quotes
@@ -644,7 +646,13 @@ def _paths(report: Report, written: str) -> dict[str, PathFact]:
         digest = "" if target else digests.get(path, "")
         is_ours = digest in written_digests[path] if path in written_digests else None
         facts[path] = PathFact(
-            kinds.get(kind, kind), int(mode, 8), owner, digest, target, is_ours
+            kinds.get(kind, kind),
+            int(mode, 8),
+            owner,
+            digest,
+            target,
+            is_ours,
+            has_acl=path in with_acl,
         )
     return facts
 

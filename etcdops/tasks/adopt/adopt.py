@@ -180,7 +180,7 @@ class Adoption:
             elif on_hosts:
                 yield (
                     f"the key of the CA for {purpose} is now in {key}, and still in"
-                    f" {', '.join(on_hosts)}; delete it there only if no other tool"
+                    f" {report.locations(on_hosts)}; delete it there only if no other tool"
                     " uses it"
                 )
 
@@ -648,12 +648,10 @@ def _show(run: Run, plan: Adoption) -> None:
 
 
 def _report_lines(plan: Adoption, *, dry_run: bool) -> Iterator[str]:
-    if difference_lines := report.difference_lines(plan.differences):
-        yield "removed or different after the first deploy:"
-        yield from difference_lines
+    if differing := report.difference_lines(plan.differences):
+        yield "the first deploy will change (deploy --dry-run lists the files):"
+        yield from differing
     yield from plan.notes()
-    if not (plan.manager or dry_run):
-        yield "deploy --dry-run lists the files that the first deploy will change"
     if plan.access:
         asks = any(change.harm is Harm.OBSERVED for change in plan.access)
         note = ", and will ask first" if asks else ""

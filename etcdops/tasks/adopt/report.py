@@ -41,6 +41,15 @@ def member_lines(reasons: Sequence[Reason], names: Collection[str]) -> list[str]
     return [INDENT + line for line in reason_lines(shown)]
 
 
+def locations(places: Iterable[str]) -> str:
+    """Join locations of the form MEMBER:PATH, naming each path once."""
+    members: dict[str, list[str]] = {}
+    for place in places:
+        name, _, path = place.partition(":")
+        members.setdefault(path, []).append(name)
+    return " and ".join(f"{path} on {', '.join(members[path])}" for path in members)
+
+
 def wrapped(lines: Iterable[str]) -> Iterator[str]:
     """Break long lines, unless the reporter will fit them to a terminal."""
     for line in lines:

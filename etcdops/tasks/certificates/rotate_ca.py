@@ -111,6 +111,7 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     )
     if seconds is None:
         return
+    certificates.show_expiry(run)
     retired = rotation.retired
     run.emit(
         {

@@ -73,10 +73,11 @@ CERTIFICATE_LOGINS = AccessChange(
     "this turns on client-cert-auth, which locks out Patroni and other JSON gateway"
     " clients if their certificate has a common name (CN); for other clients, a CN"
     " then logs in as that user without a password",
-    "first switch each gateway client to a copy of its certificate without the CN"
-    " (docs/adopt.md#pigsty); to create it on the machine that has the CA key:"
-    " `openssl x509 -in CERT -subj /O=etcd -CA CA_CERT -CAkey CA_KEY -preserve_dates"
-    " -out NEW_CERT`",
+    "first switch each gateway client to a certificate without a CN, and keep its"
+    " password (docs/adopt.md#pigsty); to create one on the machine that has the CA"
+    " key: `openssl req -newkey rsa:2048 -nodes -subj /O=etcd-client -keyout NEW_KEY |"
+    " openssl x509 -req -CA CA_CERT -CAkey CA_KEY -CAcreateserial -days 3650 -out"
+    " NEW_CERT`",
     harm=Harm.OBSERVED,
 )
 

@@ -87,7 +87,7 @@ def deploy(
         before_first(run)
     plan = plan_deploy(run, facts)
     excluded_hosts.refuse_if_unsafe(run, facts, plan.restart)
-    plan = check_ports(run, plan)
+    plan = check_ports(run, plan, may_lock_out=True)
     timer_steps = update_timers(run, facts, timers)
     plan = issue_certificates(run, plan)
     plan = replace(
@@ -95,7 +95,7 @@ def deploy(
     )
     rolling_restart.require_third_member(run, views_of(facts), [*plan.restart])
     confirm_overwrites(run, plan)
-    client_access.confirm_restrictions(run, plan.configured)
+    client_access.confirm_restrictions(run, plan.configured, plan.firewall.in_use)
     announce_restarts(run, plan)
     record_plan(run, plan)
     if run.dry_run:
@@ -450,7 +450,9 @@ def _has_certificates(run: Run, facts: Facts) -> bool:
     return any(tls_stage.stage_to_keep(fact, tls) for fact in facts.values())
 
 
-def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
+def check_ports(
+    run: Run, plan: DeployPlan, *, may_lock_out: bool = False
+) -> DeployPlan:
     """Test the members' ports, and return the plan with the firewall changes added.
 
     Raise ``Refused`` if a port would stay closed while members join or restart. For
@@ -458,7 +460,8 @@ def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
     """
     if plan.lines():
         ports.check(run, plan.facts, only_warn=not (plan.joining or plan.restart))
-    return replace(plan, firewall=ports.plan_rules(run, plan.facts))
+    rules = ports.plan_rules(run, plan.facts, may_lock_out=may_lock_out)
+    return replace(plan, firewall=rules)
 
 
 def issue_certificates(

@@ -21,7 +21,7 @@ FIRST = NAMES[0]
 NODE = "etcd04"
 PIGSTY = INSTALLATIONS["pigsty"]
 LOCKOUT = phrase("turns on client-cert-auth")
-# The placeholders in the printed command, in the order of Installation.tls
+# In the order of Installation.tls. The printed command has the first two names.
 FILES = ("CA_CERT", "CA_KEY", "CERT", "KEY")
 SECTION = f"""
 etcd3:
@@ -76,9 +76,12 @@ def test_patroni_survives_the_takeover_after_the_advised_preparation(ours, bare)
         advice = ours.refuses(3, LOCKOUT, kind="no-terminal").stderr
 
         (command,) = re.findall("openssl .*", advice)
-        subprocess.run(command.split(), cwd=ours.directory, check=True, timeout=60)
+        subprocess.run(
+            ["sh", "-c", command], cwd=ours.directory, check=True, timeout=60
+        )
         send("NEW_CERT")
-        postgres.reconnect(SECTION.replace("/CERT", "/NEW_CERT"))
+        send("NEW_KEY")
+        postgres.reconnect(re.sub("/(CERT|KEY)", r"/NEW_\1", SECTION))
         postgres.patronictl("pause")  # the only member is about to restart
         print(advice, ours.start("deploy", "--yes").end(400).ok().stdout)
         postgres.patronictl("resume")
@@ -105,5 +108,5 @@ def test_takeover_needs_a_confirmation_only_with_authentication(ours, bare):
 def test_backup_is_restored_without_the_ca_key(ours):
     for task in (f"adopt {guide.ALL[0]}", "deploy --yes", "backup", "put /before 2"):
         ours.inv(*task.split()).ok()
-    print(ours.inv("restore", "latest", "--yes").ok().stderr)
+    ours.inv("restore", "latest", "--yes").ok()
     assert ours.inv("get", "/before").ok().stdout == "1"
