@@ -180,8 +180,8 @@ class Adoption:
             elif on_hosts:
                 yield (
                     f"the key of the CA for {purpose} is now in {key}, and still in"
-                    f" {report.locations(on_hosts)}; delete it there only if no other tool"
-                    " uses it"
+                    f" {report.locations(on_hosts)}; delete it there only if no other"
+                    " tool uses it"
                 )
 
     def document(

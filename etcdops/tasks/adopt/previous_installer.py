@@ -23,7 +23,7 @@ ADVICE_BY_MARKER = {
     "(?i)puppet": "in Puppet, remove the etcd class from these hosts",
     "(?i)ansible": "in Ansible, stop applying the etcd role to these hosts",
 }
-GENERIC_ADVICE = "disable any Ansible role or similar for etcd"
+GENERIC_ADVICE = "remove etcd from Ansible or any similar tool"
 # With cluster.data_dir, the data is mounted at this path, so a purge still reaches it.
 PACKAGE_WARNING = (
     f"never purge an old etcd package: that deletes the live data in {paths.STATE_DIR},"

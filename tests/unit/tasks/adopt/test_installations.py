@@ -104,7 +104,7 @@ def test_single_host_defaults_are_refused_with_instructions() -> None:
         ({"unit_text": "EnvironmentFile=-/etc/etcd.env"}, "--skip-tags=etcd"),
         ({"unit_text": "# This file is being maintained by Puppet."}, "in Puppet"),
         ({"config": "# Ansible managed"}, "in Ansible"),
-        ({}, "if Ansible, Puppet or a similar tool"),
+        ({}, "Ansible or any similar tool"),
     ],
 )
 def test_advice_names_the_previous_installer(known: dict[str, Any], words: str) -> None:
