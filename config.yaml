@@ -1,7 +1,7 @@
 # A sample cluster for the Vagrant lab. docs/config.md describes every setting.
 cluster:
   name: etcd-cluster          # cannot be changed after the first deploy
-  version: 3.6.14             # the etcd release to install
+  version: 3.6.18             # the etcd release to install
   tls: true                   # set to false for plain HTTP
 members:                      # one member per host; use three or five
   - {name: etcd01, address: 192.168.40.100}
