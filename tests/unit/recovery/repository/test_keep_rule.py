@@ -208,3 +208,9 @@ def test_monthly_retention_of_another_directory_applies() -> None:
     ours = RetentionSettings(folder="a", last=1)
     theirs = RetentionSettings(folder="b", monthly=12)
     assert ours.at_least(theirs).keep == KeepSection(last=1, monthly=12)
+
+
+@pytest.mark.parametrize(("rule", "count"), [("monthly", 24), ("weekly", 60)])
+def test_rule_reaches_back_more_than_a_year(rule: str, count: int) -> None:
+    backups = [manifest(age=timedelta(weeks=weeks)) for weeks in range(120)]
+    assert len(kept(backups, KeepSection(**{rule: count}))) == count

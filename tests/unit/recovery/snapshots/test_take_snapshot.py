@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -322,3 +323,18 @@ def test_the_times_of_another_cluster_are_not_read(
         check=True,
     )
     assert (done.stdout, done.stderr) == (said, "")
+
+
+@pytest.mark.parametrize(("quorum", "consistency"), [(True, "l"), (False, "s")])
+def test_read_is_linearizable_if_a_quorum_is_required(
+    tmp_path: Path, quorum: bool, consistency: str
+) -> None:
+    """A partitioned member would respond to a serializable read with stale data."""
+    host = Mock()
+    host.run_with_credentials.side_effect = HostError("no quorum")
+    with pytest.raises(HostError):
+        take_snapshot.take(
+            host, "prod", tmp_path / "db", quorum=quorum, progress=no_progress
+        )
+    sent = host.run_with_credentials.call_args.args
+    assert sent[:2] == (host_scripts.SNAPSHOT, consistency)

@@ -304,3 +304,18 @@ def test_overwritten_file_is_saved_and_recorded_before_it_is_replaced(
     assert copy.read_text() == "the operator's"
     digest = hashlib.sha256(b"ours").hexdigest()
     assert digest in (conf.parent / "written.sha256").read_text()
+
+
+def test_signal_does_not_separate_a_certificate_from_its_key(tmp_path: Path) -> None:
+    pair = [tmp_path / "server.pem", tmp_path / "server-key.pem"]
+    owner = f"{os.getuid()}:{os.getgid()}"
+    files = [File(str(path), b"new", 0o600, owner) for path in pair]
+    stream = b"".join(_tar_stream(changes(*files), None, "3.6.16", None))
+    script = host_scripts.APPLY.text
+    for directory in ("/opt", "/etc/etcd"):
+        script = script.replace(directory, f"{tmp_path}{directory}")
+    interrupt = (
+        'mv() { command mv "$@"; for s in HUP INT TERM PIPE; do kill -$s $$; done; }\n'
+    )
+    subprocess.run(["sh", "-c", interrupt + script], input=stream, timeout=60)
+    assert [path.read_text() for path in pair] == ["new", "new"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -331,3 +332,15 @@ def test_oldest_records_beyond_the_total_size_are_deleted(
     record.delete_old_records(tmp_path)
     left = sorted(path.stem for path in tmp_path.iterdir() if path.exists())
     assert left == ["0", *kept]
+
+
+def test_history_since_a_time_ignores_the_limit(
+    begin: Callable[..., RunRecord], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for hour in range(3):
+        made = begin(f"20261128T{hour}-restart-aa")
+        made.write("said", text="done")
+        made.close(code=0)
+    since = datetime.fromtimestamp(0, UTC)
+    history(Run(tmp_path / "config.yaml", json=True), "", 2, since, calls=False)
+    assert len(json.loads(capsys.readouterr().out)) == 3

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from etcdops import paths
-from etcdops.errors import Refused, refusal_kinds
+from etcdops.errors import OtherCluster, Refused, refusal_kinds
 from etcdops.recovery.repository.source_cluster import source_config
 from etcdops.recovery.snapshots import record_metrics
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.cluster_check import ClusterCheck
 from tests.unit.build import NAMES, config
 from tests.unit.fake_host import FakeHosts
 
@@ -64,3 +65,29 @@ def test_backup_is_not_recorded_in_another_clusters_metrics(
     record_metrics.record(fake_hosts.run(on_other_cluster="warn"), "backup", 1)
     recorded = [name for name in NAMES if "/tmp/recorded" in fake_hosts[name].files()]
     assert recorded == ["etcd01", "etcd02"]
+
+
+def test_two_of_five_hosts_are_a_minority() -> None:
+    check = ClusterCheck(config(members=(*NAMES, "etcd04", "etcd05")), "skip", print)
+    errors = [OtherCluster("other", name) for name in NAMES]
+    check.refuse(errors[:2])
+    with pytest.raises(Refused) as caught:
+        check.refuse(errors)
+    assert caught.value.kind == "summary"
+
+
+@pytest.mark.parametrize("policy", ["refuse", "skip", "warn"])
+def test_relayed_script_is_checked_unless_that_would_only_warn(policy) -> None:
+    script = ClusterCheck(config(), policy, print).guard("true", is_relayed=True)
+    assert (script == "true") == (policy == "warn")
+
+
+def test_each_other_cluster_is_named_once(fake_hosts: FakeHosts, capsys) -> None:
+    for name, cluster in zip(NAMES, ("red", "red", "blue"), strict=True):
+        fake_hosts[name].put(paths.ADOPTED, f"CLUSTER={cluster}\n")
+    outputs(fake_hosts.run(on_other_cluster="warn"))
+    warnings = capsys.readouterr().err
+    assert (warnings.count("cluster red"), warnings.count("cluster blue")) == (1, 1)
+    with pytest.raises(Refused) as caught:
+        outputs(fake_hosts.run())
+    assert "blue" in str(caught.value.reasons[-1])

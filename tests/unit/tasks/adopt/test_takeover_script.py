@@ -89,3 +89,18 @@ def test_only_replaced_keys_are_copied(fake_hosts: FakeHosts, host: FakeHost) ->
     take_over(fake_hosts)
     copies = host.path(f"{paths.CONF_DIR}/adopted").rglob("*.pem")
     assert [copy.read_text() for copy in copies] == ["server-key.pem"]
+
+
+def test_repeated_takeover_keeps_the_saved_originals(
+    fake_hosts: FakeHosts, host: FakeHost
+) -> None:
+    host.put(paths.CONF, "theirs")
+    fail_on(host, "mv", "*adopted/adopted.conf")
+    with pytest.raises(HostError):
+        take_over(fake_hosts)
+    host.put(paths.CONF, "ours")
+
+    fail_on(host, "mv", "nothing")
+    take_over(fake_hosts)
+    (copy,) = host.path(f"{paths.CONF_DIR}/adopted").rglob("etcd.conf")
+    assert copy.read_text() == "theirs"

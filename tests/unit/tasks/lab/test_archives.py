@@ -500,3 +500,10 @@ def test_newest_ignores_an_unsupported_release(
         archives.obtain("3.99.1", machine.said.append)
     version, _ = archives.newest(machine.said.append)
     assert version == "3.5.30"
+
+
+def test_newest_cached_release_is_chosen_by_number(machine: Machine) -> None:
+    archives.RELEASES.mkdir(exist_ok=True)
+    for version in ("3.6.9", "3.6.18"):
+        archives._archive(version).touch()
+    assert archives.newest(print)[0] == "3.6.18"

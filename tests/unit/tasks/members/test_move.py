@@ -66,3 +66,20 @@ def test_replacing_a_certificate_that_clients_need_is_confirmed(
     monkeypatch.setattr(Move, "steps", lambda _: [Mock(lines=["restart"])])
     with pytest.raises(Refused, match=f"This replaces {paths.SERVER}"):
         move._move(plan(three(serving, at("etcd02", NEW), at("etcd03", OLD))))
+
+
+def test_firewall_opens_before_the_move_and_closes_after_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    allow, restart, deny = (Mock(lines=[line]) for line in ("allow", "restart", "deny"))
+    rules = move.ports.RuleChanges(allow, deny)
+    execute = Mock()
+    monkeypatch.setattr(move.ports, "check_and_plan", lambda *_, **__: rules)
+    monkeypatch.setattr(move, "host_changes", MagicMock())
+    monkeypatch.setattr(move, "client_access", MagicMock())
+    monkeypatch.setattr(move, "execute_plan", execute)
+    monkeypatch.setattr(Move, "steps", lambda _: [restart])
+    monkeypatch.setattr(Move, "systemctl_verb", "restart")
+    monkeypatch.setattr(Move, "wanted", None)
+    move._move(plan(three(serving, at("etcd02", NEW), at("etcd03", OLD))))
+    assert execute.call_args.args[1] == [allow, restart, deny]

@@ -48,6 +48,16 @@ CASES = {
     "stays plain": (PLAIN, None, [REPLACES]),
     "gets TLS": (PLAIN, NO_CA, [REPLACES, "cluster.tls to false"]),
     "loses TLS": (TLS, None, [REPLACES, "cluster.tls to true"]),
+    "loses TLS without a client CA": (
+        replace(PLAIN, other_urls={"kv.service": "listen-client-urls=https://kv:2379"}),
+        None,
+        [REPLACES, "which use TLS"],
+    ),
+    "plain with an unused CA": (
+        replace(TLS, other_urls={"kv.service": "listen-client-urls=http://kv:2379"}),
+        KEPT,
+        [REPLACES, "which use plain HTTP"],
+    ),
     "stray data": (STRAY, NO_CA, ["any clients"]),
     "stray data and a CA": (STRAY, KEPT, []),
 }
@@ -60,6 +70,9 @@ def test_warnings_match_what_the_clients_lose(
     warnings = replacement_warnings(config().member("etcd01"), facts, pki)
     for warning, text in zip(warnings, expected, strict=True):
         assert text in warning.text
+        assert warning.host == "etcd01"
+        assert warning.hint
+        assert "first copy" not in warning.hint or "ca-key.pem" in warning.hint
 
 
 @pytest.mark.parametrize(
@@ -99,3 +112,10 @@ def test_installation_with_our_paths_is_read_once_its_ca_is_copied() -> None:
     assert REPAIR_BEFORE_ADOPTING in refusal.hint
     assert not list(pki_of_other_cluster(facts, KEPT))
     assert not list(unread_data({"etcd01": facts}))
+
+
+def test_unread_data_is_named_with_a_way_to_read_it() -> None:
+    (warning,) = unread_data({"etcd01": replace(PLAIN, stray_data=("/srv/kv",))})
+    assert warning.host == "etcd01"
+    assert f"/srv/kv, {DATA}" in warning.message
+    assert "inv snapshot.rebuild" in warning.hint

@@ -12,11 +12,17 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import HostError, OpsError, Reason, Unreachable
-from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods
-from etcdops.formats.etcd.why_down import CORRECT_ERROR
+from etcdops.formats.etcd.etcdctl_output import RestoreState, View
+from etcdops.formats.etcd.runtime import (
+    REPAIR_BEFORE_ADOPTING,
+    AdoptedUnit,
+    Container,
+    KubeadmPods,
+)
+from etcdops.formats.etcd.why_down import CORRECT_ERROR, FREE_SPACE
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
+from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.runs.time_args import show
 from etcdops.tasks.status import verdict
 from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
@@ -24,16 +30,20 @@ from etcdops.tasks.status.other_causes import with_causes
 from etcdops.tasks.status.repair_plan import plan_repair
 from tests.unit.build import (
     NAMES,
+    address,
     config,
     fresh,
     hanging,
     member,
     serving,
     silent,
+    status,
     three,
+    unstarted,
     view,
 )
 from tests.unit.stored_log import HOUR, base, health
+from tests.unit.tasks.status.repair_model import OLD_RELEASE
 
 OK = view()
 WAITING = view(healthy=False, members=None)
@@ -515,3 +525,196 @@ def test_unreadable_store_is_not_mistaken_for_an_empty_one() -> None:
     source = verdict._restore_source(SimpleNamespace(store=health(), store_error=error))
     assert source.name == "latest"
     assert source.obstacle == Reason("repair the store: access denied", "log in")
+
+
+def listing(*others, **known) -> View:
+    """Return a healthy view whose member list has three voters and ``others``."""
+    return view(members=(*map(member, NAMES), *others), **known)
+
+
+def closed(name: str, *sources: str, rule: str = "") -> list[ClosedPort]:
+    reason = Reason("port 2380 is closed", host=name)
+    return [ClosedPort((name, 2380), reason, True, sources, True, False, rule)]
+
+
+def added(name: str) -> str:
+    return f"`inv add-member {name} --address={address(name)}`"
+
+
+WITH_LEARNER = listing(member("etcd04", learner=True))
+OLD_FIVE = listing(
+    member("etcd04"), member("etcd05"), status=status(version=OLD_RELEASE)
+)
+EXPIRED = [Reason("has expired", "`inv distribute`", "etcd01")]
+RESTORING = replace(EMPTY, restore=RestoreState(running="restore by ann"))
+# The start of each step of the first route.
+STEPS = {
+    "running restore": (state(RESTORING, EMPTY, AWAY), ["wait until"]),
+    "learner": (state(*4 * [WITH_LEARNER]), ["`inv add-member etcd04`"]),
+    "learner that is not in config.yaml": (
+        state(*3 * [WITH_LEARNER]),
+        [added("etcd04")],
+    ),
+    "learner whose port is taken": (
+        state(*3 * [WITH_LEARNER], silent(port="2380", port_owner="nc (pid 12)")),
+        ["on etcd04: `kill 12`", "`inv add-member etcd04`"],
+    ),
+    "learner without a name": (
+        state(*3 * [listing(unstarted("etcd04"))]),
+        ["`inv remove-member "],
+    ),
+    "learner and a damaged voter": (
+        state(WITH_LEARNER, DAMAGED, WITH_LEARNER, WITH_LEARNER),
+        ["`inv remove-member etcd04`", "`inv replace-member etcd02`", added("etcd04")],
+    ),
+    "old release that needs all voters": (
+        state(*3 * [OLD_FIVE], DAMAGED, DAMAGED),
+        ["`inv remove-member etcd05`", "`inv replace-member etcd04`", added("etcd05")],
+    ),
+    "quorum comes before a missing host": (
+        state(WAITING, STOPPED, AWAY),
+        ["`inv start etcd02`", "bring the host of etcd03"],
+    ),
+    "quorum comes before a closed port": (
+        state(
+            WAITING,
+            STOPPED,
+            AWAY,
+            closed_ports=closed("etcd01", "etcd03", rule="add a rule"),
+        ),
+        ["`inv start etcd02`", "bring the host", "add a rule"],
+    ),
+    "closed port prevents a quorum": (
+        state(WAITING, STOPPED, AWAY, closed_ports=closed("etcd01", "etcd02")),
+        [
+            "bring the host",
+            "reconnect etcd01 to etcd02: check the routes, and the firewalls for port 2380",
+            "`inv start`",
+        ],
+    ),
+    "failed login prevents a start": (
+        state(WAITING, STOPPED, NO_LOGIN),
+        ["etcd03: correct the SSH", "`inv start`"],
+    ),
+    "deploy needs every host": (
+        state(WAITING, NO_BINARY, AWAY),
+        ["bring the host", "`inv deploy`"],
+    ),
+    "deploy skips a damaged member": (
+        state(WAITING, NO_BINARY, DAMAGED),
+        ["`inv deploy --without=etcd03`", "`inv replace-member etcd03`"],
+    ),
+    "expired": (
+        state(STOPPED, WAITING, DAMAGED, expired=EXPIRED),
+        [
+            "`inv distribute --without=etcd03`",
+            "`inv start etcd01`",
+            "`inv replace-member etcd03`",
+        ],
+    ),
+    "expired, adopted": (
+        state(STOPPED, OK, OK, expired=EXPIRED, runtimes=ADOPTED),
+        [f"renew the certificates manually: {REPAIR_BEFORE_ADOPTING}", "`inv start`"],
+    ),
+    "expired, kubeadm": (
+        state(
+            STOPPED,
+            STOPPED,
+            WAITING,
+            expired=[Reason("", "use kubeadm")],
+            runtimes=KUBEADM,
+        ),
+        ["use kubeadm", "on etcd01 and etcd02, check the kubelet"],
+    ),
+    "full disk of a running member": (
+        state(OK, STOPPED, OK, full_disks=[Reason("is full", host="etcd01")]),
+        [f"on etcd01, {FREE_SPACE}", "`inv start`"],
+    ),
+    "urgent backup comes first": (
+        state(OK, OK, STOPPED, deleted_files=DELETED[:2]),
+        [BACKUP, "`inv start etcd03`", *2 * ["`inv replace-member"]],
+    ),
+    "urgent backup waits for a quorum": (
+        state(WAITING, STOPPED, DAMAGED, deleted_files=DELETED[:1]),
+        ["`inv start etcd02`", BACKUP, *2 * ["`inv replace-member"]],
+    ),
+    "restore from the furthest member": (
+        state(
+            replace(WAITING, status=status(index=9000)),
+            WAITING,
+            *3 * [DAMAGED],
+            deleted_files=DELETED[:1],
+        ),
+        ["`inv restore etcd01`"],
+    ),
+    "restore from the member that responds": (
+        state(STOPPED, WAITING, *3 * [DAMAGED], deleted_files=DELETED[1:2]),
+        ["`inv restore etcd02`"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("cluster", "starts"), STEPS.values(), ids=STEPS)
+def test_first_route_has_its_steps_in_order(cluster: ClusterState, starts) -> None:
+    plan = plan_repair(cluster)
+    for step, start in zip(plan.routes[0].steps, starts, strict=True):
+        assert str(step).startswith(start), str(plan)
+
+
+def test_running_restore_is_reported_instead_of_the_empty_members() -> None:
+    plan = plan_repair(state(RESTORING, EMPTY, AWAY))
+    assert plan.problems == [Reason(str(AWAY)), Reason("restore by ann is in progress")]
+    assert plan.routes[0].is_complete is False
+
+
+@pytest.mark.parametrize(
+    ("case", "is_outage", "needs_diagnosis"),
+    [
+        ("stopped", False, False),
+        ("two damaged", True, False),
+        ("never deployed", False, False),
+        ("new hosts and a backup", True, False),
+        ("CORRUPT", False, False),
+        ("foreign, full quota", True, False),
+        ("unexplained error", False, True),
+    ],
+)
+def test_plan_states_its_urgency(case, is_outage, needs_diagnosis) -> None:
+    plan = plan_repair(PLANS[case][0])
+    assert (plan.is_outage, plan.needs_diagnosis) == (is_outage, needs_diagnosis)
+
+
+def test_document_has_each_problem_and_command() -> None:
+    command = "inv add-member etcd04"
+    assert plan_repair(state(*4 * [WITH_LEARNER])).document == {
+        "problems": [
+            {"member": "etcd04", "problem": "has not finished joining the cluster"}
+        ],
+        "routes": [
+            {
+                "heading": LOSSLESS.removesuffix(":"),
+                "condition": None,
+                "may_lose_writes": False,
+                "complete": True,
+                "steps": [{"text": f"`{command}`", "command": command, "hosts": ()}],
+            }
+        ],
+    }
+
+
+def test_ssh_hint_is_omitted_if_the_host_is_probably_down() -> None:
+    away = Unreachable("no answer", hint="check SSH")
+
+    def hint(*views) -> str:
+        problem = plan_repair(state(*views)).problems[0]
+        assert problem.message
+        return problem.hint
+
+    assert hint(away, OK, OK) == away.hint
+    assert hint(away, STOPPED, STOPPED) == ""
+    assert hint(NO_LOGIN, STOPPED, STOPPED) == NO_LOGIN.hint
+
+
+def test_lossy_route_requires_that_empty_members_are_lost_too() -> None:
+    last = plan_repair(state(WAITING, EMPTY, AWAY)).routes[-1]
+    assert last.document["condition"] == "etcd02 and etcd03 are both permanently lost"

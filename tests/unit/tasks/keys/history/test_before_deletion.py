@@ -62,3 +62,9 @@ def test_last_revision_with_all_keys_is_found(
 def test_latest_deletion_is_found_for_a_recreated_key() -> None:
     history = History({b"/a": 999_000}, away=range(400_000, 980_000))
     assert last_revision_with(history, [b"/a"], 10) == 998_999  # type: ignore[arg-type]
+
+
+def test_gradual_deletion_is_found_if_it_starts_with_the_last_keys() -> None:
+    deleted = {b"/%03d" % number: 700 - number // 50 for number in range(250)}
+    last = last_revision_with(History(deleted), sorted(deleted), 10)  # type: ignore[arg-type]
+    assert last == min(deleted.values()) - 1
