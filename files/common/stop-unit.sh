@@ -1,6 +1,7 @@
 # Stops etcd's unit although other units may start it again. Whenever a service with
 # Wants= or Requires=etcd.service starts, systemd replaces a pending stop job for etcd
 # with a start job. It needs member.sh.
+# shellcheck disable=SC2154 # common.sh sets it
 
 # UNIT: prints the active timers and self-restarting services that can start it
 starters() {
@@ -29,18 +30,26 @@ stop_unit() {
     give_up "${started_by:-another unit} started it again; stop that first"
 }
 
-wait_for_exit() { # UNIT SECONDS: after its stop job was canceled
+# UNIT SECONDS: after a canceled stop job, waits until the old process has exited, and
+# systemd has either started a new one or given up on that
+wait_for_exit() {
     polls=0
-    while [ "$old_pid" != 0 ] && [ "$(unit_property "$1" MainPID)" = "$old_pid" ]; do
-        [ $polls -lt $(($2 * 5)) ] || give_up 'etcd does not stop'
-        # The job may still have been waiting for a dependent to stop.
-        [ "$(unit_property "$1" ActiveState)" = deactivating ] ||
+    while [ $polls -lt $(($2 * 5)) ]; do
+        # One query, because a second one could describe the next process.
+        unit_state=$(systemctl show "$1" --property=MainPID,ActiveState,Job)$newline
+        case $unit_state in
+        *ActiveState=deactivating*) ;;
+        *MainPID=0*) case $unit_state in *Job=[1-9]*) ;; *) return 0 ;; esac ;;
+        *"MainPID=$old_pid$newline"*) # the job was still waiting for a dependent
             systemctl stop "$1" --no-block --job-mode=ignore-dependencies 2>/dev/null ||
-            give_up "etcd does not stop: $stop_error"
+                break
+            ;;
+        *) return 0 ;;
+        esac
         sleep 0.2
         polls=$((polls + 1))
     done
-    sleep 0.2 # systemd now runs the start job
+    give_up "etcd does not stop: $stop_error"
 }
 
 # UNIT PATH: keeps another tool's unit from starting while the path exists. Our own unit

@@ -1292,6 +1292,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
     unit_text = render(
         "etcd.service.j2",
         log_is_link=False,
+        for_fingerprint=False,
         cluster=cluster,
         log_folder="",
         extra=partial(desired._unit_lines, unit),
