@@ -34,7 +34,7 @@ from tests.unit.machines import commit
 
 pytestmark = pytest.mark.slow
 
-EARLIER_RELEASES = ("ca46d852", "fdc01fbf")  # 0.3.0 and 0.4.0
+EARLIER_RELEASES = ("ca46d852", "fdc01fbf", "1e23177c")  # 0.3.0 to 0.5.0
 MISSING_KEYS = "jwt,pub-key=/etc/etcd/a.pub,priv-key=/etc/etcd/a.key,sign-method=RS256"
 
 
@@ -95,6 +95,12 @@ def upgrade_to_an_edited_version(ours: Project, theirs: Project) -> None:
             run_all(theirs, "backup")
             (version,) = theirs.inv("config", "cluster.version").ok().lines
             assert version == (VERSION if task == "install" else PATCH)
+
+
+def let_tasks_edit_the_file(ours: Project, theirs: Project) -> None:
+    for task in (f"upgrade --to={PATCH} --no-canary", "disable-tls --yes --no-canary"):
+        run_all(ours, task)
+        assert has_nothing_to_deploy(theirs)
 
 
 def render_a_template(ours: Project, theirs: Project) -> None:
@@ -259,6 +265,7 @@ WORKFLOWS = (
     correct_a_configured_mistake,
     configure_and_restart_by_hand,
     upgrade_to_an_edited_version,
+    let_tasks_edit_the_file,
     render_a_template,
     restrict_tls,
     turn_off_the_gateway,

@@ -23,6 +23,7 @@ from etcdops.remote.hosts.resources import Change, File, Symlink, facts_after
 from etcdops.remote.runs.run import Run
 from tests.unit.build import VERSION, config, path, serving, view
 from tests.unit.fleet import Answering
+from tests.unit.runs import build_run
 
 OLD = {"ETCD_LOG_LEVEL": "info", "ETCD_INITIAL_CLUSTER_STATE": "existing"}
 UNIT = "[Service]\nUser=etcd\n"
@@ -249,9 +250,9 @@ CRASHED = View(service=ServiceFacts("activating", "exit-code"))
 def test_new_files_return_unless_the_previous_ones_may_have_helped(
     monkeypatch: pytest.MonkeyPatch, with_new: View, with_previous: Any, keeps_new: bool
 ) -> None:
-    run, push, revert_others = Mock(names=["etcd01"]), Mock(), Mock()
+    push, revert_others = Mock(), Mock()
     new = replace(configured(MEMBER, CHANGES), unit=UnitFact(), view=with_new, paths={})
-    run.fleet = Answering({"etcd01": new})
+    run = build_run(without="etcd02,etcd03", fleet=Answering({"etcd01": new}))
     views = Answering({"etcd01": with_previous}).try_all(None)
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
     for name, fake in {

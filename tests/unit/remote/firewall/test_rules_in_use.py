@@ -13,6 +13,7 @@ from etcdops.remote.firewall.ufw import HEX_COMMENT, Ufw
 from etcdops.remote.hosts.connected_clients import Socket
 from tests.unit.build import config
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
+from tests.unit.runs import build_run
 
 OLD = "192.0.2.0/24"
 HERE = "192.0.2.11"
@@ -69,7 +70,7 @@ def test_operators_own_rule_can_replace_ours(firewall, is_needed):
 def test_needed_rule_is_kept_unless_the_caller_asks(monkeypatch, may_lock_out):
     hosts = HostResults({"etcd01": HostPorts(firewall=ufw())})
     monkeypatch.setattr(ports, "read_firewalls", lambda *_: hosts)
-    run = Mock(config=keeping(config()))
+    run = build_run(config=keeping(config()), fleet=Mock(), ui=Mock())
     run.fleet.all.return_value = {"etcd01": [CLIENT]}
     rules = ports.plan_rules(run, hosts, may_lock_out=may_lock_out)
     removed = [line.split()[-1] for line in rules.remove.lines]

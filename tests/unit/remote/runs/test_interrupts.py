@@ -20,6 +20,7 @@ from etcdops.tasks.restore import restore
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import NAMES, cut_short, serving, three, with_restores
 from tests.unit.fleet import Answering
+from tests.unit.runs import build_run
 
 
 @pytest.fixture
@@ -327,7 +328,7 @@ def test_restore_restarts_a_member_that_it_stopped_despite_ctrl_c(
     monkeypatch.setattr(restore, "save_survivors", save)
     monkeypatch.setattr(restore, "restart_survivors", restart)
     interrupts.planned = True
-    backups = Mock(run=Mock(interrupts=interrupts, names=NAMES))
+    backups = Mock(run=build_run(interrupts=interrupts))
     old = Mock(statuses={}, facts=three(serving))
     restore._snapshot_member(backups, old, "etcd02")
     assert restarted == ["etcd02"]

@@ -206,6 +206,21 @@ def test_single_step_only_warns_about_needed_restarts(
     assert warning.endswith("; inv restart")
 
 
+@pytest.mark.parametrize("is_installed", [False, True])
+def test_configure_applies_the_version_only_if_it_is_installed(
+    log: Log, monkeypatch: pytest.MonkeyPatch, is_installed: bool
+) -> None:
+    if is_installed:
+        monkeypatch.setattr(deploy.desired, "install", lambda target: [])
+    run = run_with(three(plain))
+    deploy.change_files(run, deploy.desired.install)
+    assert not run.sync.applied
+    deploy.change_files(run, deploy.desired.configure)
+    applied = run.sync.applied
+    assert applied & {"cluster", "cluster.settings"}
+    assert bool(applied & {"cluster", "cluster.version", "release"}) is is_installed
+
+
 def test_unattended_change_skips_a_host_that_is_down(log: Log) -> None:
     run = run_with({**three(plain), "etcd02": Unreachable("no answer")})
     with pytest.raises(HostsFailed):

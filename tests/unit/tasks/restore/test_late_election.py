@@ -10,8 +10,17 @@ import pytest
 from etcdops.host_results import HostResults
 from etcdops.tasks.restore import recover, swap_data
 from etcdops.tasks.restore.swap_data import DataSwap
-from tests.unit.build import CLUSTER_ID, NAMES, number, serving, status, three, view
+from tests.unit.build import (
+    CLUSTER_ID,
+    NAMES,
+    number,
+    serving,
+    status,
+    three,
+    view,
+)
 from tests.unit.fleet import FakeFleet, run_of
+from tests.unit.runs import build_run
 
 HEALTHY = {name: view(name) for name in NAMES}
 
@@ -61,7 +70,7 @@ def test_restore_records_the_ids_of_every_static_pod(run):
 def test_resumed_recovery_records_the_ids_of_every_member(run, monkeypatch):
     for name in ("Repository", "start_timeline", "post_restore"):
         monkeypatch.setattr(recover, name, Mock())
-    recover._keep_restored_data(Mock(), run, Mock(facts=three(serving)))
+    recover._keep_restored_data(build_run(), run, Mock(facts=three(serving)))
     assert recorded_views() == HEALTHY
 
 

@@ -22,8 +22,9 @@ from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
 from etcdops.remote.hosts import apply
 from etcdops.tasks.upgrade import raft_log
 from etcdops.tasks.upgrade.raft_log import RaftLog
-from tests.unit.build import NAMES, config, view
+from tests.unit.build import NAMES, view
 from tests.unit.fleet import Answering, FakeFleet
+from tests.unit.runs import build_run
 
 pytestmark = pytest.mark.linux
 
@@ -59,7 +60,7 @@ def test_current_member_marked_as_removed_is_refused() -> None:
         "etcd01": replace(USUAL, removed=("00000000000000aa", "00000000000000bb")),
         "etcd02": replace(USUAL, removed=("00000000000000cc",)),  # really removed
     }
-    run: Any = SimpleNamespace(fleet=Answering(logs))
+    run = build_run(fleet=Answering(logs))
     (reason,) = raft_log.members_marked_removed(run, {0xAA, 0xDD})
     assert reason.host == "etcd01"
     assert reason.message.startswith("its data lists 00000000000000aa as removed")
@@ -137,19 +138,14 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             lambda host: replace(USUAL, snapshot=None if host.name == "etcd02" else 9),
         )
         said: list[str] = []
-        return SimpleNamespace(
+        return build_run(
             fleet=hosts,
-            config=config(),
             timeout=9,
-            check_canary=lambda: None,
-            said=said,
-            restarted=set(),
-            resume_dependents=lambda: None,
-            interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
-            announce=lambda *effects: None,
-            announce_stop=lambda names: None,
             ui=SimpleNamespace(
-                step=lambda text: None, position=Reporter().position, warn=said.append
+                step=lambda text: None,
+                position=Reporter().position,
+                warn=said.append,
+                said=said,
             ),
         )
 
@@ -170,7 +166,7 @@ def test_new_snapshot_takes_one_restart(work: Any) -> None:
     with raft_log.new_snapshots(run, STEP, NAMES):
         pass
     assert hosts.done == ["etcd02 end", "etcd02 begin", "etcd02 restart", "etcd02 wait"]
-    assert run.said == []
+    assert run.ui.said == []
     assert hosts.compared == [0], "a member was touched before all data was compared"
 
 
@@ -193,7 +189,7 @@ def test_interrupted_run_warns_that_a_member_may_be_slow(work: Any, fails: str) 
         raft_log.new_snapshots(run, STEP, NAMES),
     ):
         raise KeyboardInterrupt
-    (line,) = run.said
+    (line,) = run.ui.said
     assert line.startswith("etcd02 may be slow until the next restart")
     assert line.endswith("`inv restart`")
 
