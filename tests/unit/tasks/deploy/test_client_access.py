@@ -11,7 +11,9 @@ from unittest import mock
 import pytest
 
 from etcdops import paths
+from etcdops.config.settings import AuthSection
 from etcdops.errors import HostError, Refused
+from etcdops.formats.etcd.credentials import Credentials
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts.desired import DesiredHost, etcd_conf
@@ -24,6 +26,7 @@ from etcdops.tasks.deploy.access_changes import CLIENT_URLS, Transition
 from tests.unit.build import NAMES, TOKEN, config, fresh, serving
 from tests.unit.fleet import Answering
 from tests.unit.keystore import NOW
+from tests.unit.runs import build_run
 
 ECDSA_128 = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
 ECDSA_256 = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
@@ -248,8 +251,8 @@ def test_client_cert_auth_is_a_lockout_only_with_authentication(
         EffectiveSettings({CLIENT_URLS: "https://[::1]:1", "client-cert-auth": value})
         for value in (flag, "true")
     )
-    run = mock.Mock()
-    run.config.auth.user = user
+    settings = config().model_copy(update={"auth": AuthSection(user=user)})
+    run = build_run(config=settings, credentials=Credentials(user, "secret"))
     transitions = {"etcd01": Transition(config().member("etcd01"), old, new)}
     with mock.patch.object(client_access.auth_state, "is_on", side_effect=[is_on]):
         found = client_access.compare(run, transitions)
