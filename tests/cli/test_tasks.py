@@ -401,8 +401,18 @@ def test_task_list_imports_no_slow_library() -> None:
     assert slow & set(modules.split()) == set()
 
 
-def test_status_does_not_import_protobuf() -> None:
-    code = "import sys, etcdops.tasks.status.status; sys.exit('google.protobuf' in sys.modules)"
+@pytest.mark.parametrize(
+    ("task", "slow"),
+    [
+        ("status", "google.protobuf"),
+        ("backup", "etcdops.recovery.data_dir"),
+        ("deploy", "etcdops.recovery.repository.repository"),
+        ("deploy", "etcdops.remote.hosts.release_archives"),
+    ],
+)
+def test_task_does_not_import_what_it_rarely_needs(task: str, slow: str) -> None:
+    imports = f"sys, etcdops.recovery.project_dir.sync, etcdops.tasks.{task}.{task}"
+    code = f"import {imports}; sys.exit('{slow}' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
 
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from etcdops import paths
 from etcdops.config.settings import BackupSection, Config
 from etcdops.config.types import LOCAL_ADDRESSES
 from etcdops.errors import OpsError
-from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.comparison import StoreComparison
 from etcdops.recovery.project_dir.directory import store_settings
@@ -17,13 +16,15 @@ from etcdops.recovery.project_dir.history import NO_PKI_METADATA
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.records import CONFIG, ProjectRecord, digest_of
 from etcdops.recovery.project_dir.update import Copy, origin_fields
-from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.read_trust import read_trust
 from etcdops.recovery.store.address import init_command, store_address
-from etcdops.recovery.store.factory import open_store
+from etcdops.recovery.store.factory import open_store, store_of
 from etcdops.recovery.store.manifest import FILE_NAME
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
+
+if TYPE_CHECKING:
+    from etcdops.recovery.plan.catalog import Catalog
 
 TIMERS = {
     "snapshot.schedule": paths.BACKUP_TIMER,
@@ -71,7 +72,7 @@ def observe_hosts(run: Run, config: Config) -> dict[str, Any]:
 
 
 def save(
-    repository: Repository,
+    run: Run,
     comparison: StoreComparison,
     observed: Mapping[str, Any],
     copy: Copy | None,
@@ -101,7 +102,9 @@ def save(
     if record == previous and not copy:
         return ""
 
-    catalog = repository.catalog()
+    from etcdops.recovery.repository.repository import Repository  # slow to import
+
+    catalog = Repository(run).catalog()
     _require_stored_hosts(config, catalog)
     fields: dict[str, Any] = {}
     if "trust" in observed:
@@ -117,14 +120,14 @@ def save(
         fields["commits"] = comparison.update.commits
         fields["ends_copies"] = not directory.is_included
     record = record.model_copy(update=fields)
-    stored = records.add_record(repository.store, record, directory.keys)
+    stored = records.add_record(store_of(run), record, directory.keys)
     if not copy:
         return ""
     update = comparison.update
     if not update.changed and not update.merge.conflicts:
         files = {**copy.files, CONFIG: directory.files[CONFIG]}
         update.write_origin(update.own_version, **origin_fields(stored, files, config))
-    _announce_move(repository.run, comparison, stored.path)
+    _announce_move(run, comparison, stored.path)
     return stored.path
 
 

@@ -52,7 +52,6 @@ from etcdops.recovery.project_dir.versions import (
     describe,
     is_file,
 )
-from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.factory import store_of, wait_for_store
 from etcdops.remote.runs.outcome import Outcome
 from etcdops.remote.runs.run import Run
@@ -573,26 +572,24 @@ class Syncer:
         has_succeeded: bool,
     ) -> bool:
         config = comparison.directory.config
-        repository = Repository(self._run.fresh(config))
-        if not (comparison.history.number or save.has_backup(config, repository.store)):
+        run = self._run.fresh(config)
+        if not (comparison.history.number or save.has_backup(config, store_of(run))):
             return False
         observed = save.observe_hosts(self._run, config) if observes else {}
         replaces_cas = has_succeeded and self._has_chosen_cas(comparison)
         if path := save.save(
-            repository, comparison, observed, copy, replaces_cas=replaces_cas
+            run, comparison, observed, copy, replaces_cas=replaces_cas
         ):
-            self._merge_rival(repository, comparison, path)
+            self._merge_rival(run, comparison, path)
         return True
 
-    def _merge_rival(
-        self, repository: Repository, comparison: StoreComparison, path: str
-    ) -> None:
+    def _merge_rival(self, run: Run, comparison: StoreComparison, path: str) -> None:
         """Store a merged copy if another directory stored one at the same time.
 
         This can happen because not every run holds the cluster lock. Of two concurrent
         writers, at least the later one sees the other's copy.
         """
-        history = History.read(comparison.directory, repository.store)
+        history = History.read(comparison.directory, store_of(run))
         history = replace(
             history, intact=[other for other in history.intact if other.path != path]
         )
@@ -605,7 +602,7 @@ class Syncer:
             directory = ProjectDir(comparison.directory.config)
             merged = replace(comparison, directory=directory, history=history)
             if not merged.blocker:
-                save.save(repository, merged, {}, merged.update.new_copy())
+                save.save(run, merged, {}, merged.update.new_copy())
 
     def _has_chosen_cas(self, comparison: StoreComparison) -> bool:
         """Return whether the CAs that the task deployed supersede those in the store.

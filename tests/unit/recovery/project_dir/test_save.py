@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -16,6 +16,7 @@ from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.update import Copy
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.host_trust import HostTrust
 from tests.unit import build, snapshots
 from tests.unit.project_dirs import (
@@ -74,7 +75,11 @@ class FakeRepository:
         before = {*self.store}
         comparison = compared(**given)
         copy = Copy(comparison.directory.files, {}, "") if with_copy else None
-        save.save(self, comparison, observed, copy, **options)
+        with (
+            patch.object(save, "store_of", lambda run: run and self.store),
+            patch.object(Repository, "catalog", lambda _: self.catalog()),
+        ):
+            save.save(self.run, comparison, observed, copy, **options)
         return next((new for new in read(self.store) if new.path not in before), None)
 
 
