@@ -342,6 +342,8 @@ NOT_GIVEN = {
     "raw": False,
     "of_cluster": "",
     "as_it_is": False,
+    "trusts_wal": False,
+    "takes_over": False,
 }
 
 
