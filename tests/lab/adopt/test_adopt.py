@@ -277,7 +277,7 @@ def test_plain_http_takeover_resumes_after_a_power_cut(
         "tls": False,
     }
     assert ours.inv("adopt", "--json").ok().json()["written"] == []
-    assert phrase("loses data when") in ours.inv("adopt").ok().stdout
+    assert phrase("loses data when") in unwrapped(ours.inv("adopt").ok().stdout)
     led = who(hosts, f"etcdctl --endpoints=http://{guide.ALL[0]}:2379")[2]
     first = min(set(NAMES) - {led})
     with Writer(guide.client(hosts, tmp_path / "client", tls=False)) as writer:

@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 import pytest
 
 from tests.lab.conftest import NewProject
-from tests.support.cluster.adoption import reread, taken_over
+from tests.support.cluster.adoption import reread, taken_over, unwrapped
 from tests.support.hosts import NAMES, Hosts
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import (
@@ -27,6 +27,10 @@ FIRST = NAMES[0]
 VERSIONS = ["3.4.23", "3.5.30"]
 
 
+def adoption_result(ours) -> str:
+    return unwrapped(ours.inv("adopt", guide.ALL[0]).ok().stdout).splitlines()[-1]
+
+
 @pytest.mark.parametrize("version", VERSIONS)
 def test_full_database_is_adopted_and_repaired_by_space(
     project: NewProject, bare: Hosts, version: str
@@ -39,7 +43,7 @@ def test_full_database_is_adopted_and_repaired_by_space(
     assert "database space exceeded" in filled
 
     assert "inv space" in ours.inv("adopt", guide.ALL[0], "--dry-run").ok().stderr
-    assert "inv space" in ours.inv("adopt", guide.ALL[0]).ok().lines[-1]
+    assert "inv space" in adoption_result(ours)
     ours.inv("space", "--yes").ok()
     assert bare.sh(FIRST, put) == "OK"
     ours.inv("deploy").ok()
@@ -57,7 +61,7 @@ def test_corrupt_cluster_is_not_taken_over(
     pids = bare.each("systemctl show -P MainPID etcd")
 
     if version.startswith("3.4."):
-        assert "inv check-data" in ours.inv("adopt", guide.ALL[0]).ok().lines[-1]
+        assert "inv check-data" in adoption_result(ours)
         ours.inv("deploy", "--yes").failed(5, "CORRUPT")
     else:
         ours.refuses(3, "CORRUPT", task=("adopt", guide.ALL[0]), kind="unhealthy")
@@ -73,7 +77,7 @@ def test_takeover_gives_every_member_the_newest_patch_release(
     kind.write(bare, "etcd02", NAMES)
     bare.sh("etcd02", "systemctl restart etcd")
 
-    assert "3.5.16 and 3.5.30" in ours.inv("adopt", guide.ALL[0]).ok().lines[-1]
+    assert "3.5.16 and 3.5.30" in adoption_result(ours)
     assert reread(ours)["cluster"]["version"] == "3.5.30"
     ours.inv("backup").ok()
     ours.inv("deploy").ok()
