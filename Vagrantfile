@@ -24,7 +24,7 @@ memory = Integer(ENV.fetch("ETCD_LAB_MEMORY", "1024"))
 cpus = Integer(ENV.fetch("ETCD_LAB_CPUS", "1"))
 driver = ENV.fetch("ETCD_LAB_DRIVER", "kvm")
 
-# Vagrant's registry closes on 2026-12-31, so each default box has a name and an address.
+# Each default box has a name and an address, so that it does not depend on Vagrant's registry.
 ubuntu = ["etcd-lab-ubuntu-22.04",
           "https://cloud-images.ubuntu.com/jammy/current/jammy-server-cloudimg-amd64-vagrant.box"]
 centos = ["etcd-lab-centos-stream-9",
@@ -36,6 +36,13 @@ built = ["etcd-lab", File.expand_path("etcd-lab.box", __dir__)] # by ./inv lab.b
 debian = "debian/bookworm64"
 has_debian = lambda do |provider|
   Vagrant.user_data_path.glob("boxes/debian-VAGRANTSLASH-bookworm64/**/#{provider}").any?
+end
+
+use_untested = lambda do |override, (name, url)|
+  override.vm.box = name
+  override.vm.box_url = url
+  # A trigger, because Vagrant also runs the blocks of the providers that are not in use.
+  override.trigger.before :up, only_on: "etcd01", warn: "etcdops is not tested with the box #{name}; see docs/lab.md"
 end
 
 Vagrant.configure("2") do |config|
@@ -50,7 +57,7 @@ Vagrant.configure("2") do |config|
   config.vm.provision "shell", inline: "command -v tar >/dev/null || dnf -y install tar"
 
   config.vm.provider :virtualbox do |virtualbox, override|
-    override.vm.box, override.vm.box_url = ubuntu unless box || has_debian.call("virtualbox")
+    use_untested.call(override, has_debian.call("virtualbox") ? debian : ubuntu) unless box
     virtualbox.memory = memory
     virtualbox.cpus = cpus
     virtualbox.linked_clone = true
@@ -60,8 +67,8 @@ Vagrant.configure("2") do |config|
   config.vm.provider :libvirt do |libvirt, override|
     if !box && File.exist?(built.last)
       override.vm.box, override.vm.box_url = built
-    elsif !box && !has_debian.call("libvirt")
-      override.vm.box, override.vm.box_url = centos
+    elsif !box
+      use_untested.call(override, has_debian.call("libvirt") ? debian : centos)
     end
     libvirt.driver = driver
     libvirt.memory = memory

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import tarfile
@@ -32,6 +33,14 @@ SHOW_BOX = """
 require "vagrant"
 machine = Vagrant::Environment.new.machine(:etcd01, ARGV[0].to_sym)
 puts [machine.config.vm.box, machine.config.vm.box_url&.first, !!machine.box].to_json
+"""
+# Runs the triggers that come before `vagrant up`, which would download the box.
+BEFORE_UP = """
+require "vagrant"
+vagrant = Vagrant::Environment.new(ui_class: Vagrant::UI::Basic)
+vagrant.machine_names.each do |name|
+  vagrant.machine(name, ARGV[0].to_sym).triggers.fire(:up, :before, name.to_s, :action)
+end
 """
 
 
@@ -136,3 +145,18 @@ def test_environment_variables_override_the_default_box(
     url = "file:///srv/rocky-9.box"
     assert box_of(place, provider, ETCD_LAB_BOX="mine") == ["mine", None, False]
     assert box_of(place, provider, ETCD_LAB_BOX_URL=url) == ["rocky-9", url, False]
+
+
+def test_up_prints_one_notice_if_it_selects_an_untested_box(place: Path) -> None:
+    def noticed(provider: str, **variables: str) -> list[str]:
+        done = run(place, "ruby", "-e", BEFORE_UP, provider, **variables)
+        assert done.returncode == 0, done
+        return re.findall(r"not tested with the box (\S+);", done.stdout)
+
+    assert noticed("virtualbox") == ["etcd-lab-ubuntu-22.04"]
+    assert noticed("libvirt") == ["etcd-lab-centos-stream-9"]
+    assert noticed("libvirt", ETCD_LAB_BOX="mine") == []
+    add_debian(place, "libvirt")
+    assert noticed("libvirt") == [DEBIAN]
+    (place / box.FILE_NAME).touch()
+    assert noticed("libvirt") == []
