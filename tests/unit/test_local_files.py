@@ -9,7 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops import local_files
+from etcdops.errors import UsageError
+from etcdops.pki import extra_cas
 from etcdops.pki.ca_rollover import current_stage
+from etcdops.pki.layout import PkiDir
 
 CHECKS = local_files.exists, local_files.is_file, local_files.is_dir
 
@@ -51,3 +54,13 @@ def test_unreadable_new_cas_do_not_look_like_a_finished_rotation(
     monkeypatch.setattr(Path, "iterdir", Mock(side_effect=PermissionError))
     with pytest.raises(PermissionError):
         current_stage(tmp_path)
+
+
+def test_unreadable_extra_cas_do_not_look_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "trusted").mkdir()
+    denied = OSError(errno.EACCES, "Permission denied", tmp_path / "trusted")
+    monkeypatch.setattr(Path, "iterdir", Mock(side_effect=denied))
+    with pytest.raises(UsageError, match="trusted: Permission denied"):
+        extra_cas.read_all(PkiDir(tmp_path), "trusted")
