@@ -12,5 +12,7 @@ FROM_INIT = LATEST_PATCHES[DEFAULT_MINOR]  # before conftest.py pins it
 
 def test_sample_has_the_same_release_as_init_and_no_known_bugs() -> None:
     version = load_config(ROOT / "config.yaml").cluster.version
-    assert version == FROM_INIT, "update config.yaml, and mention it in the changelog"
+    assert version == FROM_INIT, (
+        "update config.yaml, SAMPLE_CONFIG_HASHES and the changelog"
+    )
     assert not [*known_bugs(version), *minor_bugs(version)]
