@@ -3,6 +3,9 @@
 etcd's own validation ends before it opens its data and its client port, and it cannot
 check the unit. Some settings therefore fail only when the member starts. If it fails
 with the previous files too, the settings are not the cause, and the new files return.
+
+An operator's drop-in is left in place: its previous content is unknown, and removing it
+could change the data directory or drop a restriction.
 """
 
 from __future__ import annotations

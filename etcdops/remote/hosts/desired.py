@@ -236,6 +236,9 @@ def _guard(target: DesiredHost) -> list[Resource]:
 
     If that tool rewrites the unit, the drop-in keeps the member on its current data. It
     also overrides our own unit, so it must repeat the affected keys of cluster.unit.
+
+    Other clusters do not get it, because it would override the operator's own drop-ins.
+    The cluster token tells new members and restores that the cluster was adopted.
     """
     service = target.config.cluster.unit.get("Service", {})
     overrides = {key: value for key, value in service.items() if key in GUARDED_KEYS}
