@@ -38,7 +38,12 @@ from etcdops.tasks.adopt.running_etcd import (
     RunningMember,
     newest_version,
 )
-from etcdops.tasks.deploy.access_changes import CLIENT_URLS, PEER_URLS, Transition
+from etcdops.tasks.deploy.access_changes import (
+    CLIENT_URLS,
+    METRICS_URLS,
+    PEER_URLS,
+    Transition,
+)
 
 # Unit settings that the etcdops unit replaces with its own values. The variables in
 # Environment are compared separately, and an address filter is a change of access.
@@ -117,6 +122,11 @@ def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterato
     added = [f"{name} {value}" for name, value in defaults.items() if name not in given]
     if added:
         yield ", ".join(added), ADDED_DEFAULT
+    if METRICS_URLS not in given:
+        yield (
+            f"{METRICS_URLS} {defaults[METRICS_URLS]}",
+            "set by deploy, along with other defaults (docs/config.md#cluster)",
+        )
     if COMPACTION not in given:
         yield (
             f"{COMPACTION} {defaults[COMPACTION]}",

@@ -633,12 +633,13 @@ def test_member_with_a_host_name_has_no_listen_differences() -> None:
 
 
 def test_settings_that_deploy_adds_are_reported() -> None:
-    added, compaction = (str(difference) for difference in found_differences(three()))
+    added, metrics, compaction = map(str, found_differences(three()))
+    assert "127.0.0.1:2381" in metrics
     assert "snapshot-count 10000" in added
     assert compaction.startswith(
         "auto-compaction-retention 10h: old revisions of keys will be deleted"
     )
-    (added,) = (
+    added, _ = (
         str(difference)
         for difference in found_differences(three(auto_compaction_retention="1h"))
     )
