@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
 import time
 from collections import defaultdict
 from dataclasses import dataclass, field
@@ -105,12 +106,14 @@ def _run_unchanged(tests: list[pytest.Item], area: Area) -> Baseline:
         baseline.reach[frame.f_code.co_filename, frame.f_lineno].add(test)
         return trace
 
+    threading.settrace(trace)  # the work for each host runs in a thread
     for test in tests:
         start = time.process_time()
         sys.settrace(trace)
         test.ihook.pytest_runtest_protocol(item=test, nextitem=None)
         sys.settrace(None)
         baseline.seconds[test] = time.process_time() - start
+    threading.settrace(None)
     return baseline
 
 

@@ -113,3 +113,20 @@ def test_deciding_a_conflict_deletes_no_key(machines: Machines) -> None:
 )
 def test_file_that_is_no_longer_in_use_is_not_lost(before, now) -> None:
     assert not lost_files.find(before, now, ["etcd01"])
+
+
+@pytest.mark.parametrize(
+    ("lost", "now"),
+    [
+        (["pki/ca-key.pem"], {"pki/ca.pem": "ca", "pki/ca-key.bak": "lost"}),
+        (["pki/ca-key.pem", "pki/ca.pem"], {}),
+        (["pki/members/etcd01/peer.pem"], {"pki/ca.pem": "ca"}),
+        (["pki/clients/a/password", "pki/clients/a/endpoints"], {"pki/ca.pem": "ca"}),
+    ],
+)
+def test_lost_files_are_found_among_unneeded_ones(lost, now) -> None:
+    unneeded = {f"pki/notes-{number}": "" for number in range(50)}
+    revoked = {f"pki/clients/old-{number}/password": "old" for number in range(50)}
+    before = {"pki/ca.pem": "ca"} | unneeded | revoked | dict.fromkeys(lost, "lost")
+    now = now | {"pki/revoked/old/password": "old"}
+    assert lost_files.find(before, now, ["etcd01"]) == {*lost}

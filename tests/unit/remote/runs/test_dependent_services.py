@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
-from etcdops.remote.runs.dependents import START, Dependents
+from etcdops.remote.runs.dependents import (
+    CHECK,
+    START,
+    START_TIMEOUT,
+    WANTS_HINT,
+    Dependents,
+)
 from tests.unit.build import serving
 from tests.unit.fleet import FakeFleet
 
@@ -67,3 +74,33 @@ def test_services_of_a_replaced_host_are_not_started_on_the_new_one():
     dependents.observe(serving("etcd01", boot_id="old host", dependents=UNITS))
     assert not [*dependents.warnings(["etcd01"])]
     assert resume(dependents) == ({}, [])
+
+
+def responding(*lines):
+    """Return a fleet whose hosts print ``lines``, and the mock that runs scripts."""
+    run = Mock(return_value=SimpleNamespace(stdout="\n".join(lines)))
+    return FakeFleet(lambda name: SimpleNamespace(name=name, run=run)), run
+
+
+def test_warning_and_start_name_each_service_and_its_member():
+    dependents = observed(etcd02={}, etcd03={"a": "running", "b": "running"})
+    (warning,) = dependents.warnings(["etcd01", "etcd03"])
+    assert warning.hint == WANTS_HINT
+    fleet, run = responding("started\tb\t", "started\ta\t")
+    (note,) = dependents.start(fleet, ["etcd03"])
+    assert run.call_args.kwargs["timeout"] == START_TIMEOUT
+    for reason in (warning, note):
+        assert reason.host == "etcd03"
+        assert " a, b" in reason.message
+
+
+def test_services_that_should_run_are_reported_unless_they_do():
+    dependents = observed(
+        etcd01={"back": "running", "gone": "running", "off": "stopped"}
+    )
+    fleet, run = responding(
+        "dependent\tback\trunning", "dependent\tgone\tidle", "dependent\toff\tstopped"
+    )
+    advice = dependents.find_stopped(fleet, ["etcd01"])
+    assert [reason.message.split()[0] for reason in advice] == ["gone", "off"]
+    run.assert_called_once_with(CHECK, "back", "gone")

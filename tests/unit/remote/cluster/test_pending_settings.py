@@ -1,0 +1,87 @@
+"""The files that a rollback restores if no run has saved the previous ones."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from etcdops import paths
+from etcdops.remote.cluster.pending_settings import find, saved_files, with_saved_files
+from etcdops.remote.hosts import desired
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.resources import Change, File
+from etcdops.remote.hosts.script_report import parse_conf
+from tests.unit.build import config, fresh, serving
+
+PLAIN = config()
+SMALL, LARGE = (config(unit={"Service": {"MemoryMax": size}}) for size in ("1G", "8G"))
+
+
+def rendered(settings) -> dict[str, str]:
+    facts = serving()
+    host = desired.DesiredHost(settings, settings.members[0], facts, facts.token)
+    return {
+        file.path: file.content.decode()
+        for file in desired.configure(host)
+        if file.path in (paths.CONF, paths.UNIT)
+    }
+
+
+def member(*, loaded, written) -> HostFacts:
+    files = rendered(written)
+    return serving(
+        running=parse_conf(rendered(loaded)[paths.CONF]),
+        conf=parse_conf(files[paths.CONF]),
+        unit_text=files[paths.UNIT],
+        setting_files=files,
+    )
+
+
+@pytest.mark.parametrize(
+    ("loaded", "previous"), [(PLAIN, PLAIN), (LARGE, SMALL)], ids=["known", "unknown"]
+)
+def test_loaded_unit_is_rendered_again_if_it_is_known(loaded, previous) -> None:
+    pending = find(SMALL, member(loaded=loaded, written=SMALL))
+    assert pending.previous[paths.UNIT] == rendered(previous)[paths.UNIT]
+
+
+@pytest.mark.parametrize(
+    ("edited", "changes", "is_reverted"),
+    [
+        (paths.UNIT, [], True),
+        (paths.UNIT, [Change(File(paths.UNIT, b""), "")], False),
+        ("", [], False),
+    ],
+)
+def test_unit_on_the_host_is_reverted_only_for_an_edit_that_stays(
+    monkeypatch, edited, changes, is_reverted
+) -> None:
+    monkeypatch.setattr(HostFacts, "is_manually_edited", lambda _, path: path == edited)
+    facts = member(loaded=SMALL, written=SMALL)
+    facts = replace(facts, setting_files={**facts.setting_files, paths.UNIT: "# other"})
+    expected = rendered(SMALL)[paths.UNIT] if is_reverted else "# other"
+    assert find(SMALL, facts, changes).previous[paths.UNIT] == expected
+
+
+def test_files_of_a_running_member_are_saved_privately_despite_an_edit(
+    monkeypatch,
+) -> None:
+    monkeypatch.setattr(HostFacts, "is_manually_edited", lambda *_: True)
+    change = Change(File(paths.UNIT, rendered(LARGE)[paths.UNIT].encode()), "")
+    record, _ = with_saved_files(LARGE, member(loaded=PLAIN, written=SMALL), [change])
+    assert record.resource.mode == 0o600
+
+
+def test_nothing_is_pending_without_previous_files() -> None:
+    for facts in (fresh(), serving(running={}, conf={})):
+        pending = find(PLAIN, facts)
+        assert (pending.facts, pending.names, pending.previous) == (facts, [], {})
+        assert pending.keeping({}).previous == {paths.CONF: ""}
+        assert saved_files(facts) == {}
+
+
+def test_flag_that_only_the_first_start_reads_is_not_pending() -> None:
+    facts = member(loaded=PLAIN, written=PLAIN)
+    running = {**facts.running, "ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://old:2380"}
+    assert not find(PLAIN, replace(facts, running=running)).names
