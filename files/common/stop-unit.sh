@@ -26,8 +26,8 @@ stop_unit() {
     [ $stop_status != 124 ] || give_up 'etcd does not stop'
     [ $stop_status = 0 ] || wait_for_exit "$1" "$2"
     case $(unit_property "$1" MainPID) in '' | 0) return 0 ;; esac
-    started_by=$(starters "$1" | paste -s -d ' ' -)
-    give_up "${started_by:-another unit} started it again; stop that first"
+    started_by=$(starters "$1" | tr '\n' ' ')
+    give_up "${started_by:-another unit }started it again; stop that first"
 }
 
 # UNIT SECONDS: after a canceled stop job, waits until the old process has exited, and
