@@ -218,11 +218,16 @@ def test_setting_change_is_synced_or_refused(
     if key == "backup.schedule.at":
         machines.set("first", "backup.schedule.every", "1d")
     push(machines.run("first"))
+
+    def write(run: Run, value: object) -> None:
+        machines.set("first", key, value)
+        run.sync.written.add(key)
+
     for value in (*SETTINGS[key], *([] if key in REQUIRED else [None])):
         is_executable = key.startswith("release.") or (key in COMMANDS and value)
         check_one_change_behind(
             machines,
-            lambda run, value=value: machines.set("first", key, value),
+            lambda run, value=value: write(run, value),
             policies,
             is_accepted=not is_executable,
         )
