@@ -25,6 +25,7 @@ class OpsError(Exception):
 
     exit_code = 1
     label = "error"  # printed at the start of each line
+    may_quote_secrets = False  # if so, --echo shows only the type of a tolerated error
 
     def __init__(
         self,

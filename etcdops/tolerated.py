@@ -58,8 +58,8 @@ def _catcher(traceback: TracebackType | None) -> str:
 
 
 def _describe(error: Exception) -> str:
-    if isinstance(error, OpsError):
-        return error.summary  # written for the user, and therefore free of secrets
+    if isinstance(error, OpsError) and not error.may_quote_secrets:
+        return error.summary
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return type(error).__name__  # a library's message may quote its input

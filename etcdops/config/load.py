@@ -73,6 +73,8 @@ class Problem:
 class ConfigError(UsageError):
     """An invalid config.yaml. ``problems`` lists all errors in file order."""
 
+    may_quote_secrets = True  # such as a URL directly below ``notify``
+
     def __init__(self, path: Path, problems: list[Problem]) -> None:
         self.problems = sorted(problems, key=attrgetter("line", "key"))
         lines = [f"{path}:{problem}" for problem in self.problems[:MAX_PROBLEMS_SHOWN]]

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 
+from etcdops.config.load import ConfigError, Problem
 from etcdops.errors import HostsFailed, OpsError, Unreachable
 from etcdops.remote.ssh import echo
 from etcdops.tolerated import tolerate
@@ -17,6 +19,7 @@ from etcdops.tolerated import tolerate
         (OpsError("the store is down", hint="wait"), "the store is down"),
         (HostsFailed([Unreachable("timed out", host="a")]), "a: timed out"),
         (PermissionError(13, "Permission denied", "hunter2"), "Permission denied"),
+        (ConfigError(Path(), [Problem(3, "notify", "not 'hunter2'")]), "ConfigError"),
         (OSError("hunter2"), "OSError"),
         (ValueError("invalid literal: 'hunter2'"), "ValueError"),
     ],
