@@ -93,9 +93,7 @@ def parse_path_argument(argument: str, flag: str) -> Path:
         raise UsageError(f"{flag} is empty")
     path = Path(argument).expanduser() if argument.startswith("~/") else Path(argument)
     with file_errors(path, "read"):
-        local_files.exists(
-            path
-        )  # raises if the name is too long or permission is denied
+        local_files.exists(path)  # raises if the name is too long or access is denied
     return path
 
 

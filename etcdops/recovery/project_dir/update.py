@@ -544,9 +544,7 @@ class Update:
         previous = dict(self.directory.files)
         for name in files.keys() - previous.keys():
             path = self.directory.path_of(name)
-            if local_files.is_file(
-                path
-            ):  # a file that is never stored, such as an SSH key
+            if local_files.is_file(path):  # a file that is never stored, like ssh.key
                 with file_errors(path, "read"):
                     previous[name] = path.read_bytes()
         if previous.items() <= files.items():

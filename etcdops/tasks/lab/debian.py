@@ -117,9 +117,7 @@ def install(packages: Iterable[str], report: Callable[[str], None]) -> None:
     install = ["apt-get", "install", "--yes", "--no-install-recommends", *missing]
     try:
         run(install, seconds=300)
-    except (
-        OpsError
-    ) as error:  # usually because the package lists are missing or too old
+    except OpsError as error:  # usually, the package lists are missing or too old
         report_tolerated(error)
         run(["apt-get", "update"], seconds=300)
         run(install, seconds=300)

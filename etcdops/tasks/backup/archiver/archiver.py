@@ -97,10 +97,7 @@ class Archiver:
         while True:
             try:
                 segment = self._next_segment()
-            except (
-                TimelineNotChosen,
-                WalDiverged,
-            ) as error:  # both would advise a restore
+            except (TimelineNotChosen, WalDiverged) as error:  # both advise a restore
                 report_tolerated(error)
                 refuse_during_restore(query_members(self._run, queries=""))
                 segment = self._next_segment()  # a restore may have just finished
