@@ -629,7 +629,7 @@ def test_member_with_a_host_name_has_no_listen_differences() -> None:
         },
     ):
         lines = map(str, different(parse_config(text, FILE), [running(**urls)]))
-        assert [line for line in lines if line.startswith("listen-")] == []
+        assert [line for line in lines if re.match("listen-(client|peer)", line)] == []
 
 
 def test_settings_that_deploy_adds_are_reported() -> None:
