@@ -1,0 +1,23 @@
+"""What works in a fresh clone, with only the packages that ./inv installs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.lab.conftest import NewProject
+from tests.support.hosts import members
+from tests.support.machines.newcomer import Newcomer, copy_project
+
+
+@pytest.mark.slow
+def test_verify_needs_no_separate_installation(
+    project: NewProject, tmp_path: Path
+) -> None:
+    user = Newcomer(copy_project(tmp_path / "home"))
+    user.types("./inv --version").ok()
+    new = project(members=members("etcd01")).deployed()
+    new.own_python = True
+    new.program = user.home / "inv"
+    assert " passed" in new.inv("verify", "--", "-k", "test_service").ok().stdout
