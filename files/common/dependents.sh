@@ -58,6 +58,11 @@ record_applies() {
 # ACTION: records that we have stopped or started etcd, or with '', that we are about to
 record_action() {
     [ -e "$stopped_dependents" ] || return 0
+    # A start that still waits for another unit has no time yet, so it stays unfinished.
+    case $1:$(member_property ActiveState,Job) in
+    stop:* | :*) ;;
+    *:inactive*[1-9]* | *:failed*[1-9]*) return 0 ;;
+    esac
     set -- ${1:+"$1" "$(member_property InactiveExitTimestampMonotonic)"}
     echo etcd.service "$(cat /proc/sys/kernel/random/boot_id)" "$@" \
         >>"$stopped_dependents" || :

@@ -72,3 +72,20 @@ def test_record_of_0_5_0_applies_only_while_etcd_is_stopped(fake_hosts, pid, exp
     fake_hosts["etcd01"].put(RECORD, "a.service 7\n")
     units = "a.service ActiveEnterTimestampMonotonic=0", f"etcd.service MainPID={pid}"
     assert run(fake_hosts, "waiting_dependents any", *units) == expected
+
+
+@pytest.mark.parametrize(
+    ("action", "state", "job", "is_finished"),
+    [
+        ("begin", "inactive", "40", False),
+        ("start", "failed", "40", False),
+        ("begin", "activating", "40", True),
+        ("start", "failed", "", True),
+        ("stop", "inactive", "40", True),
+    ],
+)
+def test_queued_start_stays_unfinished(fake_hosts, action, state, job, is_finished):
+    fake_hosts["etcd01"].put(RECORD, "a.service 7 task\n")
+    unit = f"etcd.service ActiveState={state}", f"etcd.service Job={job}"
+    record = run(fake_hosts, f"record_action {action}; cat {RECORD}", *unit)
+    assert (action in record) == is_finished

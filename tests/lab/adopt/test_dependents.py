@@ -266,3 +266,35 @@ def test_dependents_survive_the_end_of_the_old_unit(project, bare, kind):
     for task in ("deploy", "restart"):
         assert_named(ours.inv(task).ok())
         assert running(bare) == {*ALL}, task
+
+
+@pytest.mark.slow
+def test_record_survives_a_start_that_waits_for_another_unit(project, bare):
+    """With several members, the task first only queues each start."""
+    first = dict.fromkeys(("Wants", "After"), "test-slow.service")
+    ours = project(members=members(*NAMES[:2]), cluster={"unit": {"Unit": first}})
+    ours.inv("deploy").ok()
+    add_services(bare)
+    ours.inv("stop", "--yes").ok()
+    job = "[Service]\nType=oneshot\nExecStart=/bin/sh -c"
+    job += " 'until [ -e /run/test-go ]; do sleep .1; done; rm /run/test-go'"
+    bare.put(FIRST, "/etc/systemd/system/test-slow.service", job, 0o644)
+    bare.sh(FIRST, "systemctl daemon-reload")
+    held = bare.hold(NAMES[1], "systemctl", '[ "$2" = --no-block ]')
+    process = ours.start("start")
+    held.reached()
+    bare.sh(FIRST, "touch /run/test-go")
+    bare.eventually(lambda: bare.sh(FIRST, "pidof etcd; :"))
+    bare.sh(FIRST, "rm /etc/systemd/system/test-slow.service; systemctl daemon-reload")
+    held.release()
+    assert started_by(process.end().ok()) == running(bare) == {*ALL}
+
+
+@pytest.mark.slow
+def test_restarting_service_cannot_fail_a_restore_over_another_unit(single, bare):
+    """Another tool's unit has no assertion that blocks it during the restore."""
+    bare.sh(FIRST, "sed -i '/^#/d; /^Assert/d' /etc/systemd/system/etcd.service")
+    add_restarting_service(bare, "Wants")
+    single.inv(*RESTORE).ok()
+    assert bare.sh(FIRST, "find /run/systemd/system -name '*etcdops*'") == ""
+    bare.eventually(lambda: running(bare) == {"test-app"})

@@ -12,6 +12,7 @@ from etcdops.remote.hosts import (
     desired,
     preflight,
     tls_stage,
+    tool_update,
     unmanaged_files,
 )
 from etcdops.remote.hosts.resources import Enabled, diff
@@ -185,14 +186,18 @@ def config(cluster: Inspection) -> FindingsAndSummary:
     for name, host_state in cluster.desired.items():
         explained = {file.path for file in unmanaged if file.reason.host == name}
         changes = [
-            str(change)
+            change
             for change in diff(desired.resources(host_state), host_state.facts)
             if change.resource != Enabled() and change.resource.path not in explained
         ]
-        if changes:
+        is_update = tool_update.explains(changes, host_state.facts)
+        if is_update:
+            message = "its unit and scripts are from an earlier etcdops"
+            yield Finding("note", message, name, "to update them: `inv deploy`")
+        if changes and not is_update:
             yield Finding(
                 "warning",
-                f"differs from config.yaml: {summarize_first(changes)}",
+                f"differs from config.yaml: {summarize_first([*map(str, changes)])}",
                 name,
                 "`inv deploy`; to see all changes first: `inv deploy --dry-run`",
             )
