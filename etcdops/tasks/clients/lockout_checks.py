@@ -14,7 +14,7 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR, ROOT
 from etcdops.remote.cluster.auth_state import AuthState
 from etcdops.remote.hosts import backup_units, connected_clients
-from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.resources import diff
 from etcdops.remote.hosts.run_etcdctl import run_client
 from etcdops.remote.hosts.script_report import Report
@@ -87,13 +87,22 @@ def task_lockouts(
                 kind="certificate-not-root",
             )
         is_scheduled = tls and paths.BACKUP_SERVICE in fact.paths
-        if is_scheduled and diff(backup_units.resources(run.config, fact), fact):
+        if is_scheduled and _is_schedule_outdated(run, fact):
             yield fact.refused(
                 "its scheduled backups would fail: their script or units are out of"
                 " date",
                 "`inv snapshot.schedule`",
                 kind="schedule-outdated",
             )
+
+
+def _is_schedule_outdated(run: Run, fact: HostFacts) -> bool:
+    changes = diff(backup_units.resources(run.config, fact), fact)
+    outdated = {change.resource.path for change in changes}
+    # Every release that records its files' digests has a script that can log in.
+    if paths.BACKUP in fact.paths and fact.paths[paths.BACKUP].is_ours:
+        outdated.discard(paths.BACKUP)
+    return bool(outdated)
 
 
 @dataclass(frozen=True)

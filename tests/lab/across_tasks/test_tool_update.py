@@ -27,6 +27,9 @@ def test_update_causes_no_warning_and_no_restart(hosts, tmp_path):
     assert phrase("differs from config.yaml: ") not in findings
     assert phrase("nothing to do: ") in ours.inv("move-member", NAMES[0]).ok().stdout
 
+    ours.inv("auth-enable", "--yes").ok()
+    hosts.each("systemctl start etcdops-backup.service")
+
     ours.inv("deploy").ok()
     assert note not in ours.inv("doctor", "--json").stdout
     assert hosts.each("pidof etcd") == pids

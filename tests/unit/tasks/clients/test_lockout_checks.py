@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,6 +15,7 @@ from etcdops.config.settings import AuthSection
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster.auth_state import AuthState
+from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.clients.application import Application
@@ -185,6 +187,8 @@ NO_CERTIFICATES = AuthState(False, False, "")
         (True, "secret", NO_CERTIFICATES, "", []),
         (True, "two words", READY, "", ["space-in-password"]),
         (True, "", READY, "current", []),
+        (True, "", READY, "recent script", []),
+        (True, "", READY, "unknown script", ["schedule-outdated"]),
         (True, "secret", READY, "outdated", ["schedule-outdated"]),
         (False, "", NO_CERTIFICATES, "", ["password-needed"]),
         (False, "secret", NO_CERTIFICATES, "", []),
@@ -197,11 +201,14 @@ def test_login_that_would_fail_is_refused(
     user = "ops" if password else ""
     settings = config(tls=tls).model_copy(update={"auth": AuthSection(user=user)})
     run = build_run(config=settings, credentials=Credentials(user, password))
-    fact = fresh(paths={paths.BACKUP_SERVICE: path()} if schedule else {})
+    script = replace(path(), is_ours=None if schedule == "unknown script" else True)
+    files = {paths.BACKUP_SERVICE: path(), paths.BACKUP: script}
+    fact = fresh(paths=files if schedule else {})
 
-    def diff(*args: object) -> bool:
+    def diff(*args: object) -> list[Change]:
         assert args == ((run.config, fact), fact)
-        return schedule != "current"
+        file = File(paths.BACKUP if "script" in schedule else paths.BACKUP_SERVICE, b"")
+        return [] if schedule == "current" else [Change(file, "changed")]
 
     monkeypatch.setattr(lockout_checks.backup_units, "resources", lambda *args: args)
     monkeypatch.setattr(lockout_checks, "diff", diff)
