@@ -120,7 +120,7 @@ def test_file_that_is_no_longer_in_use_is_not_lost(before, now) -> None:
     [
         (["pki/ca-key.pem"], {"pki/ca.pem": "ca", "pki/ca-key.bak": "lost"}),
         (["pki/ca-key.pem", "pki/ca.pem"], {}),
-        (["pki/members/etcd01/peer.pem"], {"pki/ca.pem": "ca"}),
+        (["pki/members/etcd01/peer.pem", "pki/next/ca.pem"], {"pki/ca.pem": "ca"}),
         (["pki/clients/a/password", "pki/clients/a/endpoints"], {"pki/ca.pem": "ca"}),
     ],
 )

@@ -127,3 +127,19 @@ def test_closed_metrics_listener_is_a_change_of_access(address, expected):
     transition = Transition(config().member("etcd01"), old, new, "root")
     report = Report("client\t630200C0:094D\t640200C0")
     assert [change.harm for change in compare(transition, report)] == expected
+
+
+@pytest.mark.parametrize("urls", [HTTP, HTTPS])
+def test_findings_name_who_is_affected_and_what_they_need(urls):
+    transition = Transition(
+        config().member("etcd01"),
+        EffectiveSettings({CLIENT_URLS: f"{urls},http://127.0.0.1:4001"}),
+        EffectiveSettings({CLIENT_URLS: urls}),
+        old_user="root",
+    )
+    report = Report("reader\tnobody\t/var/lib/etcd/ca.pem")
+    listener, file = compare(transition, report)
+    assert ("need a certificate" in listener.hint) == (urls == HTTPS)
+    assert file.message.startswith("other accounts")
+    assert "inv client.add" in file.hint
+    assert listener.host == file.host == "etcd01"
