@@ -16,7 +16,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import (
-    AbstractContextManager,
     ExitStack,
     contextmanager,
     nullcontext,
@@ -47,7 +46,6 @@ from etcdops.recovery.project_dir.update import (
 )
 from etcdops.recovery.project_dir.versions import (
     Decisions,
-    Values,
     Version,
     describe,
     is_file,
@@ -175,7 +173,7 @@ class Syncer:
         self._warned: set[str] = set()
         self._version: Version = {}
         self._pulled: Update | None = None  # the merge before the task
-        self._drafts: Values = {}  # as they were at that time
+        self._drafts: set[str] = set()  # as they were at that time
         self._is_changing_hosts = False
         self._supersedes_store = False
         self._has_compared = False
@@ -208,7 +206,7 @@ class Syncer:
     def pull(self) -> None:
         """Merge the store's changes if possible, then apply the task's policy."""
         run = self._run
-        with self._sync_lock():
+        with nullcontext() if self._is_dry else sync_lock(run.path):
             comparison = self._compare()
             if not comparison:
                 return
@@ -245,12 +243,11 @@ class Syncer:
         if not comparison.is_synced:
             return
         update = self._pulled = comparison.update
-        pending = update.pending
-        self._drafts = {name: pending[name] for name in pending if not is_file(name)}
+        self._drafts = {name for name in update.pending if not is_file(name)}
         self._run.sync.lost = {*map(comparison.directory.path_of, update.lost)}
         if update.git_error and not update.merge.conflicts:
             self._warn(update.git_error)
-        if any(map(is_file, pending)):
+        if any(map(is_file, update.pending)):
             self._warn(
                 f"could not fetch the missing {describe(update.lost)} again, so this"
                 f" directory may not be stored until you copy it back; {DELETION_HINT}"
@@ -375,14 +372,14 @@ class Syncer:
             return
         directory = ProjectDir(run.config)
         version, unseen = received.compare(run, self._version)
-        for name in unseen.keys() & self._drafts.keys():
-            if versions.latest(unseen[name]) == self._drafts[name]:  # already deployed
-                version = {**version, name: version[name] | unseen.pop(name)}
         if self._pulled and self._drafts:
+            for name in unseen.keys() & self._drafts:  # it may be deployed already
+                if versions.latest(unseen[name]) == self._pulled.pending[name]:
+                    version = {**version, name: version[name] | unseen.pop(name)}
             # Even a change that left the value alone can show that a draft comes from
             # an outdated commit. Ask now, before the task has begun.
             conflicts = replace(self._pulled, base=version).merge.conflicts
-            for name in conflicts & self._drafts.keys():
+            for name in conflicts & self._drafts:
                 unseen.setdefault(name, version[name])
         if unseen and directory.is_missing_pki:  # it has no files to send
             unseen = {name: unseen[name] for name in unseen if not is_file(name)}
@@ -400,7 +397,7 @@ class Syncer:
             return
         self._version = version
         if directory.is_included:
-            with self._sync_lock(), tolerate(OpsError, OSError):
+            with sync_lock(run.path), tolerate(OpsError, OSError):
                 origin = directory.origin.model_copy(update={"version": version})
                 origin.write(directory.pki)
 
@@ -462,7 +459,7 @@ class Syncer:
             return False
         conflict = None
         try:
-            with self._sync_lock():
+            with sync_lock(run.path):
                 comparison = self._compare(
                     reads_store=is_final or not run.sync.store_error
                 )
@@ -502,7 +499,7 @@ class Syncer:
         """Return the hand edits that the finished task has applied."""
         if Sync.REPORTS_STALE in self._policy or not outcome.is_in_effect:
             return set()
-        drafts = {*self._drafts}
+        drafts = self._drafts
         if outcome.has_succeeded and self._policy == Sync.DEPLOYS:
             return drafts
         accepted = _within(drafts, outcome.applied)
@@ -526,15 +523,14 @@ class Syncer:
         files = comparison.directory.files
         changed = _differences(before or files, files, self._run.path)
         entries = comparison.update.merge.version
-        requested = self._requested if outcome.has_succeeded else ()
-        chosen = _within(entries, requested)
+        chosen = _within(entries, self._requested if outcome.has_succeeded else ())
         accepted = chosen | _within(entries, outcome.written)
         # The task has not used a setting that someone saved while it was running.
         accepted |= outcome.applied - changed
         made = accepted.union(
             comparison.decisions.made,
             filter(is_file, changed),
-            self._drafts.keys() - changed,  # already checked before the task
+            self._drafts - changed,  # already checked before the task
         )
         decisions = Decisions(made, chosen & comparison.conflicts, accepted=accepted)
         return replace(comparison, decisions=decisions)
@@ -633,9 +629,6 @@ class Syncer:
             known = comparison.stored_facts.passwords.get(name, 0)
             passwords.record_predecessors(comparison.directory.pki, name, known)
         return bool(names)
-
-    def _sync_lock(self) -> AbstractContextManager[None]:
-        return nullcontext() if self._is_dry else sync_lock(self._run.path)
 
     def _fail(self, text: str, error: Exception) -> None:
         self._run.sync.store_error = text
