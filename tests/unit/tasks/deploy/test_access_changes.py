@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
 from etcdops import paths
+from etcdops.remote.firewall.rules_in_use import RuleInUse
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.hosts.shared_dirs import SHARED_DIRS
 from etcdops.tasks.deploy.access_changes import (
     CLIENT_URLS,
     METRICS_URLS,
@@ -14,8 +19,12 @@ from etcdops.tasks.deploy.access_changes import (
     Harm,
     Transition,
     compare,
+    find,
+    removed_rules,
 )
 from tests.unit.build import config
+from tests.unit.fleet import FakeFleet
+from tests.unit.runs import build_run
 
 HTTP = "http://192.0.2.11:2379,http://127.0.0.1:2379"
 HTTPS = HTTP.replace("http", "https")
@@ -143,3 +152,27 @@ def test_findings_name_who_is_affected_and_what_they_need(urls):
     assert file.message.startswith("other accounts")
     assert "inv client.add" in file.hint
     assert listener.host == file.host == "etcd01"
+
+
+def test_removing_a_rule_in_use_is_observed_harm():
+    (change,) = removed_rules([RuleInUse("etcd01", Mock(), ["192.0.2.50"])])
+    assert (change.host, change.harm) == ("etcd01", Harm.OBSERVED)
+    assert "192.0.2.50" in change.message
+    assert "firewall.clients" in change.hint
+
+
+@pytest.mark.parametrize("old_user", ["", "root"])
+def test_host_checks_its_files_only_for_a_takeover(old_user):
+    keys = {"key-file": "/srv/a.key", "peer-key-file": "/srv/b.key"}
+    transition = Transition(
+        config().member("etcd01"),
+        EffectiveSettings({CLIENT_URLS: "https://0.0.0.0:2379", **keys}),
+        EffectiveSettings({CLIENT_URLS: HTTPS}),
+        old_user,
+    )
+    script = Mock(return_value=Mock(stdout=ON_SECOND_ADDRESS.replace(" ", "\t")))
+    fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=script))
+    (change,) = find(build_run(fleet=fleet), {"etcd01": transition})
+    assert change.harm is Harm.OBSERVED
+    places = [*SHARED_DIRS, *transition.private_dirs, *keys.values()]
+    assert script.call_args.args[1:] == (old_user, *(places if old_user else []))
