@@ -153,10 +153,10 @@ class Firewalld(Firewall):
     def managed_rules(self) -> list[Rule]:
         zones = [*self.running.values(), *self.permanent.values()]
         text = "\n".join(rule for zone in zones for rule in zone.managed_rules)
-        found = re.findall(r'source address="([^"]+)" port port="(\d+)"', text)
+        pairs = re.findall(r'source address="([^"]+)" port port="(\d+)"', text)
         return [
             Rule(parse_source(source)[0], int(port))
-            for source, port in dict.fromkeys(found)
+            for source, port in dict.fromkeys(pairs)
         ]
 
     def without_managed_rules(self) -> Firewalld:

@@ -247,7 +247,8 @@ def compare(run: Run, transitions: Mapping[str, Transition]) -> list[AccessChang
     losing_v2 = []
     gaining_logins = []
     for name, transition in transitions.items():
-        old, new = transition.old, transition.new
+        old = transition.old
+        new = transition.new
         flags += restrictions(old, new)
         if hides_v2_keys(old, new):
             losing_v2.append(name)
