@@ -9,7 +9,7 @@ import pytest
 from etcdops import paths
 from etcdops.remote.cluster.pending_settings import find, saved_files, with_saved_files
 from etcdops.remote.hosts import desired
-from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.hosts.script_report import parse_conf
 from tests.unit.build import config, fresh, serving
@@ -18,13 +18,15 @@ PLAIN = config()
 SMALL, LARGE = (config(unit={"Service": {"MemoryMax": size}}) for size in ("1G", "8G"))
 
 
-def rendered(settings) -> dict[str, str]:
+def rendered(settings, **known) -> dict[str, str]:
     facts = serving()
-    host = desired.DesiredHost(settings, settings.members[0], facts, facts.token)
+    host = desired.DesiredHost(
+        settings, settings.members[0], facts, facts.token, **known
+    )
     return {
         file.path: file.content.decode()
         for file in desired.configure(host)
-        if file.path in (paths.CONF, paths.UNIT)
+        if file.path in (paths.CONF, paths.UNIT, paths.GUARD)
     }
 
 
@@ -70,7 +72,7 @@ def test_files_of_a_running_member_are_saved_privately_despite_an_edit(
     monkeypatch.setattr(HostFacts, "is_manually_edited", lambda *_: True)
     change = Change(File(paths.UNIT, rendered(LARGE)[paths.UNIT].encode()), "")
     record, _ = with_saved_files(LARGE, member(loaded=PLAIN, written=SMALL), [change])
-    assert record.resource.mode == 0o600
+    assert (record.resource.mode, record.why) == (0o600, "for a rollback")
 
 
 def test_nothing_is_pending_without_previous_files() -> None:
@@ -85,3 +87,23 @@ def test_flag_that_only_the_first_start_reads_is_not_pending() -> None:
     facts = member(loaded=PLAIN, written=PLAIN)
     running = {**facts.running, "ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://old:2380"}
     assert not find(PLAIN, replace(facts, running=running)).names
+
+
+def test_guard_of_an_adopted_cluster_is_restored_with_its_unit(monkeypatch) -> None:
+    monkeypatch.setattr(HostFacts, "was_adopted", True)
+    files = rendered(PLAIN, was_adopted=True)
+    facts = member(loaded=PLAIN, written=SMALL)
+    facts = replace(facts, running=parse_conf(files[paths.CONF]))
+    assert find(SMALL, facts).previous[paths.GUARD] == files[paths.GUARD]
+
+
+@pytest.mark.parametrize("known", [{"running": {}}, {"unit": UnitFact("activating")}])
+def test_only_a_ready_process_overrules_the_files_on_the_host(known) -> None:
+    facts = replace(member(loaded=PLAIN, written=SMALL), **known)
+    assert find(SMALL, facts).previous == facts.setting_files
+
+
+def test_outdated_record_is_cleared() -> None:
+    facts = serving(running={}, previous_settings={"files": {}})
+    record, _ = with_saved_files(PLAIN, facts, [Change(File(paths.UNIT, b""), "")])
+    assert (record.resource.content, record.why) == (b"{}", "no longer needed")

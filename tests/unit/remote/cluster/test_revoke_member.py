@@ -13,13 +13,14 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, PropertyMock
 
 import pytest
 from cryptography import x509
 
 from etcdops import paths
 from etcdops.errors import Refused
-from etcdops.pki import revocation, serial_numbers
+from etcdops.pki import inherited, revocation, serial_numbers
 from etcdops.pki.ca import _key_pem
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.keystore import Keystore
@@ -144,6 +145,26 @@ def test_inherited_certificate_is_reported_only_while_its_ca_is_trusted(
     revoke_member.revoke(run, "etcd03")
     assert 3 not in revocation.read(pki)
     assert bool(run.ui.said) == is_still_trusted
+
+
+@pytest.mark.parametrize("missing", ["ca-key.pem", "ca*.pem"])
+def test_our_profile_proves_nothing_without_the_ca_key(
+    run: Any, monkeypatch: pytest.MonkeyPatch, missing: str
+) -> None:
+    without_serial_marks(monkeypatch)
+    adopt(run, (1, 2, 3))
+    pki = run.keystore
+    for file in pki.directory.glob(missing):
+        file.unlink()
+    member = pki.directory / "members/etcd03"
+    assert inherited.serials_in(pki, member) == revocation.serials_in(member)
+    assert inherited.may_be_trusted(pki) == (missing == "ca-key.pem")
+
+
+def test_certificate_with_unreadable_extensions_is_not_ours() -> None:
+    damaged = Mock()
+    type(damaged).extensions = PropertyMock(side_effect=ValueError)
+    assert not inherited._has_our_profile(damaged)
 
 
 def test_certificate_that_someone_put_on_the_host_is_not_revoked(run: Any) -> None:

@@ -6,12 +6,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdops import host_scripts
 from etcdops.host_results import HostResults
 from etcdops.remote.firewall import ports, rules_in_use
 from etcdops.remote.firewall.host_ports import HostPorts
 from etcdops.remote.firewall.ufw import HEX_COMMENT, Ufw
 from etcdops.remote.hosts.connected_clients import Socket
 from tests.unit.build import config
+from tests.unit.fleet import FakeFleet
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
 from tests.unit.runs import build_run
 
@@ -76,3 +78,23 @@ def test_needed_rule_is_kept_unless_the_caller_asks(monkeypatch, may_lock_out):
     removed = [line.split()[-1] for line in rules.remove.lines]
     assert removed == (["2379", "2380"] if may_lock_out else ["2380"])
     assert bool(rules.in_use) == may_lock_out != run.ui.warn.called
+
+
+def test_only_the_given_hosts_are_queried_for_their_clients():
+    host = Mock()
+    host.run.return_value.stdout = (
+        "client\t0B0200C0:094B\t330200C0\nclient\t0B0200C0:094B\t320200C0"
+    )
+    run = build_run(config=keeping(config()), fleet=FakeFleet(lambda _: host))
+    (used,) = rules_in_use.find(run, {"etcd01": HostPorts(firewall=ufw())})
+    assert "192.0.2.50, 192.0.2.51" in str(used)
+    host.run.assert_called_once_with(host_scripts.ACCESS, "")
+
+
+def test_member_with_a_host_name_needs_no_old_rule():
+    settings = config(members=("etcd01", {"name": "etcd02", "address": "kv.example"}))
+    host = HostPorts(firewall=ufw(), resolved={"kv.example": [CLIENT.remote]})
+    found = rules_in_use.compare(
+        keeping(settings), {"etcd01": host}, {"etcd01": [CLIENT]}
+    )
+    assert not [*found]

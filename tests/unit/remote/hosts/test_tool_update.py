@@ -9,8 +9,8 @@ import pytest
 from etcdops import paths
 from etcdops.remote.hosts import tool_update
 from etcdops.remote.hosts.facts import PathFact
-from etcdops.remote.hosts.resources import File, diff
-from tests.unit.build import serving
+from etcdops.remote.hosts.resources import Change, DaemonReload, File, diff
+from tests.unit.build import ACTIVE, serving
 
 OLD_UNIT = "[Service]\nType=notify\n"
 NEW_UNIT = f"{OLD_UNIT}ExecStartPost={paths.DELETE_PREVIOUS_SETTINGS}\n".encode()
@@ -35,3 +35,11 @@ def test_update_explains_only_its_own_changes(files, on_host, expected):
     found = {file.path: on_host for file in files}
     facts = serving("etcd01", unit_text=OLD_UNIT, paths=found)
     assert tool_update.explains(diff(files, facts), facts) is expected
+
+
+@pytest.mark.parametrize("was_due", [False, True])
+def test_update_does_not_explain_a_reload_that_was_already_due(was_due):
+    unit = replace(ACTIVE, needs_reload=was_due)
+    facts = serving(unit=unit, unit_text=OLD_UNIT, paths={paths.UNIT: UNEDITED})
+    changes = [Change(UNIT, ""), Change(DaemonReload(), "")]
+    assert tool_update.explains(changes, facts) is not was_due

@@ -9,7 +9,8 @@ from etcdops.errors import OtherCluster, Refused, refusal_kinds
 from etcdops.recovery.repository.source_cluster import source_config
 from etcdops.recovery.snapshots import record_metrics
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh.cluster_check import ClusterCheck
+from etcdops.remote.ssh.cluster_check import MARKER, ClusterCheck
+from etcdops.remote.ssh.command_result import CommandResult
 from tests.unit.build import NAMES, config
 from tests.unit.fake_host import FakeHosts
 
@@ -91,3 +92,10 @@ def test_each_other_cluster_is_named_once(fake_hosts: FakeHosts, capsys) -> None
     with pytest.raises(Refused) as caught:
         outputs(fake_hosts.run())
     assert "blue" in str(caught.value.reasons[-1])
+
+
+def test_refusal_names_its_host() -> None:
+    result = CommandResult(0, f"{MARKER}\tother\n", "", 0.0)
+    with pytest.raises(OtherCluster) as caught:
+        ClusterCheck(config(), "refuse", print).evaluate("etcd02", result)
+    assert caught.value.host == "etcd02"

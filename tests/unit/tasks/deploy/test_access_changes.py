@@ -32,6 +32,15 @@ ON_LOOPBACK = "client 0100007F:094B 0100007F"
 ON_SECOND_ADDRESS = "client 0000000000000000FFFF0000630200C0:094B 640200C0"
 
 
+def checked_harms(transition, report):
+    """Return the harm of each finding, after checking that it can be reported."""
+    changes = [*compare(transition, report)]
+    for change in changes:
+        assert change.message and change.host == "etcd01"
+        assert change.hint or (change.harm is Harm.UNLIKELY and "://" in change.message)
+    return [change.harm for change in changes]
+
+
 def harms(old, new, *rows, peers="", addresses=()):
     """Return the harm of each finding, given the client URLs and the host's report."""
     transition = Transition(
@@ -42,7 +51,7 @@ def harms(old, new, *rows, peers="", addresses=()):
         addresses=addresses,
     )
     report = Report("\n".join(rows).replace(" ", "\t"))
-    return [change.harm for change in compare(transition, report)]
+    return checked_harms(transition, report)
 
 
 @pytest.mark.parametrize(
@@ -98,6 +107,7 @@ OLD_KEY = readable_key("/etc/etcd/ssl/node.key")
         ([*OLD_KEY, f"reader postgres {paths.SERVER}"], [Harm.OBSERVED]),
         ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps dba"], [Harm.OBSERVED]),
         ([*OLD_KEY, "directory /etc/etcd 750 postgres:apps apps"], []),
+        ([*OLD_KEY, "directory /etc/etcd 755 postgres:apps dba"], []),
         (["unchecked 1"], [Harm.POSSIBLE]),
         (["pem /opt/etcd/current/ssl/a.pem"], [Harm.POSSIBLE]),
         ([f"pem {paths.SERVER}"], [Harm.UNLIKELY]),
@@ -126,16 +136,22 @@ def test_owner_loses_a_private_directory_only_if_it_has_an_acl():
 
 
 @pytest.mark.parametrize(
-    ("address", "expected"), [("127.0.0.1", [Harm.OBSERVED]), ("0.0.0.0", [])]
+    ("hosts", "expected"),
+    [
+        (("192.0.2.99", "127.0.0.1"), [Harm.OBSERVED]),
+        (("192.0.2.99", "0.0.0.0"), []),
+        (("0.0.0.0", "192.0.2.99"), [Harm.POSSIBLE]),
+        (("", "127.0.0.1"), []),
+    ],
 )
-def test_closed_metrics_listener_is_a_change_of_access(address, expected):
+def test_closed_metrics_listener_is_a_change_of_access(hosts, expected):
     old, new = (
-        EffectiveSettings({METRICS_URLS: f"http://{host}:2381"})
-        for host in ("192.0.2.99", address)
+        EffectiveSettings({METRICS_URLS: host and f"http://{host}:2381"})
+        for host in hosts
     )
     transition = Transition(config().member("etcd01"), old, new, "root")
     report = Report("client\t630200C0:094D\t640200C0")
-    assert [change.harm for change in compare(transition, report)] == expected
+    assert checked_harms(transition, report) == expected
 
 
 @pytest.mark.parametrize("urls", [HTTP, HTTPS])
@@ -146,8 +162,12 @@ def test_findings_name_who_is_affected_and_what_they_need(urls):
         EffectiveSettings({CLIENT_URLS: urls}),
         old_user="root",
     )
-    report = Report("reader\tnobody\t/var/lib/etcd/ca.pem")
-    listener, file = compare(transition, report)
+    report = Report(
+        "reader\tnobody\t/var/lib/etcd/ca.pem\nreader\tapp\t/var/lib/etcd/a"
+    )
+    listener, file, own_file = compare(transition, report)
+    assert listener.hint.startswith("move its clients")
+    assert own_file.message.startswith("the account app")
     assert ("need a certificate" in listener.hint) == (urls == HTTPS)
     assert file.message.startswith("other accounts")
     assert "inv client.add" in file.hint
@@ -172,7 +192,32 @@ def test_host_checks_its_files_only_for_a_takeover(old_user):
     )
     script = Mock(return_value=Mock(stdout=ON_SECOND_ADDRESS.replace(" ", "\t")))
     fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=script))
-    (change,) = find(build_run(fleet=fleet), {"etcd01": transition})
-    assert change.harm is Harm.OBSERVED
+    changes = find(build_run(fleet=fleet), {"etcd01": transition, "etcd02": transition})
+    assert [change.harm for change in changes] == 2 * [Harm.OBSERVED]
     places = [*SHARED_DIRS, *transition.private_dirs, *keys.values()]
     assert script.call_args.args[1:] == (old_user, *(places if old_user else []))
+
+
+@pytest.mark.parametrize(
+    ("service", "checked"), [({}, "kv.service"), ({"IPAddressDeny": "any"}, "''")]
+)
+def test_old_address_filter_matters_unless_the_new_unit_has_one(service, checked):
+    settings = config(unit={"Service": service} if service else {})
+    same = EffectiveSettings({})
+    transition = Transition(settings.members[0], same, same, "root", (), "kv.service")
+    script = Mock(return_value=Mock(stdout=""))
+    fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=script))
+    assert not find(build_run(config=settings, fleet=fleet), {"etcd01": transition})
+    assert script.call_args.args[0].variables == (f"OLD_UNIT={checked}",)
+
+
+def test_closed_peer_listener_is_only_reported():
+    assert harms(HTTPS, HTTPS, peers="https://192.0.2.11:2380") == 2 * [Harm.UNLIKELY]
+
+
+def test_every_reused_file_is_named():
+    files = {"cert-file": paths.SERVER, "peer-cert-file": paths.PEER}
+    same = EffectiveSettings({CLIENT_URLS: HTTPS, **files})
+    transition = Transition(config().member("etcd01"), same, same, "root")
+    (change,) = compare(transition, Report(f"pem\t{paths.SERVER}\npem\t{paths.PEER}"))
+    assert f"{paths.PEER}, {paths.SERVER}" in change.message

@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from etcdops.errors import Reason, UsageError
 from etcdops.formats.etcd.runtime import (
     MANAGED_UNIT,
     AdoptedUnit,
@@ -19,7 +21,9 @@ from etcdops.output.markup import recommended_tasks
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import Keystore
+from etcdops.pki.read_certificate import inspect
 from etcdops.remote.hosts.member_certificates import CERTIFICATES, MemberCertificates
+from etcdops.remote.hosts.tls_stage import STAGE, TlsStage
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications.api_server import API_SERVER, ApiServer
 from etcdops.tasks.clients import certificate
@@ -52,19 +56,24 @@ def deployed(directory: Path, lifetime: timedelta = YEAR) -> Run:
     return run
 
 
-def advice(
+def in_use(
     run: Run,
-    after: timedelta,
     runtime: Runtime = MANAGED_UNIT,
     api_server: ApiServer | None = None,
-) -> dict[str, list[str]]:
-    """Return the tasks recommended for each file; a host's files are named by role."""
+    stage: TlsStage | None = None,
+) -> list[expiry.Certificate]:
+    """Return the certificates of pki.dir and etcd01, whose files are named by role."""
     pki = run.keystore.directory
     paths = [*pki.glob("*ca.pem"), *pki.glob("members/etcd01/*.pem")]
     pems = {path.stem: path.read_bytes() for path in paths}
     files = MemberCertificates(runtime, {role: role for role in pems}, pems)
-    member = view("etcd01", probed={CERTIFICATES: files, API_SERVER: api_server})
-    found = expiry.in_use(run, HostResults({"etcd01": asked(member, *expiry.PROBES)}))
+    member = view(probed={CERTIFICATES: files, API_SERVER: api_server, STAGE: stage})
+    return expiry.in_use(run, HostResults({"etcd01": asked(member, *expiry.PROBES)}))
+
+
+def advice(run: Run, after: timedelta, *args, **known) -> dict[str, list[str]]:
+    """Return the tasks recommended for each file that is due."""
+    found = in_use(run, *args, **known)
     return {
         due.file: sorted(recommended_tasks(due.hint))
         for due in expiry.expiring(found, NOW + after)
@@ -143,9 +152,21 @@ def test_advice_depends_on_who_can_renew(tmp_path: Path) -> None:
     assert advice(run, YEAR, AdoptedUnit())["server"] == ["deploy", "distribute"]
     assert "pki/client.pem" not in advice(run, YEAR, KubeadmPods())
     (tmp_path / "ca-key.pem").unlink()
+    assert in_use(run, KubeadmPods())[0].hint == KubeadmPods().change_hint
     due = advice(run, YEAR)
     assert due["server"] == due["pki/client.pem"] == ["deploy", "gen-server-cert"]
     assert due["peer"] == ["distribute"]
+    for file in tmp_path.glob("peer-ca*.pem"):
+        file.unlink()
+    assert advice(run, YEAR)["peer"] == due["server"]
+
+
+@pytest.mark.parametrize("error", [PermissionError(), UsageError("is unreadable")])
+def test_unreadable_pki_dir_does_not_hide_the_members(tmp_path, monkeypatch, error):
+    run = deployed(tmp_path)
+    monkeypatch.setattr(Keystore, "cas", Mock(side_effect=error))
+    monkeypatch.setattr(expiry.extra_cas, "files_in", Mock(side_effect=error))
+    assert advice(run, YEAR)["server"] == ["distribute"]
 
 
 @pytest.mark.parametrize(
@@ -170,3 +191,90 @@ def test_local_cas_are_inspected_if_no_host_reports_one(tmp_path: Path) -> None:
     assert expiry.expiring(found, NOW) == []
     due = expiry.expiring(found, NOW + 11 * YEAR)
     assert [item.file for item in due] == ["pki/ca.pem", "pki/peer-ca.pem"]
+    assert {item.hint for item in due} == {expiry.CA_HINT}
+
+
+def test_each_certificate_has_its_kind_and_host(tmp_path: Path) -> None:
+    run = deployed(tmp_path)
+    (tmp_path / "trusted").mkdir()
+    (tmp_path / "trusted/a-damaged.pem").touch()
+    (tmp_path / "trusted/company.pem").write_bytes(OLD_CA)
+    found = in_use(run, api_server=ApiServer("/client.crt", OLD_CA, "/ca.crt", b""))
+    assert {(item.kind, item.host, item.is_needed_by_members) for item in found} == {
+        ("member", "etcd01", True),
+        ("ca", "etcd01", True),
+        ("api server", "etcd01", False),
+        ("prometheus", "", False),
+        ("application", "", False),
+        ("extra ca", "", False),
+        ("operator", "", False),
+    }
+    assert any("inv client.renew shop" in item.hint for item in found)
+
+
+@pytest.mark.parametrize(
+    ("tls", "stage"), [(True, TlsStage.PLAIN), (False, TlsStage.BOTH)]
+)
+def test_running_member_overrules_cluster_tls(tmp_path: Path, tls, stage) -> None:
+    run = deployed(tmp_path)
+    run.config = config(tls=tls)
+    assert any(item.host for item in in_use(run, stage=stage)) != tls
+
+
+def test_revoked_client_does_not_hide_the_next_one(tmp_path: Path) -> None:
+    run = deployed(tmp_path)
+    serials = revocation.serials_in(tmp_path / "clients/prometheus")
+    revocation.add(tmp_path, serials, NOW, for_members=False)
+    assert advice(run, YEAR).keys() == {*LEAVES, "pki/clients/shop/client.pem"}
+
+
+@pytest.mark.parametrize(
+    ("contents", "files"),
+    [
+        ({"server": ["leaf"]}, ["server"]),
+        ({"server": ["leaf", "issuer"]}, ["server", "server"]),
+        ({"server": ["leaf"], "ca": ["unrelated"]}, ["server", "ca"]),
+    ],
+)
+def test_ca_comes_from_the_chain_or_the_trusted_file(tmp_path, contents, files) -> None:
+    run = deployed(tmp_path)
+    parts = {
+        "leaf": (tmp_path / "members/etcd01/server.pem").read_bytes(),
+        "issuer": (tmp_path / "ca.pem").read_bytes(),
+        "unrelated": OLD_CA,
+    }
+    pems = {role: b"".join(map(parts.get, names)) for role, names in contents.items()}
+    on_host = MemberCertificates(MANAGED_UNIT, {role: role for role in pems}, pems)
+    member = asked(view(probed={CERTIFICATES: on_host}), *expiry.PROBES)
+    found = expiry.in_use(run, HostResults({"etcd01": member}))
+    assert [item.file for item in found if item.host] == files
+    assert any(item.kind == "ca" for item in found)
+
+
+def ending(kind: expiry.Kind, days: int) -> expiry.Certificate:
+    """Return a ten-year certificate that has ``days`` left."""
+    end = NOW + days * DAY
+    info = replace(inspect(OLD_CA), not_before=end - 10 * YEAR, not_after=end)
+    return expiry.Certificate(kind, "a.pem", info, "renew it", "etcd01")
+
+
+@pytest.mark.parametrize(
+    ("days_left", "due"),
+    [
+        ({"member": 90}, ["member"]),
+        ({"member": 200, "extra ca": 200}, ["extra ca"]),
+        ({"ca": 1, "member": -1}, ["ca", "member"]),
+        ({"ca": 0, "member": -1, "extra ca": 5}, ["ca", "extra ca"]),
+    ],
+)
+def test_warnings_start_and_end_on_time(days_left, due) -> None:
+    found = [ending(kind, days) for kind, days in days_left.items()]
+    assert [item.kind for item in expiry.expiring(found, NOW)] == due
+
+
+@pytest.mark.parametrize(
+    ("days", "text"), [(0, "expired on {}"), (2, "expires on {}, days left: 2")]
+)
+def test_reason_has_the_date_hint_and_host(days: int, text: str) -> None:
+    message = f"a.pem {text.format((NOW + days * DAY).date())}"
+    assert ending("member", days).reason(NOW) == Reason(message, "renew it", "etcd01")

@@ -58,6 +58,11 @@ CASES = {
         KEPT,
         [REPLACES, "which use plain HTTP"],
     ),
+    "two CAs": (
+        replace(TLS, other_cas={"/a.crt": CA, "/b.crt": CA}),
+        NO_CA,
+        [REPLACES, "copy /a.crt or /b.crt"],
+    ),
     "stray data": (STRAY, NO_CA, ["any clients"]),
     "stray data and a CA": (STRAY, KEPT, []),
 }

@@ -6,6 +6,7 @@ the choice of task, and covers the runtimes and faults that the model does not h
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -19,7 +20,7 @@ from etcdops.formats.etcd.runtime import (
     Container,
     KubeadmPods,
 )
-from etcdops.formats.etcd.why_down import CORRECT_ERROR, FREE_SPACE
+from etcdops.formats.etcd.why_down import CORRECT_ERROR, FREE_SPACE, Cause, Fault
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
 from etcdops.remote.firewall.closed_ports import ClosedPort
@@ -28,6 +29,7 @@ from etcdops.tasks.status import verdict
 from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.status.other_causes import with_causes
 from etcdops.tasks.status.repair_plan import plan_repair
+from etcdops.tasks.status.repair_steps import reconnect
 from tests.unit.build import (
     NAMES,
     address,
@@ -74,9 +76,9 @@ def state(*answers: View | OpsError, facts=None, **known) -> ClusterState:
     """Return a cluster whose members, from etcd01 on, have these views."""
     views = HostResults({f"etcd0{n}": answer for n, answer in enumerate(answers, 1)})
     settings = config(members=(*views.names,))
-    return ClusterState(
-        settings, with_causes(settings, views, facts or {}, ()), **known
-    )
+    if facts:
+        views = with_causes(settings, views, facts, ())
+    return ClusterState(settings, views, **known)
 
 
 def foreign(answer: View):
@@ -541,11 +543,18 @@ def added(name: str) -> str:
     return f"`inv add-member {name} --address={address(name)}`"
 
 
+def faulty(fault: Fault, fix: str = "") -> View:
+    return replace(STOPPED, cause=Cause(fault, "is faulty", fix))
+
+
 WITH_LEARNER = listing(member("etcd04", learner=True))
 OLD_FIVE = listing(
     member("etcd04"), member("etcd05"), status=status(version=OLD_RELEASE)
 )
 EXPIRED = [Reason("has expired", "`inv distribute`", "etcd01")]
+UNCLEAR = faulty(Fault.UNCLEAR)
+OLD_WITH_LEARNER = replace(WITH_LEARNER, status=OLD_FIVE.status)
+ALARMED = replace(WAITING, status=status(errors=("alarm CORRUPT",)))
 RESTORING = replace(EMPTY, restore=RestoreState(running="restore by ann"))
 # The start of each step of the first route.
 STEPS = {
@@ -638,6 +647,59 @@ STEPS = {
         state(WAITING, STOPPED, DAMAGED, deleted_files=DELETED[:1]),
         ["`inv start etcd02`", BACKUP, *2 * ["`inv replace-member"]],
     ),
+    "decision comes before any repair": (
+        state(faulty(Fault.UNDECIDED, "to keep X: `inv check`"), STOPPED, WAITING),
+        ["to keep X: `inv check`"],
+    ),
+    "damaged data shows that a cluster existed": (
+        state(DAMAGED, NEW, NEW, has_formed=False),
+        ["`inv recover`"],
+    ),
+    "never started, and misconfigured": (
+        state(faulty(Fault.MISCONFIGURED, "edit it"), STOPPED, has_formed=False),
+        ["edit it", "`inv deploy`"],
+    ),
+    "observed quorum rules out a rebuild": (
+        state(OK, DAMAGED, DAMAGED),
+        2 * ["`inv replace-member"],
+    ),
+    "cut-off member is no help for a quorum": (
+        state(faulty(Fault.CUT_OFF), STOPPED, AWAY),
+        ["bring the host", "`inv start`"],
+    ),
+    "unexplained member is no help for a quorum": (
+        state(UNCLEAR, STOPPED, AWAY),
+        ["bring the host", "wait a minute", "`inv start`"],
+    ),
+    "disabled": (state(OK, OK, silent(is_disabled=True)), ["`inv start`"]),
+    "host is repaired before a recovery": (
+        state(faulty(Fault.DAMAGED, "check the disk")),
+        ["on etcd01, check the disk", "`inv recover`"],
+    ),
+    "unexplained, with a hint": (
+        state(OK, *2 * [faulty(Fault.UNCLEAR, "check the clock")]),
+        ["etcd02, etcd03: check the clock"],
+    ),
+    "unexplained, in Docker": (
+        state(UNCLEAR, OK, OK, runtimes=DOCKER),
+        ["etcd01: wait a minute, and if nothing changes, find the cause in its"],
+    ),
+    "expiry explains an error": (
+        state(UNCLEAR, OK, OK, expired=EXPIRED),
+        ["`inv distribute`"],
+    ),
+    "learner and a damaged voter of an old release": (
+        state(DAMAGED, *3 * [OLD_WITH_LEARNER]),
+        ["`inv remove-member etcd04`", "`inv replace-member etcd01`", added("etcd04")],
+    ),
+    "CORRUPT without a quorum": (
+        state(ALARMED, STOPPED, STOPPED),
+        ["`inv start etcd02 etcd03`", "`inv check-data`"],
+    ),
+    "deploy skips two damaged members": (
+        state(WAITING, WAITING, NO_BINARY, DAMAGED, DAMAGED),
+        ["`inv deploy --without=etcd04,etcd05`", *2 * ["`inv replace-member"]],
+    ),
     "restore from the furthest member": (
         state(
             replace(WAITING, status=status(index=9000)),
@@ -648,7 +710,12 @@ STEPS = {
         ["`inv restore etcd01`"],
     ),
     "restore from the member that responds": (
-        state(STOPPED, WAITING, *3 * [DAMAGED], deleted_files=DELETED[1:2]),
+        state(
+            STOPPED,
+            replace(WAITING, status=status(index=1)),
+            *3 * [DAMAGED],
+            deleted_files=DELETED[1:2],
+        ),
         ["`inv restore etcd02`"],
     ),
 }
@@ -718,3 +785,57 @@ def test_ssh_hint_is_omitted_if_the_host_is_probably_down() -> None:
 def test_lossy_route_requires_that_empty_members_are_lost_too() -> None:
     last = plan_repair(state(WAITING, EMPTY, AWAY)).routes[-1]
     assert last.document["condition"] == "etcd02 and etcd03 are both permanently lost"
+
+
+# Some text of the route that assumes the worst.
+LAST_ROUTES = {
+    "lossless despite an empty member": (
+        state(*3 * [STOPPED], EMPTY, AWAY),
+        "If etcd05 is permanently lost",
+    ),
+    "all lost": (state(EMPTY, AWAY, AWAY), "are all permanently lost"),
+    "incomplete": (state(UNCLEAR, OK, AWAY), "If etcd03 is permanently lost"),
+    "lost voter that is not in config.yaml": (
+        state(STOPPED, STOPPED, recorded_members=[NAMES]),
+        "`inv start etcd01 etcd02`; then `inv remove-member etcd03`",
+    ),
+    "last copy in a process": (
+        state(WAITING, AWAY, AWAY, deleted_files=DELETED[:1]),
+        "remove them from config.yaml",
+    ),
+    "kubeadm without data": (
+        state(NEW, NEW, AWAY, runtimes=KUBEADM),
+        "backup are lost): keep etcd03 powered off, and remove it from config.yaml",
+    ),
+}
+
+
+@pytest.mark.parametrize(("cluster", "text"), LAST_ROUTES.values(), ids=LAST_ROUTES)
+def test_last_route_does_without_the_lost_hosts(cluster: ClusterState, text) -> None:
+    *_, last = re.split(r"\. (?=If|Only if)", str(plan_repair(cluster)))
+    assert last.startswith(("If", "Only if"))
+    assert text in last
+
+
+@pytest.mark.parametrize(
+    ("cluster", "hosts"),
+    [
+        (state(UNCLEAR, UNCLEAR, OK, expired=EXPIRED), ["etcd01", "etcd02"]),
+        (state(STOPPED, OK, OK, expired=EXPIRED), ["etcd01", "etcd01"]),
+        (state(NOSPACE, OK, OK), ["etcd01"]),
+    ],
+)
+def test_each_problem_is_reported_once(cluster: ClusterState, hosts) -> None:
+    assert [problem.host for problem in plan_repair(cluster).problems] == hosts
+
+
+@pytest.mark.parametrize("case", ["CORRUPT", "never deployed, one unreachable"])
+def test_document_marks_a_first_step_as_incomplete(case: str) -> None:
+    assert plan_repair(PLANS[case][0]).document["routes"][0]["complete"] is False
+
+
+def test_unrelated_broken_links_each_have_a_step() -> None:
+    first, second = closed("etcd01", "etcd02") + closed("etcd03", "etcd04")
+    _, last = reconnect([first, replace(second, target=("etcd03", 2480))])
+    assert last.text.startswith("reconnect etcd03 to etcd04")
+    assert last.text.endswith(" ports 2380 and 2480")
