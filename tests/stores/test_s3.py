@@ -15,6 +15,7 @@ from botocore.exceptions import ClientError
 
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.extras import MissingExtra
 from etcdops.output.markup import plain
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.s3_errors import error_from_response
@@ -261,7 +262,7 @@ def test_missing_boto3_names_the_command_that_installs_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(sys.modules, "boto3.session", None)
-    error = refused(lambda: S3Store(S3Section(bucket="backups")), UsageError)
+    error = refused(lambda: S3Store(S3Section(bucket="backups")), MissingExtra)
     assert (
         error.message
         == "backup.s3 needs the Python package boto3, which is not installed"

@@ -309,7 +309,7 @@ def _lost_by(
     closed = [f"{path}/" for path in transition.private_dirs]
     for path, mode, owner, groups in report.of_kind("directory"):
         user, group = owner.split(":")
-        has_acl = path in {found for (found,) in report.of_kind("acl")}
+        has_acl = path in {with_acl for (with_acl,) in report.of_kind("acl")}
         new = admit_etcd(path, int(mode, 8), owner, has_acl=has_acl)
         has_group_access = group in groups.split() and new.mode & stat.S_IXGRP
         is_displaced = user == account and new.owner == f"{paths.USER}:{group}"
