@@ -13,6 +13,7 @@ import pytest
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import AgeSection
 from etcdops.errors import OpsError, UsageError
+from etcdops.extras import MissingExtra
 from etcdops.recovery.store.age_keys import NoMatchingKey
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.factory import open_store
@@ -234,7 +235,9 @@ def test_missing_pyrage_names_the_command_that_installs_it(
     keys: AgeSection, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "pyrage", None)
-    error = refused(lambda: EncryptedStore(LocalStore(directory), keys, Path))
+    error = refused(
+        lambda: EncryptedStore(LocalStore(directory), keys, Path), MissingExtra
+    )
     assert (
         error.message
         == "backup.age needs the Python package pyrage, which is not installed"
