@@ -1,9 +1,8 @@
-"""The config task responds to a wrong key by suggesting commands that work."""
+"""The config task responds to a wrong key by describing the related settings."""
 
 from __future__ import annotations
 
 import json
-import re
 import shlex
 from pathlib import Path
 
@@ -48,16 +47,14 @@ def test_unset_section_is_listed_with_its_defaults(inv, config: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "value"),
-    [("backup.keep 90d", ""), ("firewall true", "[]"), ("backup.sftp a", "a")],
+    ("section", "key"),
+    [("backup.keep", "last"), ("firewall", "clients"), ("backup.sftp", "host")],
 )
-def test_every_suggestion_for_a_section_works(
-    inv, config: Path, typed: str, value: str
+def test_value_for_a_section_describes_its_settings(
+    inv, config: Path, section: str, key: str
 ) -> None:
-    _, *lines = inv("config", *typed.split(), config=config).stderr.splitlines()
-    assert lines
     before = config.read_text()
-    for line in lines:
-        config.write_text(before)  # replacing a store would need a confirmation
-        filled = re.sub("HOST|PATH|VALUE", value, re.sub(r"\bN\b", "7", line))
-        assert inv(*arguments_in(filled), config=config).returncode == 0
+    done = inv("config", section, "90d", config=config)
+    assert (done.returncode, config.read_text()) == (2, before)
+    assert f"    {section}.{key}: " in done.stderr
+    assert f"inv config {section}" not in done.stderr
