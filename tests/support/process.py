@@ -43,7 +43,7 @@ class Done:
 
     def ok(self) -> Done:
         """Assert that the run succeeded, and return self."""
-        assert self.code == 0, self
+        assert self.code == 0, repr(self)  # pytest would truncate an object
         return self
 
     def failed(self, code: int, *words: str) -> Done:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import signal
 import socket
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +14,7 @@ from tests.support.clients.writer import Writer
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
 
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 BOOT = "cat /proc/sys/kernel/random/boot_id"
 NO_SSHD = "/etc/ssh/sshd_not_to_be_run"  # Debian's unit does not start while it exists
 
@@ -34,12 +37,17 @@ def test_killed_reboot_resumes_with_remaining_hosts_and_loses_no_write(
     command = "reboot", "--json", "--before=echo before >>/root/patched"
     hosts.each("rm -f /root/patched")
 
+    own_id = BOOT_ID.read_text().strip()  # a host shows it early in its boot
+
     def rebooted() -> set[str]:
-        # A host that is shutting down does not respond.
-        now = {
-            name: hosts.sh(name, BOOT, check=False) for name in NAMES if hosts.pid(name)
-        }
-        return {name for name, boot in now.items() if boot not in {"", before[name]}}
+        # Do not run a command there: a shutdown suspends it, and nsenter with it.
+        names = set()
+        for name in NAMES:
+            boot_id = Path(f"/proc/{hosts.pid(name)}/root{BOOT_ID}")
+            with suppress(OSError):
+                if boot_id.read_text().strip() not in {before[name], own_id}:
+                    names.add(name)
+        return names
 
     with Writer(cluster) as writer:
         process = cluster.start(*command)
