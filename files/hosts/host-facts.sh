@@ -178,8 +178,12 @@ if [ -n "$missing" ]; then
         *"socket:[$inode]"*) owner=$main_pid ;;
         *) owner=$(find /proc/[0-9]*/fd -maxdepth 1 -lname "socket:\[$inode\]" 2>/dev/null | sed -n '1s|^/proc/\([0-9]*\)/.*|\1|p') ;;
         esac
+        if [ -n "$owner" ] && [ "$owner" != "$main_pid" ]; then # the member may have started during this inspection
+            find_member
+            [ "$owner" != "${member_pid:-$(member_property MainPID 2>/dev/null)}" ] || continue
+        fi
         # An etcd that ends again and again has closed its socket since.
-        [ -n "$owner" ] || grep -q " $inode " /proc/net/tcp /proc/net/tcp6 2>/dev/null || continue
+        grep -q " $inode " /proc/net/tcp /proc/net/tcp6 2>/dev/null || continue
         program=
         [ -n "$owner" ] && read -r program <"/proc/$owner/comm"
         report listen "$socket$tab$owner$tab$program"

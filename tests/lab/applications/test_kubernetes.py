@@ -222,6 +222,10 @@ def test_deleted_crd_and_namespace_are_restored_without_a_download(
     assert "owner-is-deleted" in ours.refusal_kinds()
     hosts.sh(FIRST, DAMAGE_DATABASE)
     hosts.eventually(lambda: "invalid database" in ours.inv("status").stderr)
+    # The kubelet retries once immediately, and then backs off.
+    hosts.eventually(
+        lambda: "invalid database" in ours.inv("logs", "--since=1h").stdout, 60
+    )
     restore(ours, *whole)
     following.signal(signal.SIGINT)
     assert "invalid database" in following.end().stdout

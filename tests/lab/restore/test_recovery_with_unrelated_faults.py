@@ -278,3 +278,17 @@ def test_unsupported_newer_etcd_is_reported(project: NewProject, hosts: Hosts) -
     for task in ("backup", "status"):
         said = cluster.inv(task).stderr
         assert phrase("cannot restore backups of etcd ") + "3.99." in said
+
+
+@pytest.mark.slow
+def test_member_that_starts_during_the_inspection_may_keep_its_ports(project, hosts):
+    """In a crash loop, each attempt briefly listens under a new PID."""
+    ours = project(members=members("etcd01"))
+    for task in ("deploy", "backup", "stop --yes"):
+        ours.inv(*task.split()).ok()
+    held = hosts.hold("etcd01", "sed", '[ "$3" = /proc/net/tcp ]')
+    process = ours.start("restore", "latest", "--dry-run")
+    held.reached()
+    hosts.sh("etcd01", "systemctl start etcd")
+    held.release()
+    process.end().ok()
