@@ -267,9 +267,12 @@ def _installed(program: str) -> str:
 def _give_to_nobody(directory: Path) -> None:
     for parent, directories, files in os.walk(directory):
         for name in (".", *directories, *files):
+            path = f"{parent}/{name}"
             # A concurrent command may have just deleted the file.
             with contextlib.suppress(FileNotFoundError):
-                os.lchown(f"{parent}/{name}", NOBODY, NOBODY)
+                # Even a redundant chown updates the ctime, which some scripts read.
+                if os.lstat(path).st_uid != NOBODY:
+                    os.lchown(path, NOBODY, NOBODY)
 
 
 def _feed(stdin: IO[bytes], chunks: Iterable[bytes]) -> None:
