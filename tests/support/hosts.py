@@ -65,6 +65,8 @@ def _place() -> Path:
 
 
 PLACE = _place()
+# The ./inv of another checkout, to compare its behavior with this one's.
+OTHER_PROGRAM = os.environ.get("ETCDOPS_TESTS_PROGRAM")
 # Default timeout for waits, in seconds. It allows for a busy machine.
 WAIT = 60.0
 
@@ -342,8 +344,8 @@ class Project:
         self._state: dict[str, str] = {}
         self.env: dict[str, str] = {}  # additions to ``environment``
         # If true, each run starts a new interpreter, which is slower than the launcher.
-        self.own_python = False
-        self.program = ROOT / "inv"  # executed if ``own_python`` is true
+        self.own_python = bool(OTHER_PROGRAM)
+        self.program = Path(OTHER_PROGRAM or ROOT / "inv")  # used with ``own_python``
         self.config: dict[str, Any] = {
             "cluster": {"name": "test", "version": version, "tls": tls},
             "members": members(),
@@ -437,7 +439,7 @@ class Project:
         is returned as ``stdout``.
         """
         began, waiting, seen = time.monotonic(), dict(answers), b""
-        argv = [str(ROOT / "inv"), *words]
+        argv = [str(self.program), *words]
         pid, terminal = pty.fork()
         if pid == 0:
             os.execvpe(argv[0], argv, self.environment)
