@@ -51,6 +51,11 @@ def load() -> None:
         Reporter().table(("MEMBER",), (("etcd01",),))
     # Each canary write spawns etcdctl, and these tests are CPU-bound.
     canary.PAUSE = 0.3
+    if "COVERAGE_PROCESS_START" in os.environ:
+        from coverage import Coverage
+
+        # Otherwise, each run would save the coverage of all these imports again.
+        Coverage.current().save()
     gc.freeze()
 
 
