@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import pairwise
 
 from etcdops.formats.etcd.etcdctl_output import View
@@ -113,7 +113,9 @@ def _span_starts(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime
 
 
 def describe_earliest_time(start: datetime | None) -> str:
-    """Return a line such as 'restore --at goes back to 2026-12-20 14:31'."""
+    """Return a line such as 'restore --at goes back to 2026-12-20 14:31:07 UTC'."""
     if start is None:
         return "it is not known how far back restore --at can go"
-    return f"restore --at goes back to {start.astimezone():%Y-%m-%d %H:%M}"
+    if start.microsecond:  # round up, because restore refuses any earlier time
+        start += timedelta(seconds=1)
+    return f"restore --at goes back to {show(start)}"
