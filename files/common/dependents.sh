@@ -91,6 +91,22 @@ remember_dependents() {
     record_action ''
 }
 
+# UNIT: unless it has After= and Requires=, our restart of etcd restarts it even while
+# etcd is down, and it may fail for that reason
+failed_in_restart() {
+    grep -q '^etcd\.service .* restart ' "$stopped_dependents" &&
+        [ "$(unit_property "$1" ActiveState)" = failed ]
+}
+
+# UNIT: waits for a start that systemd has queued. Otherwise, a rolling restart could
+# take a slow application down on all hosts at once.
+wait_for_job() {
+    deadline=$(($(date +%s) + 30))
+    while [ "$(date +%s)" -lt $deadline ]; do
+        case $(unit_property "$1" Job) in [1-9]*) sleep 0.2 ;; *) break ;; esac
+    done
+}
+
 # STOPPED_BY, or "any": prints the recorded units, except those that the operator has
 # started or disabled since
 waiting_dependents() {
@@ -103,6 +119,7 @@ waiting_dependents() {
         esac
         case $(unit_property "$dependent" ActiveEnterTimestampMonotonic) in
         0 | "$since") printf '%s\n' "$dependent" ;;
+        *) ! failed_in_restart "$dependent" || printf '%s\n' "$dependent" ;;
         esac
     done <"$stopped_dependents"
 } 2>/dev/null
@@ -119,7 +136,11 @@ start_dependents() {
     set --
     # Starting an active unit would start its dependencies, such as a timer's job.
     for dependent in $units; do
-        [ "$(dependent_state "$dependent")" = running ] || set -- "$@" "$dependent"
+        if [ "$(dependent_state "$dependent")" = running ]; then
+            wait_for_job "$dependent" &
+        else
+            set -- "$@" "$dependent"
+        fi
     done
     # One command each, or a missing unit would cancel the others. The jobs continue
     # after the timeout.

@@ -89,3 +89,26 @@ def test_queued_start_stays_unfinished(fake_hosts, action, state, job, is_finish
     unit = f"etcd.service ActiveState={state}", f"etcd.service Job={job}"
     record = run(fake_hosts, f"record_action {action}; cat {RECORD}", *unit)
     assert (action in record) == is_finished
+
+
+@pytest.mark.parametrize(
+    ("action", "state", "is_waiting"),
+    [
+        ("restart", "failed", True),
+        ("restart", "inactive", False),
+        ("stop", "failed", False),
+    ],
+)
+def test_unit_that_ran_again_waits_only_if_it_failed_in_our_restart(
+    fake_hosts, action, state, is_waiting
+):
+    record = f"a.service 7 task\netcd.service boot-of-etcd01 {action} 5\n"
+    fake_hosts["etcd01"].put(RECORD, record)
+    waiting = run(
+        fake_hosts,
+        "waiting_dependents any",
+        "a.service ActiveEnterTimestampMonotonic=8",
+        f"a.service ActiveState={state}",
+        "etcd.service InactiveExitTimestampMonotonic=5",
+    )
+    assert waiting == ["a.service"] * is_waiting

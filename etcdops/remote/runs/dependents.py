@@ -49,7 +49,7 @@ class Dependents:
     states: dict[str, dict[str, str]] = field(default_factory=dict)
     stopped: set[str] = field(default_factory=set)
     started: set[str] = field(default_factory=set)
-    _left_running: dict[str, list[str]] = field(default_factory=dict)
+    _left_running: dict[str, set[str]] = field(default_factory=dict)
     _boot_ids: dict[str, str] = field(default_factory=dict)
 
     @property
@@ -70,9 +70,9 @@ class Dependents:
         such an exit from a stop by the operator.
         """
         for facts in hosts if self.scope != "none" else ():
-            self._left_running[facts.name] = [
+            self._left_running.setdefault(facts.name, set()).update(
                 unit for unit, state in facts.dependents.items() if state == "running"
-            ]
+            )
 
     def _units(self, name: str, *states: str) -> list[str]:
         return [unit for unit, state in self.states[name].items() if state in states]
@@ -100,7 +100,7 @@ class Dependents:
         """Start the recorded units wherever etcd is ready, and name them."""
 
         def start_units(host: Host) -> str:
-            units = self._left_running.pop(host.name, [])
+            units = sorted(self._left_running.pop(host.name, ()))
             result = host.run(START, self.scope, *units, timeout=START_TIMEOUT)
             return ", ".join(sorted(dict(Report(result.stdout).of_kind("started"))))
 

@@ -65,6 +65,8 @@ def test_restore_starts_the_units_that_it_left_running_once_or_never():
         dependents.scope = scope
         assert [*dependents.warnings(["etcd01"])]
         dependents.leave_running([serving("etcd01", dependents=UNITS)])
+        # recover stops etcd twice, and the unit may exit in between.
+        dependents.leave_running([serving("etcd01", dependents={"up.service": "idle"})])
         assert resume(dependents)[0] == {"etcd01": (scope, *units)}
         assert resume(dependents)[0] == {"etcd01": (scope,)}
 
