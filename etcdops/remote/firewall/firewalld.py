@@ -166,6 +166,11 @@ class Firewalld(Firewall):
         )
         return replace(self, running=running, permanent=permanent)
 
+    def for_interface(self, interface: str) -> Firewalld:
+        zones = self.running or self.permanent
+        bound = [name for name in zones if interface in zones[name]["interfaces"]]
+        return replace(self, own_zones=bound or self.own_zones)
+
     def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
         add: list[str] = []
         remove: list[str] = []

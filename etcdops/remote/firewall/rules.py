@@ -74,6 +74,10 @@ class Firewall(ABC):
         """Return this firewall with only the operator's own rules."""
 
     @abstractmethod
+    def for_interface(self, interface: str) -> Firewall:
+        """Return this firewall as if ``interface`` had the member's address."""
+
+    @abstractmethod
     def command_to_open(self, port: int) -> str:
         """Return a command for the operator that permanently opens ``port`` to all."""
 

@@ -77,6 +77,9 @@ class Ufw(Firewall):
         ]
         return Ufw("\n".join(lines))
 
+    def for_interface(self, interface: str) -> Ufw:
+        return Ufw(self.text, [interface])
+
     def _is_for_other_interface(self, line: str) -> bool:
         named = re.search(r" in_([^\s+]+)(?: |$)", line)  # "+" is a wildcard
         return bool(named and self.interfaces and named[1] not in self.interfaces)

@@ -214,7 +214,8 @@ def unused_in_firewall(
     port = config.member(name).client_endpoint.port
     clients = [*map(ip_network, config.firewall.clients)]
     everybody, _ = ANY_SOURCE
-    if everybody in firewall.allowed_sources(port) and everybody not in clients:
+    allowed = firewall.without_managed_rules().allowed_sources(port)
+    if everybody in allowed and everybody not in clients:
         yield unused(
             f"{firewall.name} appears to open port {port} to all addresses",
             "start it if it is stopped, or remove the rule that opens the port",

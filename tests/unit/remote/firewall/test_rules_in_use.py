@@ -73,7 +73,7 @@ def test_needed_rule_is_kept_unless_the_caller_asks(monkeypatch, may_lock_out):
     hosts = HostResults({"etcd01": HostPorts(firewall=ufw())})
     monkeypatch.setattr(ports, "read_firewalls", lambda *_: hosts)
     run = build_run(config=keeping(config()), fleet=Mock(), ui=Mock())
-    run.fleet.all.return_value = {"etcd01": [CLIENT]}
+    run.fleet.all.side_effect = [{"etcd01": [CLIENT]}, {}]
     rules = ports.plan_rules(run, hosts, may_lock_out=may_lock_out)
     removed = [line.split()[-1] for line in rules.remove.lines]
     assert removed == (["2379", "2380"] if may_lock_out else ["2380"])
@@ -88,7 +88,26 @@ def test_only_the_given_hosts_are_queried_for_their_clients():
     run = build_run(config=keeping(config()), fleet=FakeFleet(lambda _: host))
     (used,) = rules_in_use.find(run, {"etcd01": HostPorts(firewall=ufw())})
     assert "192.0.2.50, 192.0.2.51" in str(used)
-    host.run.assert_called_once_with(host_scripts.ACCESS, "")
+    assert [call.args for call in host.run.call_args_list] == [
+        (host_scripts.ACCESS, ""),
+        (rules_in_use.LIST_INTERFACES, *used.clients),
+    ]
+
+
+@pytest.mark.parametrize("interface", ["eth0", "wg0", "wg1"])
+def test_trusted_interface_admits_only_its_own_clients(interface):
+    host = Mock()
+    host.run.return_value.stdout = (
+        f"client\t0B0200C0:094B\t320200C0\nroute\t{CLIENT.remote}\t{interface}"
+    )
+    run = build_run(config=keeping(config()), fleet=FakeFleet(lambda _: host))
+    trusted = zone(name="trusted", target="ACCEPT", interfaces="wg0")
+    for firewall in (
+        ufw("any any 0.0.0.0/0 any 0.0.0.0/0 in_wg0"),
+        firewalld(zone(*RICH) + trusted),
+    ):
+        in_use = rules_in_use.find(run, {"etcd01": HostPorts(firewall=firewall)})
+        assert bool(in_use) == (interface != "wg0")
 
 
 def test_member_with_a_host_name_needs_no_old_rule():

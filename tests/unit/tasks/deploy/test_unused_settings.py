@@ -105,6 +105,7 @@ def test_alerts_with_a_different_runbook_url_are_reported(tmp_path: Path) -> Non
     [
         (None, "neither firewalld nor ufw is enabled"),
         (firewalld(zone()), ""),
+        (Ufw("### tuple ### allow any any 0.0.0.0/0 any 0.0.0.0/0 in_wg0", ["e0"]), ""),
         (
             firewalld(zone(ports="2379/tcp")),
             "firewalld appears to open port 2379 to all addresses",
