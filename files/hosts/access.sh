@@ -97,7 +97,9 @@ report_pem_files() { # PATH ...
 }
 
 report_address_filter() {
-    denied=$(systemctl show --property=IPAddressDeny --value -- "$OLD_UNIT")
+    # Hardened units often deny link-local and multicast addresses, which no client has.
+    denied=$(systemctl show --property=IPAddressDeny --value -- "$OLD_UNIT" |
+        tr ' ' '\n' | grep -Ev '^(169\.254\.|224\.|fe80:|ff00:)')
     # Match a network, since an old systemctl may print a placeholder instead.
     case $denied in */*) report address_filter yes ;; esac
 }
