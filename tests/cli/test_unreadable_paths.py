@@ -16,7 +16,7 @@ from tests.unit.certificates import IS_CA, certificate
 
 # Root ignores file modes, except in a user namespace in which it is someone else.
 NOT_ROOT = ["unshare", "--map-user=65534"] if os.geteuid() == 0 else []
-Attempt = Callable[[str, str], str]
+Attempt = Callable[..., str]
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def attempt(config: Path, environment: dict[str, str]) -> Attempt:
     (project / "company.pem").write_bytes(to_pem([certificate("CN=a", IS_CA)]))
     program = [*NOT_ROOT, sys.executable, "-m", "invoke", "-r", ROOT, "-f", config]
 
-    def attempt(locked: str, command: str) -> str:
+    def attempt(locked: str, command: str, codes: tuple[int, ...] = (1, 2)) -> str:
         directory = project / locked
         directory.mkdir(parents=True)
         directory.chmod(0)
@@ -45,7 +45,7 @@ def attempt(config: Path, environment: dict[str, str]) -> Attempt:
             )
         finally:
             directory.chmod(0o700)
-        assert done.returncode in (1, 2), done.stderr
+        assert done.returncode in codes, done.stderr
         assert "Traceback" not in done.stderr
         assert not list(project.glob("pki/**/*.pem"))
         return done.stderr
@@ -57,6 +57,12 @@ def test_unreadable_data_is_told_from_missing_data(attempt: Attempt) -> None:
     command = "snapshot.rebuild --data=data/member --to=new.db"
     assert "No such file" in attempt("other", command)
     assert "Permission denied" in attempt("data", command)
+
+
+@pytest.mark.exhaustive
+def test_unreadable_application_is_skipped_with_a_warning(attempt: Attempt) -> None:
+    warnings = attempt("pki/clients/shop", "client.renew", codes=(0,))
+    assert "shop: Permission denied" in warnings
 
 
 @pytest.mark.exhaustive
@@ -74,7 +80,7 @@ def test_unreadable_data_is_told_from_missing_data(attempt: Attempt) -> None:
         ("pki", "certs"),
         ("pki/trusted", "trust-ca company.pem"),
         ("pki/clients", "client.renew"),
-        ("pki/clients/shop", "client.list"),
+        ("pki/clients", "client.list"),
         (".etcdops/runs", "history"),
     ],
 )

@@ -7,7 +7,7 @@ next to the endpoints, password and configuration snippet that are derived from 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Literal
@@ -282,9 +282,16 @@ def write(keystore: Keystore, files: Sequence[NewFile]) -> None:
         atomic_file.write(files)
 
 
-def require_readable(keystore: Keystore) -> None:
-    """Raise ``OSError`` if ``read_all`` would skip an application."""
-    local_files.glob(keystore.directory / CLIENTS, f"*/{APPLICATION}")
+def unreadable_warnings(keystore: Keystore) -> Iterator[str]:
+    """Yield a warning for each application that ``read_all`` skips.
+
+    Raise ``OSError`` if the applications cannot even be listed.
+    """
+    for directory in local_files.glob(keystore.directory / CLIENTS, "*"):
+        try:
+            local_files.exists(directory / APPLICATION)
+        except OSError as error:
+            yield f"skipping {directory}: {error.strerror}"
 
 
 def read_all(keystore: Keystore) -> list[Application]:

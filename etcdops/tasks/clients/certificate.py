@@ -35,7 +35,8 @@ def renew(run: Run, name: str = "") -> None:
         clients = [application.find(keystore, name)]
         keystore = replace(keystore, since=now)  # renew regardless of age
     else:
-        application.require_readable(keystore)
+        for warning in application.unreadable_warnings(keystore):
+            run.ui.warn(warning)
         clients = application.read_all(keystore)
     pki = run.config.display_path(run.config.pki.dir)
 

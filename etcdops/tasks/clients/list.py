@@ -20,7 +20,9 @@ def list_(run: Run) -> None:
     If the cluster does not respond, show the local records anyway, then raise the
     error. It is only a warning if there are no applications.
     """
-    application.require_readable(run.keystore)
+    skipped = [*application.unreadable_warnings(run.keystore)]
+    for warning in skipped:
+        run.ui.warn(warning)
     clients = application.read_all(run.keystore)
     access: Access | None = None
     query_error: OpsError | None = None
@@ -32,7 +34,7 @@ def list_(run: Run) -> None:
     rows = [_row(run.keystore, client, access, run.now()) for client in clients]
 
     def show() -> None:
-        if not rows:
+        if not (rows or skipped):
             run.ui.result(
                 "no applications are registered in this directory; to add one:"
                 " `inv client.add NAME --prefix=/NAME/`"
