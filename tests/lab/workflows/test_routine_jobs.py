@@ -1,0 +1,72 @@
+"""Backups and upkeep, while the operator does something else to the cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.lab.conftest import NewProject
+from tests.support.cluster import scheduled_backups
+from tests.support.cluster.directories import HOST, LONG, elsewhere, run_all
+from tests.support.hosts import NAMES, Hosts, members
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
+
+WRITER = "for n in $(seq 3000); do /usr/local/bin/etcdctl put /busy $n; sleep .1; done"
+
+
+def test_backups_continue_around_a_manual_restart(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """A member that is catching up could be reported as having skipped writes."""
+    ours = project(tls=False)
+    run_all(ours, "deploy", "snapshot.schedule")
+    hosts.put(HOST, "/run/test-writer", WRITER)
+    hosts.sh(HOST, "systemd-run -qG -u test-writer sh /run/test-writer")
+    try:
+        for action, running in (("stop", NAMES[:2]), ("start", NAMES)):
+            hosts.sh(NAMES[2], f"systemctl {action} etcd")
+            assert not ours.inv("backup", "--json").ok().json().get("disputed")
+            hosts.each(f"rm -f {scheduled_backups.DIR}/*")
+            scheduled_backups.one(hosts, running)
+        assert ours.inv("upkeep", "--json").ok().json()["healthy"]
+    finally:
+        hosts.sh(HOST, "systemctl stop test-writer", check=False)
+
+
+def test_upkeep_waits_for_a_colleagues_reboot(
+    project: NewProject, hosts: Hosts, safe: Path
+) -> None:
+    """Upkeep could give up on a host that was down while it waited for the lock."""
+    ours = project(backup={"dir": str(safe / "store")})
+    run_all(ours, "deploy", "backup")
+    theirs = elsewhere(ours, safe / "theirs", copied=True)
+    name = NAMES[2]
+    late_sshd = "/etc/systemd/system/ssh.service.d/late.conf"
+    hosts.put(name, late_sshd, "[Service]\nExecStartPre=/bin/sleep 15", 0o644)
+    boot = hosts.pid(name)
+    reboot = theirs.start("reboot", name)
+    try:
+        hosts.eventually(lambda: hosts.pid(name) != boot, LONG)
+        assert ours.start("upkeep", "--json").end(LONG).ok().json()["healthy"]
+    finally:
+        done = reboot.end(LONG)
+        hosts.sh(name, f"rm {late_sshd}; systemctl daemon-reload")
+    done.ok()
+
+
+def test_upkeep_succeeds_after_a_manual_repair(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """The record of a failed upkeep could keep status failing after the repair."""
+    ours = project(members=members(HOST))
+    run_all(ours, "deploy", "put /a 1", "upkeep")
+    hosts.sh(HOST, "systemctl stop etcd")
+    ours.inv("upkeep").failed(5)
+    assert not hosts.sh(HOST, "pidof etcd", check=False)
+    run_all(ours, "start", "status")
+    hosts.sh(HOST, "systemctl stop etcd")
+    ours.inv("upkeep").failed(5)
+    hosts.sh(HOST, "systemctl start etcd")
+    run_all(ours, "upkeep", "status")
