@@ -97,6 +97,10 @@ def test_start_rolls_back_the_unit_and_starts_the_dependent(
     desk: Project, sample: Path, hosts: Hosts
 ) -> None:
     put_hosts(sample, desk)
+    # The record of the dependents is valid only until the next boot.
+    boot_id = hosts.sh(HOST, "cat /proc/sys/kernel/random/boot_id")
+    this_boot = f"s/^etcd.service [^ ]*/etcd.service {boot_id}/"
+    hosts.sh(HOST, f"sed -i '{this_boot}' /var/lib/etcdops-dependents")
     hosts.sh(HOST, "systemctl daemon-reload")
     desk.inv("start").failed(4, "ExecStartPre")
     desk.inv("health").ok()
