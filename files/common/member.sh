@@ -4,7 +4,7 @@
 # shellcheck disable=SC2034 # other scripts use what find_member sets
 member_record=/etc/etcd/adopted.conf
 
-# Sets these. It starts no process, because nearly every script calls it.
+# Sets these. It normally starts no process, because nearly every script calls it.
 #   member_kind      own, adopted (a unit of somebody else), kubeadm or container
 #   member_unit      its unit, whose journal has its log; '' in a container
 #   member_manager   the tool that runs its container; '' for a unit
@@ -45,10 +45,20 @@ find_container() {
         [ ! "$member_process/root" -ef / ] || continue
         # another container may have an etcd of its own
         [ -d "$member_process/root$member_data_dir/member" ] || continue
+        survives_start "$member_process" || continue
         member_pid=${member_process#/proc/} member_root=$member_process/root
         return
     done 2>/dev/null
     return 0
+}
+# /proc/PID: gives a new process a second or two to fail. In a crash loop, the member's
+# files would otherwise vanish from under $member_root while a script reads them.
+survives_start() {
+    read -r member_stat <"$1/stat" && read -r member_uptime _ </proc/uptime || return 0
+    # shellcheck disable=SC2086 # field 22 is the start time, in hundredths of a second
+    set -- "$1" $member_stat
+    case $((${member_uptime%.*} - ${23} / 100)) in 0) sleep 2 ;; 1) sleep 1 ;; esac
+    [ -e "$1/root/" ]
 }
 
 # All that follows needs find_member.

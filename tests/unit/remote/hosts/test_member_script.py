@@ -110,3 +110,22 @@ def test_container_managed_by_another_tool_is_not_controlled(
     fake_hosts["etcd01"].put(paths.ADOPTED, RECORDS["container"])
     with pytest.raises(HostError, match="only Podman"):
         apply.control_etcd(fake_hosts.run().fleet["etcd01"], verb, seconds=5)
+
+
+@pytest.mark.parametrize(
+    ("age", "crashes", "is_running"),
+    [(0, True, False), (1, True, False), (0, False, True), (60, True, True)],
+)
+def test_new_container_counts_only_if_it_keeps_running(
+    fake_hosts, age, crashes, is_running
+):
+    """The crash happens during the wait, which an older container does not cause."""
+    fake = fake_hosts["etcd01"]
+    fake.put(paths.ADOPTED, "MANAGER=Podman\nDATA_DIR=/data\n")
+    pid = fake.process("/usr/local/bin/etcd", ["etcd"])
+    fake.put(f"/proc/{pid}/root/data/member/snap/db")
+    fake.put(f"/proc/{pid}/stat", f"{pid} (etcd) S {'0 ' * 18}{(100 - age) * 100} 0\n")
+    fake.program("sleep", f"rm -r /proc/{pid}" if crashes else "")
+    script = host_scripts.MEMBER.then('find_member; echo "$member_pid"')
+    printed = fake_hosts.run().fleet["etcd01"].run(script).stdout
+    assert printed.split() == ([str(pid)] if is_running else [])
