@@ -7,13 +7,20 @@ it next connects, long after the task has succeeded.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cache
 from ipaddress import ip_network
 from typing import NamedTuple
 
 from etcdops import host_scripts
 from etcdops.config.settings import Config
 from etcdops.remote.firewall.host_ports import HostPorts
-from etcdops.remote.firewall.rules import Rule, client_ports, is_within, wanted_rules
+from etcdops.remote.firewall.rules import (
+    Firewall,
+    Rule,
+    client_ports,
+    is_within,
+    wanted_rules,
+)
 from etcdops.remote.hosts.connected_clients import Socket, parse_sockets
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
@@ -99,11 +106,14 @@ def _needed_on(
     assert firewall
     wanted = wanted_rules(config, name, host.resolved)
 
+    @cache
+    def unmanaged_on(interface: str | None) -> Firewall:
+        effective = firewall.for_interface(interface) if interface else firewall
+        return effective.without_managed_rules()
+
     def needs(address: str, rule: Rule) -> bool:
         client = ip_network(address)
-        interface = interfaces.get(address)
-        effective = firewall.for_interface(interface) if interface else firewall
-        unmanaged = effective.without_managed_rules()
+        unmanaged = unmanaged_on(interfaces.get(address))
         is_wanted = any(other.admits(client, rule.port) for other in wanted)
         has_operators_rule = all(
             is_within(client, unmanaged.allowed_sources(rule.port, after_boot=boot))
