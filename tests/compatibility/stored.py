@@ -92,6 +92,13 @@ def put_project(stored: Path, directory: Path) -> None:
     )
 
 
+def put_cluster(stored: Path, project: Project) -> None:
+    """Install a release's project directory and hosts, without starting anything."""
+    put_project(stored, project.directory)
+    furnish(project)
+    put_hosts(stored, project)
+
+
 def put_hosts(stored: Path, project: Project) -> None:
     """Extract each host's files onto a bare host, without starting anything."""
     archive = project.hosts.archive(version(project)).read_bytes()

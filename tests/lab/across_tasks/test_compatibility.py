@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.interface import fields, missing
-from tests.compatibility.stored import HERE, furnish, put_hosts, put_project
+from tests.compatibility.stored import HERE, put_cluster
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.members import keep_certificates, let_in
 from tests.support.hosts import NAMES, Hosts, Project
@@ -44,9 +44,7 @@ def old_cluster(
     """Put the stored cluster on the hosts, start it, and return its project."""
     hosts.bare()
     project = Project(hosts, tmp_path_factory.mktemp("found"))
-    put_project(release, project.directory)
-    furnish(project)
-    put_hosts(release, project)
+    put_cluster(release, project)
     timers = "$(cd /etc/systemd/system/timers.target.wants && echo etcdops-*)"
     hosts.each(f"systemctl daemon-reload && systemctl start {timers}")  # as at boot
     project.inv("start").ok()

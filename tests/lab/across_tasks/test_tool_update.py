@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.compatibility.stored import HERE, furnish, put_hosts, put_project
+from tests.compatibility.stored import HERE, put_cluster
 from tests.support.hosts import NAMES, Project
 from tests.support.phrases import phrase
 
@@ -13,9 +13,7 @@ from tests.support.phrases import phrase
 def test_update_causes_no_warning_and_no_restart(hosts, tmp_path):
     hosts.bare()
     ours = Project(hosts, tmp_path)
-    put_project(HERE / "stored-0.5.0", tmp_path)
-    furnish(ours)
-    put_hosts(HERE / "stored-0.5.0", ours)
+    put_cluster(HERE / "stored-0.5.0", ours)
     hosts.each("systemctl daemon-reload")
     ours.inv("start").ok()
     pids = hosts.each("pidof etcd")

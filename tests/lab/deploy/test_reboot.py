@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import signal
 import socket
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -44,7 +43,7 @@ def test_killed_reboot_resumes_with_remaining_hosts_and_loses_no_write(
         names = set()
         for name in NAMES:
             boot_id = Path(f"/proc/{hosts.pid(name)}/root{BOOT_ID}")
-            with suppress(OSError):
+            with contextlib.suppress(OSError):
                 if boot_id.read_text().strip() not in {before[name], own_id}:
                     names.add(name)
         return names

@@ -11,7 +11,7 @@ import shutil
 
 import pytest
 
-from tests.compatibility.stored import HERE, furnish, put_hosts, put_project
+from tests.compatibility.stored import HERE, put_cluster
 from tests.support.cluster.directories import elsewhere, run_all, stored_in
 from tests.support.hosts import NAMES, members
 
@@ -84,9 +84,7 @@ def test_pending_settings_survive_a_power_cut(project, hosts):
 def test_cluster_of_0_5_0_is_repaired_without_a_deploy(project, hosts):
     """Its older unit could cause a refusal, or a restart of the healthy members."""
     ours = project()
-    put_project(HERE / "stored-0.5.0", ours.directory)
-    furnish(ours)
-    put_hosts(HERE / "stored-0.5.0", ours)
+    put_cluster(HERE / "stored-0.5.0", ours)
     hosts.each("systemctl daemon-reload; systemctl start etcd")
     pids = hosts.each("pidof etcd", [FIRST, SECOND])
     hosts.sh(THIRD, "systemctl stop etcd; rm -r /var/lib/etcd/default.etcd")
