@@ -149,7 +149,7 @@ def test_slow_stop_does_not_count_against_the_start_timeout(
             " /var/lib/etcd/default.etcd/member",
             "chown etcd /var/lib/etcd/default.etcd/member; chmod 700"
             " /var/lib/etcd/default.etcd/member",
-            phrase("does not own ") + "/var/lib/etcd/default.etcd/member",
+            "/var/lib/etcd/default.etcd/member/.touch: permission denied",
         ),
         (
             f"systemctl stop etcd; {THIEF}",
