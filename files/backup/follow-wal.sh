@@ -30,7 +30,9 @@ look() {
     report time $(($(date +%s) + 1))
     # `etcdctl auth status` would add an entry to the WAL, and 3.4 does not have it.
     report auth_revision "$(member_metric etcd_debugging_auth_revision)"
-    # A restore may have put another folder in its place while etcdctl has waited.
+}
+
+enter_wal() {
     # shellcheck disable=SC2154 # member.sh sets it
     cd -- "$member_wal" 2>/dev/null || give_up 'its WAL is not there'
 }
@@ -41,6 +43,7 @@ hash_keys() { # at the newest revision, for which etcd always reads its data
 }
 
 find_entry() { # ENTRY
+    enter_wal
     number=''
     for name in $(log_names); do
         [ "$(first_entry "$name")" -gt "$1" ] || number=$((0x${name%-*}))
@@ -49,6 +52,7 @@ find_entry() { # ENTRY
 }
 
 read_file() { # NUMBER OFFSET SIZE
+    enter_wal
     open_file "$1"
     printf 'bytes\t'
     # shellcheck disable=SC2154 # open_file sets it
@@ -71,7 +75,8 @@ record_recovery_point() { # TIME OBJECTIVE, as record-metrics.sh does
 
 command -v gzip >/dev/null ||
     give_up 'it has no gzip, which compresses the WAL; install it'
-while read -r question first second third; do
+# Leave the data disk between requests, so that it can be unmounted once etcd stops.
+while cd / && read -r question first second third; do
     case $question in
     look) look ;;
     members) ask members member list ;;

@@ -175,6 +175,21 @@ def test_archive_survives_member_store_and_archiver_failures(
     old.assert_contents_survived()
 
 
+@pytest.mark.slow
+def test_archiver_does_not_keep_the_data_disk_busy(
+    project: NewProject, hosts: Hosts
+) -> None:
+    cluster = deployed(project, members=members("etcd01"))
+    hosts.change_disk("etcd01", "mount -t tmpfs -o mode=700 tmpfs /var/lib/etcd")
+    with ArchiverProcess(cluster) as archiver:
+        archiver.catches_up()
+        # Keep the script on the host waiting for its next request.
+        archiver.process.signal(signal.SIGSTOP)
+        is_idle = "pgrep -x 'etcdctl|gzip' || echo idle"
+        hosts.eventually(lambda: hosts.sh("etcd01", is_idle) == "idle")
+        hosts.sh("etcd01", "systemctl stop etcd && umount /var/lib/etcd")
+
+
 @pytest.mark.fault
 @pytest.mark.timeout(600)
 def test_archive_handles_uncommitted_writes_and_raft_snapshots(
