@@ -22,12 +22,14 @@ NewProject = Callable[..., Project]
 LongLived = Callable[..., LongLivedCluster]
 
 SFTP_FOLDER = "/var/tmp/store"
-# A host is a container, so its loop device nodes must be created by hand.
+# A host is a container, so its loop device nodes must be created by hand. Other
+# workers take devices at any time, so the next free one cannot be predicted.
 MOUNT = r"""
 [ -e /dev/loop-control ] || mknod /dev/loop-control c 10 237
-for disk in data log; do
-    number=$(losetup -f | tr -dc 0-9)
+for number in $(seq 0 127); do
     [ -e /dev/loop$number ] || mknod /dev/loop$number b 7 $number
+done
+for disk in data log; do
     mkdir /disks/$disk
     mount -o loop /disks/$disk.img /disks/$disk
 done
@@ -139,7 +141,6 @@ def in_hosts_file(hosts: Hosts) -> Iterator[None]:
 def disks(hosts: Hosts) -> Iterator[None]:
     """Two empty disks on each host, mounted at /disks/data and /disks/log."""
     install(["e2fsprogs"])
-    # Not in parallel, because the hosts share this machine's loop devices.
     for name in NAMES:
         hosts.sh(name, "mkdir /disks; truncate -s 1500M /disks/data.img /disks/log.img")
         for disk in ("data", "log"):
