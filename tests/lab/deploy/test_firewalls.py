@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 from etcdops.config.load import load_config
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.support.cluster.addresses import CHANGE
+from tests.support.cluster.addresses import CHANGE, flush_arp_cache
 from tests.support.hosts import START_FIREWALLD, Hosts, Project
 from tests.support.phrases import phrase
 from tests.support.process import Done
@@ -32,8 +31,7 @@ def new(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
     """Yield a project for three new hosts on which only SSH is open."""
     hosts.bare()
     # An earlier test may have given one of the MOVED addresses to a different host.
-    flush = ["ip", "neighbor", "flush", "dev", network.BRIDGE]
-    subprocess.run(flush, check=True, timeout=60)
+    flush_arp_cache()
     with hosts.more(6, kinds=[ENTERPRISE]):
         hosts.each(START_FIREWALLD, ALL)
         ssh = {"user": "ops", "command_timeout": 120, "connect_timeout": 10}

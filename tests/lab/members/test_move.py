@@ -9,7 +9,12 @@ import pytest
 
 from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
-from tests.support.cluster.addresses import CHANGE, FURTHER, new_address
+from tests.support.cluster.addresses import (
+    CHANGE,
+    FURTHER,
+    flush_arp_cache,
+    new_address,
+)
 from tests.support.cluster.members import address, is_whole, killed_at, members
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.hosts import members as section
@@ -55,6 +60,7 @@ def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:
     task = ("move-member", "etcd03", f"--address={NEW}")
     ours.inv(*task, "--dry-run").failed(4, f"{NEW}:22: ")
     hosts.sh("etcd03", f"ip address add {NEW}/24 dev host0")
+    flush_arp_cache()  # a connection that joins the dry run's lookup fails with it
     ours.refuses(3, address("etcd03"), task=task, kind="old-address")
     hosts.sh("etcd03", f"ip address del {address('etcd03')}/24 dev host0")
     with Writer(ours) as writer:
