@@ -72,7 +72,8 @@ def fill(walk: Walk, name: str) -> None:
 
 def empty(walk: Walk, name: str) -> None:
     walk.hosts.sh(name, f"rm {DATA}/filler")
-    walk.hosts.change_disk(name, f"umount {DATA}")
+    # The archiver may be in the middle of a read.
+    walk.hosts.change_disk(name, f"umount --lazy {DATA}")
 
 
 def mute(walk: Walk, name: str) -> None:

@@ -279,10 +279,9 @@ class Walk:
                 f" {shown}"
             )
         faults = sum(event.harm for event in self.events)
-        lost = sum(map(len, self.clients.lost().values()))
         lines.append(
             f"{len(self.events)} moves, {faults} of them with a fault; {len(times)}"
-            f" writes acknowledged, {lost} lost"
+            " writes acknowledged"
         )
         return lines
 
