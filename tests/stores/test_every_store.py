@@ -80,6 +80,13 @@ def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
     assert not [path.name for path in tmp_path.iterdir() if path.name.startswith(".")]
 
 
+def test_store_reports_its_size(place: Place, tmp_path: Path) -> None:
+    place.store.add(tmp_path / "one", make(tmp_path / "one", 100), no_progress)
+    assert place.store.exists()
+    on_disk = [(place.directory / name).stat().st_size for name in place.store.files()]
+    assert place.store.size_of("") == sum(on_disk) > 0
+
+
 def test_a_second_listing_downloads_nothing(place: Place, tmp_path: Path) -> None:
     store = place.store
     added = store.add(tmp_path / "one", make(tmp_path / "one", 100), no_progress)

@@ -359,6 +359,7 @@ def test_keys_pages_through_thousands_of_keys(cluster: Project) -> None:
         puts = "".join(f"put {key} x\n" for key in many[start : start + 125])
         cluster.etcdctl("etcd01", f"txn >/dev/null <<'END'\n\n{puts}\n\nEND")
     assert cluster.inv("keys", "--prefix=/many/", "--limit=0").ok().lines == many
+    assert cluster.inv("keys", "--prefix=/many/1", "--count").ok().lines == ["1000"]
     listed: list[str] = []
     flags: list[str] = []
     for _ in range(3):

@@ -44,6 +44,8 @@ def test_extra_metrics_are_exported_and_removed(
     assert "no-node-exporter" in cluster.refusal_kinds()
     start_exporter(hosts)
     cluster.inv("export-metrics").ok()
+    hosts.sh(NAMES[0], "echo '# outdated' >>/usr/local/lib/etcdops/metrics")
+    cluster.inv("deploy").ok()  # updates an installed timer
     assert phrase("nothing to do") in cluster.inv("export-metrics").ok().stdout
     cluster.inv("upkeep").ok()  # takes and tests a backup
     hosts.each("systemctl start etcdops-metrics.service")

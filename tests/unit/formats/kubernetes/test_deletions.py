@@ -64,6 +64,7 @@ def test_crd_deletion_includes_its_objects_and_dependents() -> None:
         "deleted CustomResourceDefinition widgets.example.com: 1 APIService, 2 Secrets,"
         " 2 Widgets, 5 ConfigMaps"
     ]
+    assert shown[0].keys == 11
     assert commands(shown)[0].endswith("=crd/widgets.example.com --revision=828")
 
 

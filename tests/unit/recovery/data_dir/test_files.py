@@ -57,6 +57,18 @@ def test_hard_linked_wal_files_are_extracted_from_a_tar_file(
     assert [file.read_text() for file in wal_files] == current
 
 
+@pytest.mark.parametrize("name", ["hosts", "hosts.tgz"])
+def test_several_data_directories_are_refused(tmp_path: Path, name: str) -> None:
+    for host in ("etcd01", "etcd02"):
+        file = tmp_path / "hosts" / host / WAL
+        file.parent.mkdir(parents=True)
+        file.touch()
+    with tarfile.open(tmp_path / "hosts.tgz", "w:gz") as tar:
+        tar.add(tmp_path / "hosts", "hosts")
+    with pytest.raises(UsageError, match=r"several data directories.*etcd01.*etcd02"):
+        opened(tmp_path / name)
+
+
 def test_a_lone_database_is_a_directory_without_a_wal(tmp_path: Path) -> None:
     write_database(tmp_path / "copy.db", {b"key": []})
     assert opened(tmp_path / "copy.db") == MemberFiles(tmp_path / "copy.db", [])

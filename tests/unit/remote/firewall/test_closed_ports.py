@@ -10,6 +10,7 @@ from etcdops.errors import HostsFailed
 from etcdops.remote.firewall import closed_ports, host_ports, ports
 from etcdops.remote.firewall.host_ports import Connection, HostPorts
 from etcdops.remote.firewall.rules import Firewall
+from etcdops.remote.firewall.ufw import Ufw
 from tests.unit.build import NAMES, config
 from tests.unit.fake_host import FakeHosts
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
@@ -41,6 +42,11 @@ def test_hint_has_the_firewalld_command_that_opens_the_port() -> None:
         " --add-port=2380/tcp`; or let etcdops manage the rules:"
         " docs/hosts.md#manage-firewall-rules"
     ]
+
+
+def test_hint_has_the_ufw_command_that_opens_the_port() -> None:
+    problems = harm(["etcd02"], 2380, Ufw('DEFAULT_INPUT_POLICY="DROP"'))
+    assert any("`ufw allow 2380/tcp`" in problem for problem in problems)
 
 
 def test_a_firewall_with_a_rule_is_not_blamed() -> None:

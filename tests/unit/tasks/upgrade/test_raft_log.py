@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from etcdops import host_scripts, paths
-from etcdops.errors import HostError, HostsFailed
+from etcdops.errors import HostError, HostsFailed, Unhealthy
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.host_results import HostResults
 from etcdops.output import Reporter
@@ -53,6 +53,17 @@ def test_snapshot_must_be_newer_than_the_last_start_of_a_member() -> None:
         "etcd03": replace(USUAL, started=700),
     }
     assert raft_log.without_new_snapshot(logs) == ["etcd02", "etcd03"]
+
+
+def test_member_that_logs_no_cluster_version_is_accepted_on_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(raft_log, "VERSION_TIMEOUT", 0)
+    logs = {"etcd01": USUAL, "etcd02": replace(USUAL, cluster_version="")}
+    run = build_run(fleet=Answering(logs))
+    raft_log.wait_for_cluster_version(run, "3.5")
+    with pytest.raises(Unhealthy, match="timed out"):
+        raft_log.wait_for_cluster_version(run, "3.6")
 
 
 def test_current_member_marked_as_removed_is_refused() -> None:
