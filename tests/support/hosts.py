@@ -87,7 +87,7 @@ done
 rm -rf /etc/etcd /etc/systemd/system/etcd.service* /etc/systemd/system/multi-user.target.wants/etcd.service \
     /var/lib/etcd* /opt/.etcdops.* /usr/local/bin/* /usr/local/sbin/* /etc/sudoers.d/test* \
     /etc/systemd/system/etcdops-* /etc/systemd/system/timers.target.wants/etcdops-* /var/lib/systemd/timers/*etcdops-* \
-    /usr/local/lib/etcdops* /var/backups/etcd /var/lib/prometheus \
+    /usr/local/lib/etcdops* /var/backups/etcd /var/lib/prometheus /root/copy \
     /etc/systemd/system/var-lib-etcd.mount /etc/systemd/system/*/var-lib-etcd.mount
 rm -f /etc/systemd/system/test-* /etc/systemd/system/*.wants/test-* /run/systemd/system/*.d/zz-etcdops-hold.conf
 userdel etcd 2>/dev/null

@@ -165,9 +165,7 @@ def test_upkeep_reclaims_space_before_the_quota_is_full(
         assert fill(hosts, "/same", count=84, size=400_000) == 84
         new.inv("compact", "--keep=0").ok()
         assert done(new) == ["defrag"]
-    # Both jobs transfer leadership, and etcd drops a write that it receives meanwhile.
-    assert len(writer.failures) <= 2, writer.failures
-    assert writer.lost() == {}
+    assert (writer.failures, writer.lost()) == ([], {})
     assert {
         name for name in NAMES if kept.status(new, name)["dbSize"] > QUOTA / 4
     } == set()
