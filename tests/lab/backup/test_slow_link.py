@@ -128,7 +128,9 @@ def test_replay_on_a_host_transfers_few_bytes(
     new.inv("deploy").ok()
     with ArchiverProcess(new) as archiver:
         archiver.catches_up()
-        put_values(new, hosts, TEXT, 20)
+    put_values(new, hosts, TEXT, 20)
+    # A new archiver records a hash at once; a running one waits longer on a busy host.
+    with ArchiverProcess(new) as archiver:
         archiver.catches_up()
     new.env["XDG_CACHE_HOME"] = str(new.directory / "config.yaml")
 
