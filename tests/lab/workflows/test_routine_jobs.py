@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
+from etcdops.pki.ca import CA
 from tests.lab.conftest import NewProject
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.directories import HOST, LONG, elsewhere, run_all
@@ -70,3 +72,26 @@ def test_upkeep_succeeds_after_a_manual_repair(
     ours.inv("upkeep").failed(5)
     hosts.sh(HOST, "systemctl start etcd")
     run_all(ours, "upkeep", "status")
+
+
+def test_company_ca_fails_upkeep_only_near_its_expiry(
+    project: NewProject, safe: Path
+) -> None:
+    """A CA that lasts for decades could keep upkeep and status failing for years."""
+    ours = project(members=members(HOST))
+    lifetime = timedelta(days=20 * 365)
+
+    def trust(name: str, left: timedelta) -> None:
+        ca = CA.create(
+            name, "ecdsa-p256", lifetime, datetime.now(UTC) + left - lifetime
+        )
+        (safe / name).write_bytes(ca.certificate_pem)
+        run_all(ours, f"trust-ca {safe / name}")
+
+    run_all(ours, "deploy")
+    trust("current", timedelta(days=600))
+    trust("successor", lifetime)
+    run_all(ours, "deploy", "upkeep", "status")
+    trust("overdue", timedelta(days=3))
+    run_all(ours, "deploy")
+    ours.inv("upkeep").failed(5, "overdue")
