@@ -30,6 +30,7 @@ CHECK = host_scripts.DEPENDENTS.then(
 WANTS_HINT = (
     "to prevent that, use Wants=etcd.service instead of Requires=, BindsTo= or PartOf="
 )
+BINDS_TO_HINT = "a restore stops a service only if it has BindsTo=etcd.service"
 
 
 @dataclass
@@ -83,9 +84,13 @@ class Dependents:
             if name in self.stopped or name not in self.states:
                 continue
             self.stopped.add(name)
-            if units := ", ".join(self._units(name, "running")):
+            units = ", ".join(self._units(name, "running"))
+            if units and self.scope == "any":
                 message = f"systemd stops {units} together with etcd"
                 yield Reason(message, WANTS_HINT, name)
+            elif units:
+                message = f"etcd will be unavailable to {units}"
+                yield Reason(message, BINDS_TO_HINT, name)
 
     @property
     def to_resume(self) -> list[str]:

@@ -76,8 +76,8 @@ def kill_at_start(project, *task):
     process.end()
 
 
-def assert_named(done):
-    (line,) = [line for line in done.stderr.splitlines() if "Wants=" in line]
+def assert_named(done, hint="Wants="):
+    (line,) = [line for line in done.stderr.splitlines() if hint in line]
     assert {*re.findall(r"test-\w+", line)} == {*ALL}
 
 
@@ -85,9 +85,11 @@ def test_tasks_name_dependents_and_leave_them_running(single, bare):
     ours = single
     add_services(bare)
     assert "Wants=" not in ours.inv("deploy").ok().stderr
-    for task in ("restart --dry-run", "restart", "restore latest --yes"):
+    for task in ("restart --dry-run", "restart"):
         assert_named(ours.inv(*task.split()).ok())
         assert running(bare) == {*ALL}, task
+    assert_named(ours.inv(*RESTORE).ok(), "only if it has BindsTo=")
+    assert running(bare) == {*ALL}
 
     with ours.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
         assert_named(ours.inv("deploy").failed(4))

@@ -63,7 +63,8 @@ def test_restore_starts_the_units_that_it_left_running_once_or_never():
     for scope, units in (("restore", ["up.service"]), ("none", [])):
         dependents = observed(etcd01=dict.fromkeys(UNITS, "running"))
         dependents.scope = scope
-        assert [*dependents.warnings(["etcd01"])]
+        (warning,) = dependents.warnings(["etcd01"])
+        assert warning.message.startswith("etcd will be unavailable to ")
         dependents.leave_running([serving("etcd01", dependents=UNITS)])
         # recover stops etcd twice, and the unit may exit in between.
         dependents.leave_running([serving("etcd01", dependents={"up.service": "idle"})])
