@@ -287,20 +287,20 @@ class Matrix:
         log.unlink(missing_ok=True)
         with self._writing() as clients:
             killed = self._start(log, at.words).end(LONGEST)
-            assert killed.code in {0, -signal.SIGKILL}, ("was not killed", killed)
+            assert killed.code in {0, -signal.SIGKILL}, f"was not killed: {killed}"
             died = death(at, log.read_text()) if killed.code else None
             self.hits.update([died.kind] if died else [])
             self._after_kill()
             if clients and not self._is_down_on_purpose():
                 clients.go_on()
             again = self.project.start(*self._words).end(LONGEST)
-            assert again.code == 0, ("the repeated command failed", again)
+            assert again.code == 0, f"the repeated command failed: {again}"
             reread(self.project)
             self._bring_back()
             if clients:
                 clients.go_on()
         wrong = differences(end, self._end(before, clients))
-        assert not wrong, ("differs from an undisturbed run", wrong)
+        assert not wrong, f"differs from an undisturbed run: {wrong}"
         how = (
             ("killed" if died else "killed after it") if killed.code else "not reached"
         )
