@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
-from etcdops.errors import Reason, Refused
+from etcdops.errors import Reason, Refused, Unhealthy
 from etcdops.formats.etcd import cluster_health, quorum_and_leader
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
@@ -12,56 +12,44 @@ from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
 
 MAX_REQUESTS = 3
 
 
 def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
-    """Make ``target`` the leader, and wait until all responding members follow it.
+    """Make ``target`` the leader, and wait until the responding members follow it.
 
-    The default target is the most up-to-date voter.
+    The default target is the most up-to-date voter. The request is retried with
+    whichever member leads by then, because the leader gives up on a transfer after an
+    election timeout, and because a successful one can be followed by an election.
     """
     leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
     id_ = quorum_and_leader.voters(views)[target].member_id
-    _request_transfer(run, views, leader, target, f"{id_:x}")
-
-    def blockers(current: Views) -> Sequence[Reason]:
-        statuses = quorum_and_leader.statuses_of(current).values()
-        wait_reason = Reason(f"not every member follows {target} as the leader yet")
-        return [] if {status.leader for status in statuses} == {id_} else [wait_reason]
-
-    health_gate.wait_until(run, lambda: query_members(run, views), blockers)
-
-
-def _request_transfer(
-    run: Run, names: Collection[str], leader: str, target: str, target_id: str
-) -> None:
-    """Request a leadership transfer, retrying with whichever member leads by then.
-
-    A transfer can fail silently: the leader sends the target a single message and gives
-    up after an election timeout, while etcdctl keeps waiting.
-    """
     failed = f"could not transfer the leadership to {target}"
+
+    def request_transfer(host: Host) -> None:
+        etcdctl(host, "move-leader", f"{id_:x}", seconds=5, failed=failed)
+
     for attempts_left in reversed(range(MAX_REQUESTS)):
-        responses = run.fleet.try_all(
-            lambda host: etcdctl(
-                host, "move-leader", target_id, seconds=5, failed=failed
-            ),
-            [leader],
-        )
-        if not responses.errors:
-            return
+        responses = run.fleet.try_all(request_transfer, [leader])
         current = health_gate.wait_until(
-            run, lambda: query_members(run, names), _leader_blockers
+            run, lambda: query_members(run, views), _leader_blockers
         )
         leader = quorum_and_leader.find_leader(current)
-        if leader == target:
+        statuses = quorum_and_leader.statuses_of(current).values()
+        if leader == target or {status.leader for status in statuses} == {id_}:
             return
+        lost = Unhealthy(
+            f"{target} lost the leadership right after the transfer",
+            hint=health_gate.resume_hint(run),
+        )
         # If no leader was found, it may be on an unreachable host.
         if not (attempts_left and leader):
             responses.raise_errors()
-        run.ui.line(f"{next(iter(responses.errors.values()))}; retrying")
+            raise lost
+        run.ui.line(f"{next(iter(responses.errors.values()), lost)}; retrying")
 
 
 def _leader_blockers(views: Views) -> Sequence[Reason]:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from tests.support.clients.writer import Writer
+from tests.support.cluster.members import address
 from tests.support.cluster.outages import without
 from tests.support.cluster.restarts import leads
 from tests.support.hosts import NAMES, Project
@@ -36,6 +39,23 @@ def test_successor_is_chosen_and_no_write_is_lost(
         cluster.inv("move-leader").ok()
     assert leads(cluster) != before
     assert writer.lost() == {}
+
+
+@pytest.mark.slow
+def test_transfer_is_repeated_if_the_old_leader_returns(cluster: Project) -> None:
+    before = leads(cluster)
+    target = next(name for name in NAMES if name != before)
+    (own,) = json.loads(cluster.etcdctl(before, "endpoint status --write-out=json"))
+    wrapper = f"""#!/bin/sh
+/usr/local/bin/etcdctl "$@" || exit
+case $* in *move-leader*) rm "$0" ;; *) exit ;; esac
+cd /etc/etcd/ssl && etcdctl --cacert=ca.pem --cert=client.pem --key=client-key.pem \\
+    --endpoints=https://{address(target)}:2379 move-leader {own["Status"]["leader"]:x}
+"""
+    cluster.hosts.put(before, "/usr/local/sbin/etcdctl", wrapper)
+    done = cluster.inv("move-leader", f"--to={target}").ok()
+    assert phrase("lost the leadership right after the transfer") in done.stderr
+    assert leads(cluster) == target
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from etcdops.errors import HostsFailed, Unreachable
+from etcdops.errors import HostsFailed, Unhealthy, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import leader
@@ -84,6 +84,7 @@ def hand_over(cluster: Cluster) -> None:
         ([(LATE, ""), (DONE, TARGET)], ["etcd01", "etcd02"]),
         ([(LATE, DEAD), (DONE, TARGET)], ["etcd01", "etcd02"]),
         ([(LATE, "etcd01"), (LATE, "etcd01"), (LATE, TARGET)], ["etcd01"] * 3),
+        ([(DONE, "etcd01"), (DONE, TARGET)], ["etcd01", "etcd01"]),
     ],
     ids=[
         "at once",
@@ -92,6 +93,7 @@ def hand_over(cluster: Cluster) -> None:
         "an election goes on",
         "it has died",
         "only the answer was late",
+        "an election follows the transfer",
     ],
 )
 def test_transfer_is_retried_on_the_current_leader(
@@ -111,6 +113,21 @@ def test_transfer_fails_after_the_maximum_number_of_requests() -> None:
         == "could not transfer the leadership to etcd03: context deadline exceeded"
     )
     assert cluster.outcomes == []
+
+
+def test_transfer_fails_if_the_target_keeps_losing_the_leadership() -> None:
+    cluster = Cluster(*[(DONE, "etcd02")] * leader.MAX_REQUESTS)
+    with pytest.raises(Unhealthy, match="etcd03 lost the leadership"):
+        hand_over(cluster)
+    assert cluster.outcomes == []
+
+
+def test_transfer_succeeds_if_the_target_then_becomes_unreachable() -> None:
+    cluster = Cluster((DONE, TARGET))
+    views = query_members(run_of(cluster))
+    cluster.away[TARGET] = Unreachable("no route", host=TARGET)
+    leader.hand_over(run_of(cluster), views, TARGET)  # type: ignore[arg-type]
+    assert cluster.asked == ["etcd01"]
 
 
 def test_transfer_fails_immediately_if_the_leader_is_unreachable() -> None:
