@@ -53,12 +53,16 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
 
 
 def _leader_blockers(views: Views) -> Sequence[Reason]:
-    """Return the reasons why there is no leader to send a transfer request to yet.
+    """Return the reasons why the members do not follow one running leader yet.
 
     The other members may still report a leader that has just exited.
     """
     if reasons := list(cluster_health.leader_problems(views)):
         return reasons
+    # Also wait for a member that missed the election: the old leader may stop next.
+    statuses = quorum_and_leader.statuses_of(views).values()
+    if len({status.leader for status in statuses}) > 1:
+        return [Reason("not every member follows the same leader yet")]
     if views.errors or quorum_and_leader.find_leader(views):
         return []
     return [Reason("no reachable member is the leader")]

@@ -138,3 +138,13 @@ def test_transfer_fails_immediately_if_the_leader_is_unreachable() -> None:
         leader.hand_over(run_of(cluster), views, TARGET)  # type: ignore[arg-type]
     assert failed.value.reasons[0].message == "no route"
     assert cluster.asked == ["etcd01"]
+
+
+def test_transfer_waits_for_a_member_that_missed_the_election() -> None:
+    views = {
+        name: view(name, status=status(name, leader=TARGET, term=9)) for name in NAMES
+    }
+    assert not leader._leader_blockers(HostResults(views))
+    views["etcd02"] = View(False, status=status("etcd02", leader="etcd01", term=8))
+    (reason,) = leader._leader_blockers(HostResults(views))
+    assert "same leader" in reason.message
