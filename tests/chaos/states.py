@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.cluster.members import FIVE, reread
-from tests.support.hosts import Project
+from tests.support.hosts import Hosts, Project
 
 # With this suffix, deploy treats the saved data as set aside, not as a stopped etcd.
 SAVED = "/root/saved.old"
@@ -43,6 +43,7 @@ rm -rf {SAVED}/STATE.opt && {{ [ ! -d opt/etcd ] || cp -al opt/etcd {SAVED}/STAT
 id -u etcd >{SAVED}/STATE.uid 2>/dev/null; id -g etcd >{SAVED}/STATE.gid 2>/dev/null; true
 """
 COME_BACK = f"""
+ls {SAVED}/STATE >/dev/null || exit
 cd /
 rm -rf {PLACES} opt/etcd opt/.etcdops.* run/etcdops* run/systemd/system/etcd.service.d \\
     var/tmp/.etcdops-* dev/shm/.etcdops-*
@@ -110,6 +111,11 @@ class State:
             _each(project, script, name, hosts)
         members = [host for host, text in active.items() if text == "active"]
         return cls(name, directory, members, hosts)
+
+    def is_kept(self, hosts: Hosts) -> bool:
+        """Whether every host still has its copy, which a recreated host has lost."""
+        check = f"test -d {SAVED}/{self.name} && echo kept; true"
+        return all(hosts.each(check, self.hosts).values())
 
     def come_back(self, project: Project) -> None:
         """Return to this state, and wait until its cluster, if any, can commit."""

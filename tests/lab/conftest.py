@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -50,9 +50,13 @@ def project(hosts: Hosts, tmp_path: Path) -> NewProject:
 def _saved_clusters(
     hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> Callable[[str], SavedCluster]:
-    @cache
+    saved: dict[str, SavedCluster] = {}
+
     def of_release(version: str) -> SavedCluster:
-        return SavedCluster(hosts, tmp_path_factory.mktemp("long-lived"), version)
+        if version not in saved or not saved[version].is_kept():
+            directory = tmp_path_factory.mktemp("long-lived")
+            saved[version] = SavedCluster(hosts, directory, version)
+        return saved[version]
 
     return of_release
 

@@ -68,6 +68,10 @@ class Recorder:
         elif report.failed or report.nodeid in self.passed_call:
             result = Result(report.outcome, self.commit, report.nodeid)
             append_result(self.journal, result)
+        if report.failed:
+            # pytest prints failures only at the end, which a killed run never reaches.
+            with self.journal.with_name(f"{self.journal.name}.log").open("a") as log:
+                log.write(f"{self.commit} {report.nodeid}\n{report.longreprtext}\n\n")
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         codes = pytest.ExitCode

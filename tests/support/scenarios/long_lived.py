@@ -138,6 +138,9 @@ class SavedCluster:
         self._history = _age(project)
         self._state = State.save(project, f"long-lived-{version}", NAMES)
 
+    def is_kept(self) -> bool:
+        return self._state.is_kept(self._hosts)
+
     def start(self) -> LongLivedCluster:
         """Replace whatever is on the hosts with the saved cluster."""
         project = self._bare_project()
