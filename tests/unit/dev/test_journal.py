@@ -83,6 +83,8 @@ def test_run_fails_if_a_failed_test_passes_when_resumed(
     suite: Suite, phase: str
 ) -> None:
     assert suite.run(fault=phase) == (1, "abc")
+    log = (suite.directory / "journal.tsv.log").read_text()
+    assert f"assert '{phase}' != '{phase}'" in log
     assert suite.run() == (1, "b")
     assert "FLAKY test_it.py::test[b]: failed on " in suite.output
 
