@@ -103,6 +103,7 @@ while IFS=$tab read -r step a b c d; do
     link)
         staged="$staged $b"
         case $b in */timers.target.wants/*) timers="$timers ${b##*/}" ;; esac
+        make_labelled_folder "${b%/*}"
         ln -sfn -- "$a" "$b.etcdops-new"
         [ -n "$taken" ] || stage_copy "$b"
         ;;

@@ -157,3 +157,17 @@ def test_verify_passes_on_a_plain_http_cluster(
     assert " passed" in done.stdout
     assert "skipped" not in done.stdout
     assert hosts.listing() == before
+
+
+@pytest.mark.slow
+def test_deploy_creates_a_missing_usr_local_bin(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = project(members=members("etcd01"))
+    hosts.sh("etcd01", "rmdir /usr/local/bin")
+    try:
+        new.inv("deploy").ok()
+        assert hosts.sh("etcd01", "stat -c '%a %U' /usr/local/bin") == "755 root"
+        new.healthy()
+    finally:
+        hosts.sh("etcd01", "install -d /usr/local/bin")
