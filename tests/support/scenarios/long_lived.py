@@ -136,7 +136,7 @@ class SavedCluster:
         self._hosts, self._directory, self._version = hosts, directory, version
         project = self._bare_project()
         self._history = _age(project)
-        self._state = State.save(project, f"long-lived-{version}", NAMES)
+        self._state = State.save(project, directory.name, NAMES)
 
     def is_kept(self) -> bool:
         return self._state.is_kept(self._hosts)
