@@ -84,12 +84,13 @@ def refused(project: Project, task: Sequence[str], *words: str) -> Done:
 
 def type_advice(hosts: Hosts, done: Done) -> None:
     """Run the commands that the hints recommend, on the hosts that each line names."""
-    pattern = rf"(?m)^\w+: (.*); on {phrase('each host listed')}: ([^;\n]+)"
+    # Problems that share a hint are on consecutive lines, and the last has the hint.
+    lines = r"(?:^\w+: [^;\n]+\n)*^\w+: .*"
+    pattern = rf"(?m)({lines}); on {phrase('each host listed')}: ([^;\n]+)"
     advice = re.findall(pattern, done.stderr)
     assert advice, done
     for problems, command in advice:
-        # Problems that share a hint share a line, and each starts with its hosts.
-        prefixes = re.findall(r"(?:^|; )([\w, ]+): ", problems)
+        prefixes = re.findall(r"(?m)^\w+: ([\w, ]+): ", problems)
         named = ", ".join(prefixes).split(", ")
         hosts.each(command, [name for name in ALL if name in named])
 
