@@ -19,8 +19,10 @@ NO_LEADER = "no leader"
 # A member without a quorum times out. One that has not had a quorum since it started
 # may not even accept connections.
 NO_RESPONSE = f"{UNCERTAIN}|{NO_LEADER}|connection refused"
+# The member that received a membership change regards too many peers as inactive.
+PEERS_INACTIVE = "unhealthy cluster"
 # A membership change was rejected, but may succeed shortly.
-IS_NOT_READY = f"unhealthy cluster|{NO_LEADER}"
+IS_NOT_READY = f"{PEERS_INACTIVE}|{NO_LEADER}"
 # A learner's response to most requests, including authentication.
 UNSUPPORTED_FOR_LEARNER = "rpc not supported for learner"
 IS_COMPACTED = "has been compacted"

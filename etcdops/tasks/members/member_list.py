@@ -250,6 +250,7 @@ def change(
     """
     via = names[0]
     message = ""
+    rejections = 0
     deadline = time.monotonic() + RETRY_TIMEOUT
     with run.ui.line_after(health_gate.MESSAGE_DELAY, f"waiting: {via} {error} yet"):
         while True:
@@ -267,10 +268,12 @@ def change(
                 why = message or "the member list does not show the change yet"
                 raise HostError(f"{error}: {why}", host=via, hint=RETRY_HINT)
             # Prefer the leader, because a follower forwards a promotion without the
-            # credentials.
-            leaders = [name for name in lists if views[name].is_leader]
-            via = next(iter([*leaders, *lists]), via)
+            # credentials. But a member can regard a reconnected peer as inactive
+            # indefinitely (etcd issue 14523), so ask the next one after that rejection.
+            in_order = sorted(lists, key=lambda name: not views[name].is_leader)
+            via = in_order[rejections % len(in_order)] if in_order else via
             message = run_command(run, via, args)
+            rejections += messages.PEERS_INACTIVE in message
             time.sleep(health_gate.POLL_INTERVAL)
 
 

@@ -87,6 +87,28 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
     is_whole(ours, five, *NAMES)
 
 
+@pytest.mark.slow
+def test_member_is_replaced_while_the_leader_regards_a_peer_as_inactive(ours, five):
+    """A host that comes back online can leave the leader in this state indefinitely.
+
+    That takes a race (etcd issue 14523), so the test blocks the leader's connections to
+    the peer instead. Raft keeps working over the connections that the peer opens.
+    """
+    ids = members(ours, "etcd01")
+    leader_id = kept.status(ours, "etcd01")["leader"]
+    leader, peer, lost = sorted(NAMES, key=lambda name: ids[name] != leader_id)
+    rule = f"to {address(peer)} dport 2380 unreachable"
+    five.sh(leader, f"ip rule add {rule}")
+    try:
+        # A graceful stop would hang on the blocked connections.
+        five.sh(peer, "systemctl kill -s KILL etcd; systemctl restart etcd")
+        five.sh(lost, f"systemctl stop etcd; rm -r {DATA}")
+        ours.inv("replace-member", lost, "--yes").ok()
+    finally:
+        five.sh(leader, f"ip rule del {rule}")
+    is_whole(ours, five, *NAMES)
+
+
 def wait_for_next_crash(hosts: Hosts, name: str) -> None:
     """Wait for etcd to crash, after which systemd leaves it down for 5 s.
 

@@ -123,6 +123,18 @@ def test_change_is_sent_to_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cluster.asked == "etcd02"
 
 
+@pytest.mark.parametrize(
+    ("error", "asked"), [("unhealthy cluster", "etcd01"), ("no leader", "etcd02")]
+)
+def test_follower_is_asked_only_if_the_leader_regards_a_peer_as_inactive(
+    monkeypatch: pytest.MonkeyPatch, error: str, asked: str
+) -> None:
+    cluster = Cluster(f"etcdserver: {error}", "", works=2)
+    cluster.leader = "etcd02"
+    remove(monkeypatch, cluster)
+    assert cluster.asked == asked
+
+
 def test_temporary_error_is_retried_until_the_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -131,7 +143,7 @@ def test_temporary_error_is_retried_until_the_timeout(
         remove(monkeypatch, cluster)
     assert (
         str(caught.value)
-        == "etcd01: could not remove etcd03: etcdserver: unhealthy cluster"
+        == f"{cluster.asked}: could not remove etcd03: etcdserver: unhealthy cluster"
     )
     assert cluster.given == pytest.approx(
         member_list.RETRY_TIMEOUT / health_gate.POLL_INTERVAL, abs=2
