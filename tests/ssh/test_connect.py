@@ -758,7 +758,9 @@ def test_closed_proxy_command_keeps_no_files_open():
     before = len(list(Path("/dev/fd").iterdir()))
     proxies = [ProxyProcess("cat") for _ in range(20)]
     for proxy in proxies:
+        assert not proxy._closed  # paramiko polls this while it closes a connection
         proxy.close()
+        assert proxy._closed
     assert len(list(Path("/dev/fd").iterdir())) < before + len(proxies)
     assert proxies[0].recv(1) == b""
 

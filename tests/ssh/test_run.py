@@ -323,6 +323,16 @@ def test_stalled_transfer_times_out(impatient: Host) -> None:
     assert done.stdout == "1000000\n"
 
 
+def test_command_after_a_disconnect_uses_a_new_connection(host: Host) -> None:
+    def connection() -> str:
+        return host.run(f"{SESSION}; echo $session").stdout
+
+    first = connection()
+    assert connection() == first
+    host.disconnect()
+    assert connection() != first
+
+
 def test_default_timeout_hint_mentions_its_setting(impatient: Host) -> None:
     with pytest.raises(HostError, match=" 1 s") as caught:
         impatient.run("sleep 5")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -21,10 +22,12 @@ from etcdops.recovery.repository.timeline_switch import (
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.store import Store
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
+from etcdops.tasks.upkeep.due_jobs import STORE_JOBS
 from tests.unit.recovery.plan.situations import NEW, ago
 from tests.unit.runs import build_run
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import ID, base, record
+from tests.unit.tasks.upkeep.quiet_cluster import look
 
 RESTORE = record("c2", "restore", ago(5), parent=ID)
 TEXT = RESTORE.model_dump_json()
@@ -120,6 +123,16 @@ def test_record_is_queued_while_the_store_is_unreachable(desk, failing):
     send_records(Repository(desk.run))
     assert UnsentRecords.of(desk.config) == ()
     assert desk.catalog.history.chosen == ["c2"]
+
+
+def test_upkeep_stores_a_queued_record(desk):
+    (job,) = (job for job in STORE_JOBS if job.name == "timeline")
+    state = replace(look(), config=desk.config)
+    UnsentRecords(records=(RESTORE,)).write(desk.config)
+    assert job.due(state)
+    job.do(desk.run, state)
+    assert [one.cluster_id for one in desk.catalog.listing.records] == ["c2"]
+    assert not job.due(state)
 
 
 @pytest.mark.parametrize(("id_", "is_chosen"), [("c2", True), (ID, False)])

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import shutil
+import threading
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -29,7 +31,7 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import archiver as archiver_module
-from etcdops.tasks.backup.archiver import tail
+from etcdops.tasks.backup.archiver import remote_wal, tail
 from etcdops.tasks.backup.archiver.archiver import Archiver
 from etcdops.tasks.backup.archiver.remote_wal import RemoteWal
 from etcdops.tasks.backup.archiver.tail import WalDiverged
@@ -334,6 +336,16 @@ def test_auth_revision_counts_only_if_two_samples_agree() -> None:
     told = ["", "", "4", "4", "5", "5", "0", "0"]
     witnesses = [log._auth_witness(*look) for look in enumerate(told)]
     assert [*filter(None, witnesses)] == [(3, 4), (5, 5)]
+
+
+def test_unresponsive_host_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(remote_wal, "SAMPLE_TIMEOUT", 0.01)
+    disconnected = threading.Event()
+    host = Mock(disconnect=disconnected.set)
+    host.run_with_credentials = lambda *_, **__: disconnected.wait(10)
+    with pytest.raises(OpsError, match="no answer within"):
+        RemoteWal(host).sample()
+    assert disconnected.is_set()
 
 
 def test_segments_record_the_release_and_occasionally_a_hash(
