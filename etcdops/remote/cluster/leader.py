@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from etcdops.errors import Reason, Refused, Unhealthy
-from etcdops.formats.etcd import cluster_health, quorum_and_leader
+from etcdops.formats.etcd import cluster_health, quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.cluster import health_gate
@@ -59,8 +59,10 @@ def _leader_blockers(views: Views) -> Sequence[Reason]:
     """
     if reasons := list(cluster_health.leader_problems(views)):
         return reasons
-    # Also wait for a member that missed the election: the old leader may stop next.
     statuses = quorum_and_leader.statuses_of(views).values()
+    if not statuses:  # the control machine may have lost its network briefly
+        return list(why_unhealthy.unhealthy_members(views))
+    # Also wait for a member that missed the election: the old leader may stop next.
     if len({status.leader for status in statuses}) > 1:
         return [Reason("not every member follows the same leader yet")]
     if views.errors or quorum_and_leader.find_leader(views):

@@ -130,6 +130,20 @@ def test_transfer_succeeds_if_the_target_then_becomes_unreachable() -> None:
     assert cluster.asked == ["etcd01"]
 
 
+@pytest.mark.usefixtures("clock")
+def test_transfer_survives_a_brief_loss_of_every_connection(monkeypatch) -> None:
+    cluster = Cluster((DONE, TARGET))
+    views = query_members(run_of(cluster))
+    outage = [HostResults({name: Unreachable("no route", host=name) for name in NAMES})]
+    monkeypatch.setattr(
+        leader,
+        "query_members",
+        lambda *args: outage.pop() if outage else query_members(*args),
+    )
+    leader.hand_over(run_of(cluster), views, TARGET)  # type: ignore[arg-type]
+    assert (cluster.asked, outage) == (["etcd01"], [])
+
+
 def test_transfer_fails_immediately_if_the_leader_is_unreachable() -> None:
     cluster = Cluster()
     views = query_members(run_of(cluster))
