@@ -217,6 +217,23 @@ def test_failed_member_is_rolled_back_and_enable_tls_resumes(
     assert doors(plain) == (OPEN, set())
 
 
+@pytest.mark.slow
+def test_member_that_a_killed_enable_tls_left_down_is_restored(plain, hosts):
+    first = sorted(set(NAMES) - {leader(plain)})[0]
+    held = hosts.hold(first, "timeout", when=AT_RESTART)
+    run = plain.start("enable-tls")
+    held.reached()
+    hosts.sh(first, "chown root /etc/etcd/ssl/peer.pem")
+    run.signal(signal.SIGKILL)
+    run.end()
+    held.release()
+    hosts.sh(first, "rm -f /usr/local/sbin/timeout")
+    hosts.eventually(lambda: plain.inv("health").code == 5)
+    assert phrase(f"Return {first} to ") in plain.inv("enable-tls").ok().stderr
+    plain.inv("health").ok()
+    assert doors(plain) == (OPEN, set())
+
+
 STEPS = {
     "certificates are copied": ("sync", "true", 1),
     "a restart of the first": ("timeout", AT_RESTART, 0),

@@ -117,6 +117,16 @@ def test_plan_repairs_other_combinations(outage, faults):
 
 
 @pytest.mark.slow
+def test_plan_recovers_from_the_wal_alone_if_there_is_no_backup(outage):
+    project = outage.project
+    project.inv("deploy").ok()
+    project.inv("put", "/later", "2").ok()
+    outage.cause("damaged", "damaged", "damaged")
+    assert outage.follow(expected_route(outage.plan())[1]) == ["recover"]
+    assert_repaired(project, ["/later"])
+
+
+@pytest.mark.slow
 def test_unmounted_disks_need_no_recovery(outage):
     deploy(outage.project)
     outage.cause("unmounted", "unmounted")
