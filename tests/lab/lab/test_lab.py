@@ -198,6 +198,11 @@ def test_second_up_leaves_running_hosts_alone(site: Site) -> None:
     assert (site.directory / "id_ed25519").read_text() == key
 
 
+def test_status_reports_the_debian_release(site: Site) -> None:
+    release = site.ask(ONE, ". /etc/os-release; echo $VERSION_CODENAME")
+    assert site.lab.status()[0].release == release
+
+
 def test_up_adds_hosts_and_never_removes_them(site: Site) -> None:
     before = site.pids()
     machines = site.lab.up(3)
