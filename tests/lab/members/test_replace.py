@@ -21,6 +21,7 @@ from tests.support.cluster.members import (
     listed,
     members,
 )
+from tests.support.cluster.restarts import leader
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, Project
 from tests.support.phrases import phrase
 
@@ -94,18 +95,17 @@ def test_member_is_replaced_while_the_leader_regards_a_peer_as_inactive(ours, fi
     That takes a race (etcd issue 14523), so the test blocks the leader's connections to
     the peer instead. Raft keeps working over the connections that the peer opens.
     """
-    ids = members(ours, "etcd01")
-    leader_id = kept.status(ours, "etcd01")["leader"]
-    leader, peer, lost = sorted(NAMES, key=lambda name: ids[name] != leader_id)
+    led = leader(ours)
+    peer, lost = (name for name in NAMES if name != led)
     rule = f"to {address(peer)} dport 2380 unreachable"
-    five.sh(leader, f"ip rule add {rule}")
+    five.sh(led, f"ip rule add {rule}")
     try:
         # A graceful stop would hang on the blocked connections.
         five.sh(peer, "systemctl kill -s KILL etcd; systemctl restart etcd")
         five.sh(lost, f"systemctl stop etcd; rm -r {DATA}")
         ours.inv("replace-member", lost, "--yes").ok()
     finally:
-        five.sh(leader, f"ip rule del {rule}")
+        five.sh(led, f"ip rule del {rule}")
     is_whole(ours, five, *NAMES)
 
 
