@@ -173,6 +173,7 @@ SAVE_STOPPED_MEMBER = _member_script("temporary-etcd", "pack", "save-stopped-mem
 REPLAY = _script("temporary-etcd", "pack", "replay")
 REPLAY_SITE = _member_script("replay-site")
 SEND_WAL_FILE = _script("find-wal-file", "pack", "send-wal-file")
+SEND_MEMBER_FILE = _member_script("pack", "send-member-file")
 FOLLOW_WAL = _member_script(
     "client", "member-metric", "outvoted", "wal-files", "find-wal-file", "follow-wal"
 )

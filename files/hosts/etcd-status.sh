@@ -43,7 +43,10 @@ report_service() {
     esac
     existing /var/lib/etcd
     fact room "$(stat -f -c '%a %S' "$dir" 2>/dev/null || echo 1 0)" # free blocks, and their size
-    [ -w "$dir" ] || fact read_only yes
+    for path in /var/lib/etcd "$member_data" "$member_wal"; do # each can be on its own disk
+        existing "$path"
+        [ -w "$dir" ] || { fact read_only "$path" && break; }
+    done
     [ -z "$(find "$member_data/member/old-wal" -name '*.wal' -links 1 2>/dev/null)" ] || fact old_wal yes
     report_database
     # an adopted etcd has its own paths, and needs its drop-ins
@@ -165,23 +168,24 @@ report_files_of_service() {
     path=$(find "$member_data/" "$member_wal/" ! -user etcd -print -quit 2>/dev/null)
     [ -z "$path" ] || fact foreign "$path"
 }
+# After a fatal error, Go prints the stack of every goroutine: about 1,000 lines on a host with 64 processors.
+log_lines=10000
 # What was logged since the last starts, without what is no error. Each start begins with a line of systemd.
 report_last_start() {
     timeout 5 journalctl --sync 2>/dev/null # on a busy host the journal is written late
-    report_errors "$(journalctl --unit="$member_unit" --boot --lines=300 --output=cat --no-pager 2>/dev/null)"
+    journalctl --unit="$member_unit" --boot --lines=$log_lines --output=cat --no-pager 2>/dev/null | report_errors
 }
 report_pod_log() { # the same of the last two starts of its container
-    report_errors "$(for file in $(pod_log_files .log | tail -n 2); do
+    for file in $(pod_log_files .log | tail -n 2); do
         # what it has said before its manifest was changed or moved may be corrected
         [ "$(stat -c %Y -- "$file")" -ge "$(stat -c %Z -- "$manifests/etcd.yaml" || echo 0)" ] || continue
         echo 'Starting its container'
-        tail -n 300 -- "$file" | without_pod_prefix
-    done 2>/dev/null)"
+        tail -n $log_lines -- "$file" | without_pod_prefix
+    done 2>/dev/null | report_errors
 }
-report_errors() { # LINES
-    journal=$(printf '%s\n' "$1" |
-        sed -e '/^{"level":"\(info\|debug\)"/d' -e "/^$tab/d" -e '/^goroutine /d' -e '/^[^ {]*(.*)$/d' \
-            -e '/^created by /d' -e '/^[a-z0-9]* *0x[0-9a-f]*$/d' | tail -n 60)
+report_errors() { # of the log on standard input
+    journal=$(LC_ALL=C sed -e '/^{"level":"\(info\|debug\)"/d' -e "/^$tab/d" -e '/^goroutine /d' -e '/^[^ {]*(.*)$/d' \
+        -e '/^created by /d' -e '/^[a-z0-9]* *0x[0-9a-f]*$/d' -e '/^$/d' | tail -n 60)
     fact journal "$(printf %s "$journal" | base64 -w0)"
     port=$(printf '%s\n' "$journal" | sed -n 's/.*listen tcp [^ ]*:\([0-9]*\): bind: address already in use.*/\1/p' | tail -n 1)
     [ -z "$port" ] || report_owner_of "$port"

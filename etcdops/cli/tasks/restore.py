@@ -17,8 +17,8 @@ TRUST_WAL = "Continue even if the replayed WAL contradicts what the cluster reco
     sync=Sync.NEVER_BLOCKED,
     help={
         "snapshot": (
-            "A file, a backup name, latest, or a time such as 14:31. Optional with"
-            " --at or --revision."
+            "A file, a backup name, latest, a time such as 14:31, or the name of data"
+            " that a restore has set aside. Optional with --at or --revision."
         ),
         "at": (
             "Restore the cluster as of this time: 14:31, '2026-12-20 14:31 UTC', or"
@@ -193,8 +193,8 @@ def restore_undo(run: Run) -> None:
 
         inv restore-undo
 
-    Puts the old data back on every host and starts the members. To undo a restore
-    that succeeded, restore the backup whose name ends in -rescue.
+    Puts the old data back on every host and starts the members. After a restore
+    that succeeded, it prints the command that undoes it instead.
     """
     from etcdops.tasks.restore.restore import undo
 

@@ -7,6 +7,7 @@ for them.
 
 import json
 import re
+from enum import IntEnum, auto
 
 # Responses to requests
 TIMED_OUT = "context deadline exceeded"
@@ -45,7 +46,10 @@ DAMAGE = (
     " freelist|already freed|fatal error: fault|file size too small|slice bounds out of"
     " range|Page expected to be|invalid page type|failed to get all reachable"
     r" pages|cannot use none as id|checksum error|proto:\s"
-    "|wal: file not found"
+    "|wal: file not found|max entry size limit exceeded|has unexpected type/flags"
+    "|lease ID must be 8-byte|invalid revision length"
+    # The length is that of bbolt's memory map.
+    r"|index out of range \[\d+\] with length 281474976710655"
 )
 # Other fatal errors
 WAL_TRUNCATED = r"tocommit\(\d+\) is out of range"
@@ -110,6 +114,21 @@ SYSTEMD_LINE = re.compile(
 )
 # Keywords that mark an error in a log line that is not JSON.
 ERROR_KEYWORDS = re.compile("(?i)error|invalid|unknown|denied|panic|not ready")
+# The first line that Go prints when a program crashes starts with one of these.
+GO_CRASH = ("panic: ", "fatal error: ")
+# etcd logs this at every start if other users can read its data directory.
+ROUTINE_WARNING = "check file permission"
+
+
+class Severity(IntEnum):
+    """How likely a log line is to explain why etcd exited, in ascending order."""
+
+    TEXT = auto()  # not JSON
+    KEYWORD = auto()  # not JSON, but it matches ERROR_KEYWORDS
+    ERROR = auto()
+    CRASH = auto()
+    # Go repeats the message of such a line when it panics, but omits the error field.
+    FATAL = auto()
 
 
 def explain_journal(journal: str) -> str:
@@ -118,7 +137,10 @@ def explain_journal(journal: str) -> str:
     systemd may already have started a new attempt that has not logged anything yet. In
     that case, use the previous attempt.
     """
-    for start in reversed(re.split(f"(?m)^{SYSTEMD_STARTING}.*$", journal)):
+    first, *later = re.split(f"(?m)^{SYSTEMD_STARTING}.*$", journal)
+    # A unit that does not wait for etcd to be ready logs only that it has started.
+    first = re.split(f"(?m)^(?={SYSTEMD_STARTED})", first)[-1]
+    for start in reversed([first, *later]):
         lines = start.splitlines()
         etcd_lines = [line for line in lines if not SYSTEMD_LINE.match(line)]
         if failure := explain_failure("\n".join(etcd_lines)):
@@ -132,21 +154,29 @@ def explain_journal(journal: str) -> str:
 
 def explain_failure(output: str) -> str:
     """Return the most severe message in etcd's log, to explain a failed start."""
-    last_by_severity = {0: ""}  # severity ranges from 0 to 3 (fatal)
-    for line in output.splitlines():
-        try:
-            entry = json.loads(line)
-        except ValueError:
-            last_by_severity[1 if ERROR_KEYWORDS.search(line) else 0] = line.strip()
-            continue
-        # Some info messages have a harmless error field, such as for a missing route.
-        if not isinstance(entry, dict) or entry.get("level") in {"info", "debug"}:
-            continue
-        keys = ("msg", "environment-variable", "panic", "error")
-        text = ": ".join(str(entry[key]) for key in keys if entry.get(key))
-        if entry.get("level") in {"fatal", "panic"}:
-            last_by_severity[3] = text
-        # etcd logs an invalid flag only as a warning, but with an error field.
-        elif entry.get("level") == "error" or entry.get("error"):
-            last_by_severity[2] = text
-    return last_by_severity[max(last_by_severity)]
+    last_by_severity = dict(filter(None, map(_classify, output.splitlines())))
+    return last_by_severity[max(last_by_severity)] if last_by_severity else ""
+
+
+def _classify(line: str) -> tuple[Severity, str] | None:
+    """Return the severity and text of a log line, or None if it explains nothing."""
+    text = line.strip()
+    if not text or ROUTINE_WARNING in text:
+        return None
+    try:
+        entry = json.loads(line)
+    except ValueError:
+        if text.startswith(GO_CRASH):
+            return Severity.CRASH, text
+        return Severity.KEYWORD if ERROR_KEYWORDS.search(text) else Severity.TEXT, text
+    # Some info messages have a harmless error field, such as for a missing route.
+    if not isinstance(entry, dict) or entry.get("level") in {"info", "debug"}:
+        return None
+    keys = ("msg", "environment-variable", "panic", "error")
+    text = ": ".join(str(entry[key]) for key in keys if entry.get(key))
+    if entry.get("level") in {"fatal", "panic"}:
+        return Severity.FATAL, text
+    # etcd logs an invalid flag only as a warning, but with an error field.
+    if entry.get("level") == "error" or entry.get("error"):
+        return Severity.ERROR, text
+    return None

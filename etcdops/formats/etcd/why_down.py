@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import base64
 import re
+import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from etcdops import paths
@@ -31,10 +32,13 @@ WAL_FILE_SIZE = 64_000_000
 CANNOT_OPEN = "permission denied"  # etcd's error for a file owned by another user
 LOST_WAL = "its WAL files are missing, so etcd must not start"
 KILLED = "9"  # SIGKILL
+# The exit codes of a wrapper script whose etcd got SIGINT, SIGKILL or SIGTERM.
+ENDED_BY_SIGNAL = {"130", "137", "143"}
 NOT_RESPONDING = "etcd is running but not responding"
 FREE_SPACE = "free some space on the data disk"
 REPAIR_DISK = "repair the disk (journalctl -k shows its errors)"
 CORRECT_ERROR = "correct that error; see docs/runbook.md#if-a-command-does-not-help"
+FIND_ERROR = "find the error in etcd's own log file, if it has one, and correct it"
 
 
 class Fault(Enum):
@@ -141,6 +145,7 @@ class ServiceFacts:
     # How the last process exited: success, exit-code, signal, oom-kill and so on.
     result: str = "success"
     exit_status: str = ""  # the exit code or signal number
+    restarts: int = 0  # how often systemd has restarted it since it was last started
     failure: str = ""  # the error that etcd logged during its last start
     is_disabled: bool = False  # the unit does not start at boot
     is_new: bool = False  # nothing has ever been deployed
@@ -155,7 +160,7 @@ class ServiceFacts:
     replaced_conf: bool = False
     drop_ins: tuple[str, ...] = ()  # drop-in files that override the unit
     foreign_file: str = ""  # a file in the data directory that etcd does not own
-    read_only: bool = False  # the file system with the data is read-only
+    read_only: str = ""  # a directory with its data or WAL that is read-only
     free_bytes: int = WAL_FILE_SIZE
     has_old_wal: bool = False  # old WAL files exist that only our hard links keep
     port: str = ""  # a port that etcd needs but another process is using
@@ -189,6 +194,7 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         active=known.get("ActiveState", "inactive"),
         result=known.get("Result", "success"),
         exit_status=known.get("ExecMainStatus", ""),
+        restarts=int(known.get("NRestarts") or 0),
         failure=failure,
         is_disabled=known.get("UnitFileState") == "disabled",
         is_new="new" in known,
@@ -203,7 +209,7 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
             path for name, path in facts if name == "drop_in" and path != paths.GUARD
         ),
         foreign_file=known.get("foreign", ""),
-        read_only="read_only" in known,
+        read_only=known.get("read_only", ""),
         free_bytes=free * size if size else WAL_FILE_SIZE,
         has_old_wal="old_wal" in known,
         port=port,
@@ -240,8 +246,24 @@ def find_cause(
         return cause
     if service.failure:
         return _failure_cause(service, failure_prefix + service.failure)
+    if outcome := _failed_result(service):
+        message = f"etcd has failed ({outcome}), and the journal does not say why"
+        return Cause(Fault.FAILING, message, FIND_ERROR)
     manager = service.manager and f" (run by {service.manager})"
     return Cause(Fault.STOPPED, f"etcd{manager} is not running")
+
+
+def _failed_result(service: ServiceFacts) -> str:
+    """Return how etcd ended if it failed by itself, or else ''."""
+    if service.result == "exit-code":
+        is_failure = service.exit_status not in ENDED_BY_SIGNAL
+        return f"exit status {service.exit_status}" if is_failure else ""
+    # Other tools' units time out while their member waits for a quorum.
+    if service.result not in {"success", "timeout"}:
+        return f"result {service.result}"
+    # systemd resets the result before it runs the pre-start commands of a new attempt.
+    is_retrying = service.result == "success" and service.active == "activating"
+    return "systemd is restarting it" if is_retrying and service.restarts else ""
 
 
 def _interrupted_restore(service: ServiceFacts, restore: RestoreState) -> Cause | None:
@@ -266,19 +288,34 @@ def _interrupted_restore(service: ServiceFacts, restore: RestoreState) -> Cause 
 
 def _data_problem(service: ServiceFacts) -> Cause | None:
     """Return a cause if the member's data is missing or unusable."""
-    fix = FREE_SPACE if service.free_bytes < WAL_FILE_SIZE else ""
     if service.is_new:
-        return Cause(Fault.NEW, "nothing is deployed here", fix)
-    if service.lost_data:
-        return Cause(Fault.EMPTY, "its data directory is empty or not mounted", fix)
-    if service.lost_log:
-        return Cause(Fault.DAMAGED, LOST_WAL, fix)
-    if messages.is_damage(service.failure):
-        return Cause(Fault.DAMAGED, f"its data is damaged ({service.failure})", fix)
-    if messages.is_data_loss(service.failure):
+        cause = Cause(Fault.NEW, "nothing is deployed here")
+    elif service.lost_data:
+        cause = Cause(Fault.EMPTY, "its data directory is empty or not mounted")
+    elif service.lost_log:
+        cause = Cause(Fault.DAMAGED, LOST_WAL)
+    elif messages.is_damage(service.failure):
+        cause = Cause(Fault.DAMAGED, f"its data is damaged ({service.failure})")
+    elif messages.is_data_loss(service.failure):
         message = f"it has lost part of its data ({service.failure})"
-        return Cause(Fault.DAMAGED, message, fix)
-    return None
+        cause = Cause(Fault.DAMAGED, message)
+    else:
+        return None
+    return with_disk_fixes(cause, service)
+
+
+def with_disk_fixes(cause: Cause, service: ServiceFacts) -> Cause:
+    """Add the work that lets a host receive new data to the ``cause`` of its member."""
+    if service.free_bytes < WAL_FILE_SIZE:
+        cause = replace(cause, fix=FREE_SPACE)
+    if directory := service.read_only:
+        message = f"{cause.message}, and {directory} is read-only"
+        cause = replace(cause, message=message, command=_remount(directory))
+    return cause
+
+
+def _remount(directory: str) -> str:
+    return f"mount -o remount,rw $(findmnt -n -o TARGET -T {shlex.quote(directory)})"
 
 
 def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
@@ -300,16 +337,15 @@ def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
             Fault.MISCONFIGURED,
             f"etcd cannot start: another tool has replaced {paths.CONF}",
         )
-    directory = paths.STATE_DIR
     if service.read_only:
         yield Cause(
             Fault.BAD_DISK,
-            f"etcd is not running, and {directory} is read-only",
-            command=f"mount -o remount,rw $(findmnt -n -o TARGET -T {directory})",
+            f"etcd is not running, and {service.read_only} is read-only",
+            command=_remount(service.read_only),
         )
     if service.free_bytes < WAL_FILE_SIZE:
         left = format_size(service.free_bytes)
-        message = f"etcd is not running, and {directory} has only {left} left"
+        message = f"etcd is not running, and {paths.STATE_DIR} has only {left} left"
         if service.has_old_wal:
             message += "; the start task deletes old WAL files that etcd does not need"
         yield Cause(Fault.STOPPED, message, "" if service.has_old_wal else FREE_SPACE)
@@ -335,14 +371,16 @@ def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
             "make sure that the assertion holds",
         )
     if service.result in {"signal", "core-dump", "oom-kill"}:
+        is_crash = service.result == "core-dump" or service.restarts > 0
+        fault = Fault.FAILING if is_crash else Fault.STOPPED
         if service.exit_status == KILLED:
             yield Cause(
-                Fault.STOPPED,
+                fault,
                 "etcd was killed, probably because the host has too little memory",
                 command="journalctl -k -g 'out of memory'",
             )
         yield Cause(
-            Fault.STOPPED,
+            fault,
             f"etcd was terminated by signal {service.exit_status}",
             command="journalctl -u etcd -e",
         )
@@ -429,9 +467,11 @@ def _failure_cause(service: ServiceFacts, message: str) -> Cause:
     """Return the cause for the error that etcd logged at its last start."""
     known = next((key for key in FAILURES if re.search(key, service.failure)), "")
     may_be_drop_in = known in {"", messages.INVALID_SETTING, messages.EXEC_DENIED}
-    if service.drop_ins and may_be_drop_in and not service.failure.startswith("panic:"):
+    is_crash = service.failure.startswith(messages.GO_CRASH)
+    if service.drop_ins and may_be_drop_in and not is_crash:
         path = service.drop_ins[-1]
         message += f"; {path} overrides its unit"
-        return Cause(Fault.STOPPED, message, command=_remove_drop_in(path))
+        fault = Fault.STOPPED if known else Fault.FAILING
+        return Cause(fault, message, command=_remove_drop_in(path))
     fault, fix = FAILURES.get(known, (Fault.FAILING, CORRECT_ERROR))
     return Cause(fault, message, fix)

@@ -21,6 +21,7 @@ from etcdops.formats.etcd.why_down import (
     Cause,
     Fault,
     find_cause,
+    with_disk_fixes,
 )
 
 IN_OLD_CLUSTER = (
@@ -79,7 +80,8 @@ def diagnose(name: str, views: Views) -> Cause | None:
         return Cause(Fault.ALARM, view.error)
     cause = _own_cause(view)
     if is_outside and cause.fault not in {Fault.NEW, Fault.BAD_DISK, Fault.UNDECIDED}:
-        return Cause(Fault.NOT_A_MEMBER, NOT_A_MEMBER)
+        cause = Cause(Fault.NOT_A_MEMBER, NOT_A_MEMBER)
+        return with_disk_fixes(cause, view.service) if view.service else cause
     if cause.fault is Fault.WAITING and not serving:
         return WAITING
     # A container does not report readiness, but with a quorum it would be ready.

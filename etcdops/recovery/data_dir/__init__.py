@@ -1,7 +1,8 @@
 """Recover data from a copy of a member's data directory, which may be damaged.
 
 This package backs ``snapshot.rebuild``, and ``snapshot.changes`` when it is given a
-directory. It needs no config.yaml, store or host.
+directory. It needs no config.yaml, store or host. ``recover`` and ``restore`` also use
+it, on files that they copy from the hosts.
 
 source.py opens the directory and finds its *starting points*: states of the cluster at
 a known WAL entry, such as a commit of the member's database or a snapshot passed as

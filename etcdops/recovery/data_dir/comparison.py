@@ -10,6 +10,7 @@ from etcdops.formats.etcd_files.bbolt import Database, NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, seems_zeroed
 from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.replay.etcd_replayer import SavedData
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.tolerated import tolerate
 
 # Damage affects only a few records, whereas a different history changes every record
@@ -42,7 +43,7 @@ class RecordComparison:
         return self.different > min(self.equal, MAX_DAMAGED_RECORDS)
 
 
-def compare(result: SavedData, database: Path | None) -> RecordComparison:
+def compare(result: SavedData | Snapshot, database: Path | None) -> RecordComparison:
     comparison = RecordComparison()
     if not database:
         return comparison

@@ -68,11 +68,6 @@ class LocalEtcdLocator(EtcdLocator):
             self._sites[version] = self._sites[site.version] = site
         return self._sites[version]
 
-    def restore_tool(self, site: ReplaySite) -> str:
-        """Return the path of the restore tool, which remains valid after the run."""
-        tool = Path(site.bin_dir, releases.restore_tool(site.version))
-        return str(tool.readlink() if tool.is_relative_to(self.work) else tool)
-
     def _version_requirement(self, version: str) -> str:
         if not self.is_version_known:
             return "the version of etcd that wrote this data is unknown"
@@ -203,6 +198,12 @@ class LocalEtcdLocator(EtcdLocator):
         (directory / "etcd").symlink_to(etcd)
         (directory / name).symlink_to(Path(tool).absolute())
         return ReplaySite(version, str(directory), str(self.work))
+
+
+def restore_tool_path(site: ReplaySite, work: Path) -> str:
+    """Return the path of a site's restore tool that outlives the directory ``work``."""
+    tool = Path(site.bin_dir, releases.restore_tool(site.version))
+    return str(tool.readlink() if tool.is_relative_to(work) else tool)
 
 
 def _version_of(binary: str) -> str:

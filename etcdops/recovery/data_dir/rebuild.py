@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from etcdops.errors import DamagedData, Refused
+from etcdops.formats.etcd_files.wal import Position
 from etcdops.output import count
 from etcdops.recovery.data_dir.audit import audit
 from etcdops.recovery.data_dir.comparison import (
@@ -31,6 +32,7 @@ from etcdops.recovery.data_dir.start_points import (
     StartPoint,
     no_start_point_error,
 )
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.plan.recovery_target import END
 from etcdops.recovery.replay import replay
 from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
@@ -38,6 +40,10 @@ from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
 from etcdops.recovery.replay.replay import WalReplay
 from etcdops.recovery.replay.rewind import LEASE_SECONDS, rewind
 from etcdops.recovery.store.witnesses import ReplayMismatch
+
+NOT_COMPARED = (
+    "the database has no checksums, and there is nothing to verify its keys against"
+)
 
 
 @dataclass(frozen=True)
@@ -70,6 +76,11 @@ class RebuildResult:
         """Whether the replay created records that the database also contains."""
         return self.comparison.last_equal > self.start.revision
 
+    def position(self, wal: ScannedWal) -> Position:
+        """Return its last entry, by which the results of members are ranked."""
+        index = self.saved.last_entry
+        return Position(max(wal.term_at(index), self.start.term), index)
+
     @property
     def doubts(self) -> list[str]:
         """The reasons why the result is unconfirmed; empty if it is confirmed."""
@@ -86,10 +97,7 @@ class RebuildResult:
         # If no write lies between two commits, they share all pages that hold keys, so
         # their agreement shows nothing.
         if not (doubts or self.reproduces_database or self.is_in_step):
-            doubts.append(
-                "the database has no checksums, and there is nothing to verify its keys"
-                " against; pass a snapshot as --base to check them"
-            )
+            doubts.append(NOT_COMPARED)
         return doubts
 
 

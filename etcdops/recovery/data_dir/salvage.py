@@ -153,7 +153,7 @@ def _write_base(
     )
     for mark in (b"scheduledCompactRev", b"finishedCompactRev"):
         buckets[b"meta"][mark] = encode_revision(revision)
-    if source.locator.is_version_known:
+    if source.is_release_known:
         version = f"{minor(source.release)}.0".encode()
         buckets[b"cluster"][b"clusterVersion"] = version
     buckets[b"lease"] = readable_buckets.leases or {}

@@ -27,6 +27,7 @@ from etcdops.recovery.data_dir.start_points import (
     newest_release,
 )
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import Tolerance, read_file, require_file
 from etcdops.recovery.snapshots.snapshot_ref import LocalFile
@@ -55,16 +56,18 @@ class DataDirSource:
             forces its use even if it seems damaged.
         newer_snapshot: A message that names a snapshot in the directory which no replay
             reaches, or ''.
+        is_release_known: False if ``release`` is only a default.
     """
 
     database: Path | None
     wal: ScannedWal
     candidates: StartPoints
-    locator: LocalEtcdLocator
+    locator: EtcdLocator
     base: Snapshot | None = None
     release: str = ""
     is_forced: bool = False
     newer_snapshot: str = ""
+    is_release_known: bool = True
 
     @property
     def starts(self) -> list[StartPoint]:
@@ -139,6 +142,7 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
             release,
             is_forced,
             newer,
+            locator.is_version_known,
         )
 
 

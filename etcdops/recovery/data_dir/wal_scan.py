@@ -89,6 +89,11 @@ class ScannedWal:
     def last(self) -> int:
         return self.ranges[-1][-1] if self.ranges else 0
 
+    @property
+    def end(self) -> wal.Position:
+        """The last readable entry."""
+        return wal.Position(self.term_at(self.last), self.last)
+
     def term_at(self, entry: int) -> int:
         """Return the term of the last readable entry up to ``entry``, or 0."""
         terms = (term for term, first in self.terms.items() if first <= entry)

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TypeVar
 
 from etcdops.formats.etcd.releases import saves_index_too_early
+from etcdops.formats.etcd_files.wal import Position
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.execution.executor import Executor, PlanFailed
 from etcdops.recovery.plan.coverage import Damage
@@ -106,6 +107,11 @@ class PlanReplay:
     def trouble(self) -> str:
         """Why later writes may be missing, or ''. Valid once the WAL has ended."""
         return self._reader.trouble
+
+    @property
+    def position(self) -> Position:
+        """The last entry that was read. Valid once the WAL has ended."""
+        return Position(self._reader.term, self._reader.next_entry - 1)
 
     def advance_to_end(self, wal: WalReplay[Replayer]) -> None:
         """Advance to the plan's end; raise ``PlanFailed`` if the WAL ends first."""

@@ -6,7 +6,7 @@ replan until an attempt succeeds or the planner refuses.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -42,7 +42,6 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import ReplayMismatch
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
@@ -220,8 +219,10 @@ def describe_auth_changes(earlier: Users, later: Users) -> list[str]:
     return changes
 
 
-def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snapshot:
-    """Return a timeline's state after the last write on any host or in the store.
+def end_of_wal(
+    executor: Executor, id_: str, survivor: Snapshot | None
+) -> tuple[Snapshot, PlanReplay]:
+    """Return a timeline's state after its last write anywhere, and the finished replay.
 
     If a ``survivor`` snapshot is given, the replay is compared with it along the way.
     """
@@ -243,7 +244,11 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
             wal.compare(survivor)
         replay.advance_to_end(wal)
         replay.confirm(wal)
-        _warn_about_lost_writes(run, wal.revision, replay.trouble, known)
+        if known and known[-1].revision > wal.revision:
+            run.ui.warn(
+                f"the WAL reaches only revision {wal.revision}, but the cluster had"
+                f" reached {known[-1].revision}"
+            )
         saved = wal.replayer.save(executor.backups.work / "end-of-wal.db")
         return _name_at_end(wal.origin, saved), saved
 
@@ -256,19 +261,17 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
     source = plan.base or _placeholder_manifest(run, timeline)
     times = revision_times.format_records(known[-MAX_REVISION_TIMES:])
     source = source.model_copy(update={"times": times})
-    return _build_snapshot(name, _within_quota(executor, saved), source, max(written))
+    saved = _within_quota(executor, saved)
+    return _build_snapshot(name, saved, source, max(written)), replay
 
 
-def _warn_about_lost_writes(
-    run: Run, revision: int, trouble: str, known: Sequence[RevisionTime]
-) -> None:
-    if trouble:
-        run.ui.warn(f"writes after revision {revision} may be lost: {trouble}")
-    if known and known[-1].revision > revision:
-        run.ui.warn(
-            f"the WAL reaches only revision {revision}, but the cluster had reached"
-            f" {known[-1].revision}"
-        )
+def rebuilt_snapshot(
+    run: Run, name: str, saved: SavedData, **known: object
+) -> Snapshot:
+    """Return the snapshot of a data directory, with ``known`` in its manifest."""
+    manifest = _placeholder_manifest(run, Timeline("")).model_copy(update=known)
+    # The entry is of no use to a later restore, which replays only the store's WAL.
+    return _build_snapshot(name, replace(saved, last_entry=0), manifest, None)
 
 
 def _name_at_end(origin: str, saved: SavedData) -> str:

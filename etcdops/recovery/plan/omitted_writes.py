@@ -24,7 +24,12 @@ from etcdops.recovery.plan.recovery_target import (
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_record import MAX_RESTORE_DURATION, OVERLAP
 from etcdops.recovery.snapshots.snapshot_ref import Latest
+from etcdops.recovery.store.archive.file_names import WalPosition, end_of
 from etcdops.recovery.store.manifest import Manifest, describe_other_cluster
+
+UNDO = (
+    "to return to the data from before the last restore, losing all writes since then"
+)
 
 
 def omitted_write_reasons(
@@ -112,25 +117,52 @@ def _restore_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
     return f"to restore them instead of this data: {restore_command_for(target)}"
 
 
-def undo_command(catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {}) -> str:
-    """Return the command that undoes the restore that created timeline ``id_``.
+def undo_hint(
+    catalog: Catalog,
+    id_: str,
+    files: Mapping[str, Manifest] = {},
+    set_aside: Mapping[str, str] = {},
+) -> str:
+    """Return how to undo the restore that created timeline ``id_``, or ''.
 
-    The command restores the rescue backup or, if there is none (as on new hosts), the
-    previous timeline. Return '' if neither exists. ``files`` maps paths to rescue
-    backups outside the store.
+    Only the data that the restore has set aside has all writes. Without it, use the
+    rescue backup or, if there is none (as on new hosts), the previous timeline.
+
+    Args:
+        files: The rescue backups outside the store, by path.
+        set_aside: The timeline of the data that each restore has set aside, by name.
     """
     backups = {**files, **{backup.name: backup for backup in catalog.own_backups}}
     for before, record in pairwise(catalog.history.switches):
         if (record.cluster_id, record.cause) != (id_, "restore"):
             continue
         since = max(before.began - OVERLAP, record.began - MAX_RESTORE_DURATION)
-        for name, backup in backups.items():
-            is_rescue = backup.purpose == "rescue" and backup.cluster_id != id_
-            if is_rescue and since <= backup.taken:
-                return f"`inv restore {shlex.quote(name)}`"
-        if before.cluster_id and catalog.timeline(before.cluster_id).has_data:
-            return restore_command_for(Latest(before.cluster_id))
+        rescues = {
+            name: backup
+            for name, backup in backups.items()
+            if backup.purpose == "rescue"
+            and backup.cluster_id != id_
+            and since <= backup.taken
+        }
+        replaced = {backup.cluster_id for backup in rescues.values()}
+        for name, timeline in set_aside.items():
+            if timeline in (replaced or {before.cluster_id}):
+                return f"{UNDO}: `inv restore {name}`"
+        for name, backup in rescues.items():
+            command = f"`inv restore {shlex.quote(name)}`"
+            return _partial_undo_hint(end_of(backup), command)
+        previous = catalog.timeline(before.cluster_id)
+        if previous.id and previous.has_data and previous.stored_end:
+            command = restore_command_for(Latest(previous.id))
+            return _partial_undo_hint(previous.stored_end, command)
     return ""
+
+
+def _partial_undo_hint(end: WalPosition, command: str) -> str:
+    return (
+        "the old data is not set aside on any host, so its writes after"
+        f" {end.record} may be missing; {UNDO}: {command}"
+    )
 
 
 def skipped_backup_warnings(catalog: Catalog, latest: Manifest) -> Iterator[str]:

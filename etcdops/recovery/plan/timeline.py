@@ -153,16 +153,10 @@ class Timeline:
 
     @property
     def ends_in_wal(self) -> bool:
-        """Whether the timeline's last writes may exist only in the WAL.
-
-        A restore or recovery saves the last writes in a rescue backup if it can.
-        """
+        """Whether the timeline's last writes may exist only in the WAL."""
         if self.running:
             return False
-        if not self.wals:
-            return self.stored_revision > self.revision
-        is_aside = all(wal.aside for _, wal in self.wals)
-        return not (is_aside and self.backups and self.backups[-1].purpose == "rescue")
+        return bool(self.wals) or self.stored_revision > self.revision
 
     def until(self, time: datetime) -> Timeline:
         """Return a copy without the files that were stored after ``time``."""

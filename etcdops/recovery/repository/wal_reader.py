@@ -63,6 +63,7 @@ class WalReader:
         needs_witnesses: Read the archive even while a host provides the entries,
             because only the archive records hashes and etcd versions.
         errors: The errors that prevented reading all or part of a WAL.
+        term: The term of the last entry that was read, or 0.
     """
 
     run: Run
@@ -72,6 +73,7 @@ class WalReader:
     stored: ArchiveReader | None = None
     needs_witnesses: bool = False
     errors: list[OpsError] = field(default_factory=list)
+    term: int = 0
     _sources: list[_Source] = field(default_factory=list)
     # For each WAL with data after an unreadable record, the entry index of that record.
     _damaged_at: dict[str, int] = field(default_factory=dict)
@@ -103,16 +105,16 @@ class WalReader:
             read = partial(self._archive_entries, replace(stored, errors=self.errors))
             first = stored.files[0].first
             self._sources.append(_Source(stored.store.where, first, read))
-        term = 0
         while source := self._next_source():
             for entry in self._read_source(source):
-                term = entry.term
+                self.term = entry.term
                 self.next_entry += 1
                 yield entry
             yield None
         newest = max(self._tails, key=_tail_position, default=())
         for entry in newest:
-            if entry.index == self.next_entry and entry.term >= term:
+            if entry.index == self.next_entry and entry.term >= self.term:
+                self.term = entry.term
                 self.next_entry += 1
                 yield entry
 

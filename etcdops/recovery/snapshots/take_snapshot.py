@@ -87,14 +87,9 @@ def save_stopped_member(
 
     Args:
         bin_dir: The directory on the host that contains the etcd binary.
-        log: The summary of the member's WAL.
+        log: The summary of the member's WAL, which must not be damaged.
         log_end: The offset at which the complete records in the last WAL file end.
     """
-    if log.is_damaged:
-        raise HostError(
-            "its WAL is damaged: a record has a wrong checksum",
-            host=host.name,
-        )
     size = int(host.run(DATABASE_SIZE).stdout)
     seconds = temporary_certificates.START_TIMEOUT + timeout_for_size(size)
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())

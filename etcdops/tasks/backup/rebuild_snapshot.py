@@ -16,7 +16,8 @@ from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.formats.etcd_state.state import NOSPACE
 from etcdops.output import Reporter, count
 from etcdops.recovery.data_dir.files import member_directory
-from etcdops.recovery.data_dir.rebuild import RebuildResult, rebuild
+from etcdops.recovery.data_dir.local_etcd import restore_tool_path
+from etcdops.recovery.data_dir.rebuild import NOT_COMPARED, RebuildResult, rebuild
 from etcdops.recovery.data_dir.repeat_restore import restore_again
 from etcdops.recovery.data_dir.salvage import SalvageResult, salvage
 from etcdops.recovery.data_dir.source import (
@@ -68,8 +69,10 @@ def rebuild_snapshot(
         now = run.now().timestamp()
         bumped_revision = unused_revision(saved.info.revision, now)
         verify_and_move(_bump_revision(site, saved, bumped_revision), target)
-        tool = source.locator.restore_tool(site)
-        position = _last_position(result, source.wal)
+        tool = restore_tool_path(site, work)
+        position = source.wal.end
+        if isinstance(result, RebuildResult):
+            position = result.position(source.wal)
     ui = run.ui
     if isinstance(result, SalvageResult):
         _show_salvaged(ui, to, result)
@@ -223,9 +226,10 @@ def _show_confirmation(ui: Reporter, result: RebuildResult) -> None:
             f" {comparison.first_different}"
         )
     if result.doubts:
-        ui.warn(
-            f"the result is unconfirmed: {'; '.join(result.doubts)}; {KEEP_DATA_HINT}"
-        )
+        doubts = "; ".join(result.doubts)
+        if NOT_COMPARED in result.doubts:
+            doubts += "; pass a snapshot as --base to check them"
+        ui.warn(f"the result is unconfirmed: {doubts}; {KEEP_DATA_HINT}")
     elif result.is_in_step:
         ui.result(
             "confirmed against the WAL: the database shows no sign of damage, and"
@@ -261,14 +265,6 @@ def _show_uncommitted(ui: Reporter, result: RebuildResult) -> None:
             " committed; the result includes them, because they may have been"
             " acknowledged, but a later leader may have dropped them"
         )
-
-
-def _last_position(result: RebuildResult | SalvageResult, wal: ScannedWal) -> Position:
-    """Return the last entry in a result, by which the results of members are ranked."""
-    if isinstance(result, SalvageResult):
-        return Position(wal.term_at(wal.last), wal.last)
-    index = result.saved.last_entry
-    return Position(max(wal.term_at(index), result.start.term), index)
 
 
 def _show_position(ui: Reporter, position: Position, member_count: int) -> None:

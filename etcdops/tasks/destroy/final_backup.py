@@ -26,7 +26,7 @@ from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.restore.old_cluster import OldCluster
-from etcdops.tasks.restore.recover import save_stopped
+from etcdops.tasks.restore.survivors import save_newest
 
 SCRIPT_FAILURES = {HostError, CommandKilled}  # exact types; the connection worked
 KEEP_DATA_HINT = "omit --delete-data to leave the data on the hosts"
@@ -129,7 +129,7 @@ class FinalBackup:
 
     def _read(self, backups: Backups, names: Sequence[str]) -> Snapshot | None:
         try:
-            return save_stopped(self.run, names, backups, stores_rescues=False)[1]
+            return save_newest(self.run, names, backups)
         except HostsFailed as error:
             if {type(failure) for failure in error.failures} - SCRIPT_FAILURES:
                 raise  # for example a lost connection, which a retry may fix

@@ -5,19 +5,20 @@ This covers what runs on each host and what interrupted restores left there.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, Reason, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus
 from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, statuses_of
-from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd.restore_state import NO_RESTORE, RestoreState
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.split_brain import SplitBrain
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.membership import Membership
 from etcdops.remote.hosts import preflight, runtime_support
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.runs.run import Run
@@ -94,6 +95,24 @@ class OldCluster:
         running = [status.db_size for status in self.statuses.values()]
         stopped = [fact.database_size for fact in self.facts.values()]
         return max([0, *running, *stopped])
+
+    def membership(self, config: Config) -> Membership:
+        # An interrupted restore would be reported in place of any damage.
+        views = self.facts.map(lambda fact: replace(fact.view, restore=NO_RESTORE))
+        recorded = (fact.next_start.member_names for fact in self.facts.values())
+        return Membership(config, views, [*filter(None, recorded)])
+
+    def intact_quorum(self, config: Config) -> list[str]:
+        """Return the voters that can start, or none if they cannot form a quorum.
+
+        Unreachable members are assumed to be lost.
+        """
+        if preflight.member_list.too_many_have_moved(config, self.facts):
+            return []
+        membership = self.membership(config)
+        with_data = [name for name, fact in self.facts.items() if fact.has_data]
+        intact = membership.intact(gone={*membership.voters} - {*with_data})
+        return intact if membership.is_quorum(intact) else []
 
     def newer_data_warning(self, backup: Manifest | None) -> str:
         """Return a warning if the hosts have data but no member reports its status."""

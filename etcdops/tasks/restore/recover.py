@@ -1,14 +1,11 @@
 """The recover task: build a new cluster from the survivors after losing quorum.
 
-A survivor is a reachable host with data that is not known to be damaged. No backup is
-needed unless every database is damaged.
+A survivor is a reachable host with data that is not known to be damaged. The newest of
+these sources is restored on every reachable host:
 
-A survivor's own data is never modified. Instead, etcd is started on a copy, which
-yields a snapshot that includes everything in the survivor's WAL. The newest of these
-snapshots is then restored on every reachable host.
-
-The store, or the WAL of a member with a damaged database, may have later writes than
-any survivor. In that case those are restored instead (recover_from_wal.py).
+- a snapshot of each survivor (survivors.py);
+- a backup, extended with the WALs of the store and all hosts (recover_from_wal.py);
+- the database of a member that cannot start, extended with its WAL (member_copy.py).
 
 Lost members are not part of the new cluster. If a quorum of them comes back, the old
 cluster runs alongside the new one. This cannot be prevented from here, so the operator
@@ -18,40 +15,28 @@ is warned never to start them again.
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
-from pathlib import Path
 
-from etcdops import host_scripts, paths
+from etcdops import paths
 from etcdops.errors import (
     DiskFull,
-    HostError,
     HostsFailed,
     OpsError,
     Reason,
     Refused,
     Unreachable,
-    raise_local_error,
 )
 from etcdops.formats.etcd.quorum_and_leader import quorum
-from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
-from etcdops.formats.etcd.why_down import STATUS_HINT
-from etcdops.formats.etcd_files import wal
-from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.output import Progress, format_size
+from etcdops.formats.etcd.why_down import STATUS_HINT, Fault
+from etcdops.output import format_size
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.recovery.snapshots.create import warn_about_v2_keys
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
-from etcdops.recovery.store.fetch_file import fetch_file
-from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import certificates
-from etcdops.remote.cluster.query_members import query_member
-from etcdops.remote.cluster.settings_rollback import starting
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
@@ -59,23 +44,33 @@ from etcdops.remote.hosts.preflight.settings import exceeds_quota
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
-from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import (
     host_steps,
+    member_copy,
     old_cluster,
     post_restore,
     recover_from_wal,
     swap_data,
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
-from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
+from etcdops.tasks.restore.candidates import Candidate
+from etcdops.tasks.restore.member_copy import SALVAGE_HINT, MemberCopy
+from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import REBUILD_HINT, unread_data
 from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
     running_members_not_in_config,
+    serving_without_ssh,
     warn_of_new_settings,
 )
 from etcdops.tasks.restore.stale_directory import StaleDirectory
+from etcdops.tasks.restore.survivors import (
+    restart_survivors,
+    save_newest,
+    save_stopped,
+    skip_survivor,
+    store_rescue,
+)
 from etcdops.tasks.restore.swap_data import DataSwap
 
 PATRONI_PLAN_LINE = (
@@ -88,13 +83,20 @@ def recover(run: Run, *, trusts_wal: bool = False) -> None:
     run.dependents.scope = "restore"
     hosts = old_cluster.read_reachable(run)
     reachable_run = run.only(list(hosts.facts))
-    if hosts.unfinished_swap:
+    was_interrupted = bool(hosts.unfinished_swap)
+    if was_interrupted:
         if not _resolve_interrupted_swap(run, reachable_run, hosts):
             return
         hosts = old_cluster.read_reachable(run)
     not_lost = list(quorum_not_lost(run, hosts))
     if not_lost and hosts.stopped_by_recover:
         _cancel(run, reachable_run, hosts, not_lost[0])
+        return
+    if was_interrupted and _start_intact_quorum(run, reachable_run, hosts):
+        run.ui.result(
+            "the old data is back, and has a quorum, so no recovery is needed; for the"
+            " remaining members: `inv status`"
+        )
         return
     preflight.refuse(_refusals(run, reachable_run, hosts, not_lost))
     firewall = ports.for_restore(run, hosts.facts)
@@ -108,8 +110,7 @@ def recover(run: Run, *, trusts_wal: bool = False) -> None:
         stale = StaleDirectory.find(backups.repository)
         stale.warn()
         recovery = Recovery(run, reachable_run, hosts, backups, stale.old_passwords)
-        if not hosts.survivors:
-            recovery.read_wals()
+        recovery.read_damaged()
         post_steps = post_restore.steps(
             backups.repository, hosts.facts, executor.stored, recovery.finish_cutover
         )
@@ -141,6 +142,8 @@ def _refusals(
     yield from preflight.tls.restore_changes_scheme(run.config, hosts.facts)
     yield from preflight.member_list.member_address_mismatches(run.config, hosts.facts)
     yield from running_members_not_in_config(run, hosts.facts, "health")
+    if not hosts.with_quorum or hosts.split:
+        yield from serving_without_ssh(run, hosts.facts)
 
 
 def _show_survivors(run: Run, hosts: OldCluster) -> None:
@@ -158,7 +161,7 @@ def _show_survivors(run: Run, hosts: OldCluster) -> None:
         return
     run.ui.line(
         f"survivors with data: {', '.join(hosts.survivors) or 'none'}; needed for a"
-        f" quorum: {quorum(len(run.names))}"
+        f" quorum: {quorum(len(hosts.membership(run.config).voters))}"
     )
 
 
@@ -171,7 +174,9 @@ class Recovery:
     hosts: OldCluster
     backups: Backups
     old_passwords: Collection[str] = ()  # see ``ApplicationCutover``
-    from_wals: Snapshot | None = None  # set only if there is no survivor
+    damaged: Sequence[MemberCopy] = ()
+    chosen: Candidate | None = None  # set before the confirmation if none survives
+    unused: Sequence[Reason] = ()  # the data that may have later writes than ``chosen``
     started_at: float = 0.0  # monotonic time of the confirmation
     cutover: ApplicationCutover = field(init=False)  # set once the data is chosen
 
@@ -185,34 +190,72 @@ class Recovery:
         split = self.hosts.split
         return sorted(split.largest.names) if split else self.hosts.survivors
 
-    def read_wals(self) -> None:
-        """Rebuild the data from a backup and the WALs when there is no survivor.
+    def read_damaged(self) -> None:
+        """Read the members that cannot start and, if none survives, choose the data.
 
-        No WAL can change in that case, so this runs before the confirmation prompt and
-        the operator can see the result first.
+        Their data cannot change, so this runs before the confirmation prompt, and the
+        operator sees the result first.
         """
-        snapshot = recover_from_wal.recover_without_survivor(self.backups)
-        if not snapshot:
+        run = self.reachable_run
+        self.damaged = member_copy.read_all(run, self.hosts.damaged, self.backups.work)
+        for copy in self.damaged:
+            if obstacle := copy.obstacle:
+                run.ui.warn(str(obstacle))
+        if self.hosts.survivors:
+            return
+        chosen = self._extend(None, self.damaged)
+        if not chosen:
             raise _no_data_refusal(
                 self.hosts,
-                "no reachable host has usable data or a WAL that continues from a"
-                " backup",
+                "no reachable host has a usable database, or a WAL that continues from"
+                " a backup",
             )
-        preflight.refuse(exceeds_quota(self.run.config, snapshot.info.size))
-        self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
-        self.from_wals = snapshot
+        self._use(chosen, self.damaged)
+        size = chosen.snapshot.info.size
+        preflight.refuse(exceeds_quota(run.config, size))
+        run.ui.line(f"{chosen.snapshot.name}: {format_size(size)}")
+
+    def _extend(
+        self, survivor: Candidate | None, damaged: Sequence[MemberCopy]
+    ) -> Candidate | None:
+        """Return the newest data of ``survivor``, the store and damaged members."""
+        backups = self.backups
+        if survivor:
+            ends = {copy.name: copy.wal.end for copy in damaged}
+            later = recover_from_wal.recover_later_writes(backups, survivor, ends)
+            return member_copy.choose(later, damaged)
+        replayed = None
+        try:
+            replayed = recover_from_wal.recover_without_survivor(backups)
+        except OpsError as error:
+            if not any(copy.rebuilt for copy in damaged):
+                raise
+            self.run.ui.warn(f"could not replay the WAL onto a backup: {error}")
+        chosen = member_copy.choose(replayed, damaged)
+        if chosen and not replayed:  # the store has not been considered yet
+            return recover_from_wal.recover_later_writes(backups, chosen, {})
+        return chosen
+
+    def _use(self, chosen: Candidate, damaged: Sequence[MemberCopy]) -> None:
+        self.chosen = chosen
+        self.unused = member_copy.announce(self.run.ui, chosen, damaged)
 
     def confirm(self) -> None:
         run = self.run
         hosts = self.hosts
-        damaged = [f"the data of {name}" for name in hosts.damaged]
+        readable = [copy.name for copy in self.damaged if copy.rebuilt]
+        if hosts.split:
+            readable = []
+        damaged = [
+            f"the data of {name}" for name in hosts.damaged if name not in readable
+        ]
         lost = [*hosts.abandoned_members(run.config), *damaged]
         action = f"Abandon {', '.join(lost)} and create" if lost else "Create"
-        source = f"the data of {', '.join(self.sources)}"
+        source = f"the data of {', '.join([*self.sources, *readable])}"
         warn_about_v2_keys(run)
         run.confirm(
             f"{action} a new cluster {run.config.cluster.name} from"
-            f" {self.from_wals.name if self.from_wals else source}",
+            f" {self.chosen.snapshot.name if self.chosen else source}",
             hosts.facts,
             answer=run.config.cluster.name,
         )
@@ -261,40 +304,40 @@ class Recovery:
         seconds = time.monotonic() - self.started_at
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
         old_cluster.warn_abandoned_members(self.run, self.hosts)
+        where = f"; it is set aside in {paths.STATE_DIR}/aside-{swap.id}"
+        self.run.left_to_do += [
+            replace(reason, message=reason.message + where) for reason in self.unused
+        ]
 
     def finish_cutover(self) -> list[Reason]:
         return self.cutover.finish()
 
     def _newest_data(self) -> Snapshot:
-        """Save the survivors' data and return the newest snapshot.
-
-        Except after a split brain, it includes any later writes from the store and from
-        the WALs of damaged members.
-        """
+        """Save the survivors' data, and return the newest data of all sources."""
+        run = self.reachable_run
         hosts = self.hosts
         backups = self.backups
-        if hosts.split:
-            others = [name for name in hosts.survivors if name not in self.sources]
-            for name in others:
+        if not hosts.survivors:
+            assert self.chosen
+            store_rescue(backups, self.chosen.snapshot)
+            return self.chosen.snapshot
+        for name in hosts.survivors:
+            if name not in self.sources:
                 try:
-                    save_stopped(self.reachable_run, [name], backups)
+                    store_rescue(backups, save_newest(run, [name], backups))
                 except DiskFull as error:
-                    _skip_survivor(self.reachable_run, name, error, backups.work)
-            _, kept, _ = save_stopped(self.reachable_run, self.sources, backups)
-            return kept
-        snapshot = self.from_wals
-        if not snapshot:
-            saved, position = save_survivors(
-                self.reachable_run, hosts.survivors, backups
-            )
-            snapshot = recover_from_wal.recover_later_writes(
-                backups, saved, position, hosts.damaged
-            )
-            if not snapshot:
-                return saved
-        assert snapshot.manifest
-        backups.repository.add_rescue(snapshot.path, snapshot.manifest)
-        return snapshot
+                    skip_survivor(run, name, error, backups.work)
+        saved = save_stopped(run, self.sources, backups)
+        damaged = [*self.damaged, *saved.damaged]
+        if hosts.split:  # the other sources may belong to any of the clusters
+            found = member_copy.choose(saved.best, saved.damaged)
+        else:
+            found = self._extend(saved.best, damaged)
+        chosen = saved.require_included(found)
+        self._use(chosen, damaged)
+        if not saved.best or chosen.snapshot is not saved.best.snapshot:
+            store_rescue(backups, chosen.snapshot)
+        return chosen.snapshot
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
         run = self.run
@@ -322,6 +365,7 @@ class Recovery:
             # Saving and sending the data may have taken a long time, so check again.
             _refuse_if_any_reachable(run, list(hosts.facts.errors))
             preflight.refuse(running_members_not_in_config(run, hosts.facts, "health"))
+            preflight.refuse(serving_without_ssh(run, hosts.facts))
         swap.start_new_cluster()
         return swap
 
@@ -366,14 +410,22 @@ def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -
             ),
             kind="restore-cut-short",
         )
+    if not hosts.with_quorum:
+        preflight.refuse(serving_without_ssh(run, hosts.facts))
+
+    is_serving = False
 
     def resolve() -> None:
+        nonlocal is_serving
         if is_blocked:
             reachable_run.fleet.all(lambda host: host_steps.step(host, "undo", id_))
         else:
-            _keep_restored_data(run, reachable_run, hosts)
+            is_serving = _keep_restored_data(run, reachable_run, hosts)
 
-    change = f"restore {id_} was interrupted: {what}; then inspect the hosts again"
+    change = (
+        f"restore {id_} was interrupted: {what}; then inspect the hosts again, and"
+        " start etcd if a quorum is intact"
+    )
     seconds = execute_plan(
         run,
         [Step.on(hosts.facts, change, resolve)],
@@ -384,19 +436,22 @@ def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -
         ),
         effects=(),
     )
-    return seconds is not None and not hosts.with_quorum
+    return seconds is not None and not is_serving
 
 
-def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None:
-    """Complete the last step of an interrupted data swap."""
+def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> bool:
+    """Complete an interrupted data swap, and return whether the cluster is serving."""
     id_ = hosts.unfinished_swap
-    if hosts.with_quorum:
+    is_serving = bool(hosts.with_quorum) or _start_intact_quorum(
+        run, reachable_run, hosts
+    )
+    if is_serving:
         swap_data.wait_for_quorum(reachable_run, reachable_run.names)
         views = swap_data.wait_for_ids(reachable_run.without_password())
         token = next(iter(hosts.facts.values())).token
         swap_data.record_joined(reachable_run, hosts.facts, views, token)
     swap_data.set_old_data_aside(reachable_run, id_, reachable_run.names)
-    if hosts.with_quorum:
+    if is_serving:
         repository = Repository(reachable_run, is_optional=True)
         start_timeline(repository, "recover")
         post_restore.finish_interrupted(repository, hosts.facts)
@@ -404,6 +459,16 @@ def _keep_restored_data(run: Run, reachable_run: Run, hosts: OldCluster) -> None
             f"recovery {id_} was interrupted in its last step and is now complete"
         )
         run.announce(ClientImpact.START)
+    return is_serving
+
+
+def _start_intact_quorum(run: Run, reachable_run: Run, hosts: OldCluster) -> bool:
+    """Start the intact members if they are a quorum, and return whether they are."""
+    intact = hosts.intact_quorum(run.config)
+    if intact:
+        swap_data.start_old_members(reachable_run, hosts, intact)
+        run.announce(ClientImpact.START)
+    return bool(intact)
 
 
 def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) -> None:
@@ -436,58 +501,6 @@ def _cancel(run: Run, reachable_run: Run, hosts: OldCluster, reason: Refused) ->
     )
 
 
-def restart_survivors(reachable_run: Run, hosts: OldCluster) -> list[OpsError]:
-    """Start etcd where it was running before the recovery, and return any errors."""
-    names = [
-        name
-        for name, fact in hosts.facts.items()
-        if fact.is_running
-        or fact.unit.active == "activating"
-        or name in hosts.stopped_by_recover
-    ]
-
-    def restart(host: Host) -> bool:
-        # The rollback failed on this host, which has already been reported.
-        if query_member(host, queries="").restore.swapped:
-            return False
-        host_steps.step(
-            host, "resume" if host.name in names else "undo", paths.RECOVERY
-        )
-        return True
-
-    reachable_run.reconnect()  # Ctrl-C has closed every connection
-    try:
-        with starting(reachable_run, hosts.facts, names, has_quorum=False):
-            results = reachable_run.fleet.try_all(restart)
-    except HostError as rollback:
-        reachable_run.ui.warn(str(rollback))
-        return [rollback]
-    failed = [*results.errors.values()]
-    for error in failed:
-        reachable_run.ui.warn(
-            f"{error}; etcd will not start on that host while /var/lib/etcd/restoring"
-            " exists"
-        )
-    if not failed and all(results.values()) and hosts.survivors:
-        reachable_run.ui.line(
-            f"{', '.join(hosts.survivors)}: the data is unchanged, and etcd was"
-            " restarted where it had been running"
-        )
-    return failed
-
-
-# Sends the WAL files in name order, which is also their sequence order, and reports the
-# size of the last one.
-READ_WAL_SCRIPT = r"""
-find_member
-set -- "$member_wal"/*.wal
-[ -e "$1" ] || { report last 0 >&2 && exit; } # only its database is left
-cd -- "$member_wal" && pack *.wal || exit 1
-for file in *.wal; do last=$file; done
-report last "$(stat -c %s -- "$last")" >&2
-"""
-
-
 def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     """Yield a refusal if the cluster has a quorum or could regain it without recovery.
 
@@ -505,26 +518,20 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         split = list(preflight.data.members_in_different_clusters(hosts.facts))
         yield from split or [has_quorum_refusal]
         return
-    total = preflight.member_list.expected_member_count(run.config, hosts.facts)
-    have_moved = preflight.member_list.too_many_have_moved(run.config, hosts.facts)
-    # A member without its entire WAL cannot start, although its data can be saved.
-    intact = [
-        name
-        for name in hosts.survivors
-        if not (
-            hosts.facts[name].view.has_lost_wal or hosts.facts[name].view.needs_new_data
-        )
-    ]
-    if len(intact) < quorum(total) or have_moved:
+    intact = hosts.intact_quorum(run.config)
+    if not intact:
         return
-    names = ", ".join(intact)
-    failures = [
-        f"{name} ({why})" for name in intact if (why := hosts.facts[name].view.failure)
-    ]
-    if len(intact) - len(failures) < quorum(total):
+    membership = hosts.membership(run.config)
+    failures = {
+        name: hosts.facts[name].view.failure or membership.causes[name].message
+        for name in intact
+        if hosts.facts[name].view.failure or name in membership.having(Fault.FAILING)
+    }
+    startable = [name for name in intact if name not in failures]
+    if not membership.is_quorum(startable):
+        shown = ", ".join(f"{name} ({why})" for name, why in failures.items())
         yield Refused(
-            f"etcd fails to start on {', '.join(failures)}, but the data there may be"
-            " intact",
+            f"etcd fails to start on {shown}, but the data there may be intact",
             hint=(
                 "fix the cause, then `inv start`; or, to abandon that data, remove"
                 " these members from config.yaml, then repeat: `inv recover`"
@@ -532,9 +539,10 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
             kind="data-may-be-good",
         )
         return
+    total = len(membership.voters)
     yield Refused(
-        f"nothing is lost: the data is still on {names}, and a quorum needs"
-        f" {quorum(total)} of {total} members",
+        f"nothing is lost: the data is still on {', '.join(startable)}, and a quorum"
+        f" needs {quorum(total)} of {total} members",
         hint=preflight.member_list.new_addresses_hint(run.config, hosts.facts)
         or (
             f"{STATUS_HINT}; if they are all running but still not serving, the cluster"
@@ -584,144 +592,6 @@ def _no_data_refusal(hosts: OldCluster, message: str) -> Refused:
             f" ({', '.join(places)})"
         )
         hint = f"{REBUILD_HINT}; or, {hint}"
+    elif hosts.damaged:
+        hint = f"{SALVAGE_HINT}; or, {hint}"
     return Refused(message, hint=hint, kind="no-data")
-
-
-def save_survivors(
-    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = MANAGED_UNIT
-) -> tuple[Snapshot, wal.Position]:
-    """Stop the survivors ``names`` and save a snapshot of each in the store.
-
-    Return the newest snapshot and the position at which that member's WAL ends.
-    """
-    name, snapshot, position = save_stopped(run, names, backups, runtime)
-    run.ui.line(
-        f"{name} has the newest data; only writes that reached no survivor are lost"
-    )
-    return snapshot, position
-
-
-def save_stopped(
-    run: Run,
-    names: Sequence[str],
-    backups: Backups,
-    runtime: Runtime = MANAGED_UNIT,
-    *,
-    stores_rescues: bool = True,
-) -> tuple[str, Snapshot, wal.Position]:
-    """Stop members of a single cluster and take a snapshot of each.
-
-    Return the name, snapshot and final WAL position of the member with the newest data.
-    The snapshots are stored as rescue backups if ``stores_rescues`` is set.
-    """
-    work = backups.work
-    run.ui.step(f"Stop {', '.join(names)} and save the data")
-    run.fleet.all(lambda host: host_steps.step(host, "halt", paths.RECOVERY), names)
-    with run.ui.transfer("fetch the WAL from") as progress:
-        wals = run.fleet.try_all(
-            lambda host: _read_wal(host, work / f"{host.name}.wal", progress), names
-        )
-    raise_local_error(wals.errors.values())
-    wals.raise_errors()
-    snapshots: dict[str, Snapshot] = {}  # ordered by WAL position, newest first
-    contenders = set()
-
-    def save_host(host: Host) -> tuple[Manifest, bool]:
-        path = work / f"{host.name}.db"
-        cluster = run.config.cluster
-        binary_dir = runtime.bin_dir(cluster.version)
-        log, log_end = wals[host.name]
-        with run.ui.transfer("fetch from") as progress:
-            return save_stopped_member(
-                host, cluster.name, binary_dir, path, log, log_end, progress
-            )
-
-    for name in sorted(names, key=lambda name: wals[name][0].position, reverse=True):
-        saved = run.fleet.try_all(save_host, [name])
-        error = saved.errors.get(name)
-        if snapshots and isinstance(error, DiskFull):
-            _skip_survivor(run, name, error, work)
-            continue
-        raise_local_error(saved.errors.values())
-        if error:
-            # Only the first survivor is known to have everything that the others have,
-            # so its failure is fatal.
-            if not snapshots:
-                raise HostsFailed(
-                    [error],
-                    hint=(
-                        f"{name} has the newest data of all survivors, so fix the"
-                        f" error; or, to continue without its data, remove {name} from"
-                        " config.yaml, then repeat: `inv recover`; or, to use no"
-                        " survivor and lose any writes that are not in the store:"
-                        " `inv restore latest`"
-                    ),
-                )
-            run.ui.warn(str(error))
-            continue
-        manifest, is_wal_truncated = saved[name]
-        if is_wal_truncated:
-            contenders.add(name)
-            run.ui.line(
-                f"{name}: the last entries are missing from its WAL, but its database"
-                " has them"
-            )
-        path = work / f"{name}.db"
-        if stores_rescues:
-            manifest = backups.repository.add_rescue(path, manifest)
-        snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
-        position = wals[name][0].position
-        if position == wals[next(iter(snapshots))][0].position:
-            contenders.add(name)
-        run.ui.line(
-            f"{name}: its WAL ends at term {position.term}, index {position.index}"
-            f" (known to be committed up to index {position.committed}); revision"
-            f" {manifest.revision}"
-        )
-    furthest = newest_survivor(
-        {name: snapshot.info.revision for name, snapshot in snapshots.items()},
-        contenders,
-    )
-    return furthest, snapshots[furthest], wals[furthest][0].position
-
-
-def _skip_survivor(run: Run, name: str, error: DiskFull, work: Path) -> None:
-    """Skip a survivor that is not the source because the control machine is full."""
-    for suffix in ("wal", "db"):
-        (work / f"{name}.{suffix}").unlink(missing_ok=True)
-    warning = f"could not save the data of {name}: {error.message}"
-    run.warn_and_continue(warning, unsaved_data_reason(name))
-
-
-def newest_survivor(revisions: Mapping[str, int], contenders: Collection[str]) -> str:
-    """Return the survivor with the newest data.
-
-    This is normally the one with the newest WAL. But everything in a database is
-    committed, so a member with a truncated WAL wins if its revision is higher. So does
-    one with the same WAL, because the other has then skipped writes.
-
-    Args:
-        revisions: The revision of each survivor, newest WAL first.
-        contenders: The survivors whose WAL is truncated, or as new as the first.
-    """
-    by_wal = next(iter(revisions))
-    return max([by_wal, *contenders], key=revisions.__getitem__)
-
-
-def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]:
-    """Return the WAL of ``host`` and the offset at which it ends in its last file.
-
-    The WAL can be hundreds of megabytes, so it is first copied to ``path``.
-    """
-    script = partial(host.run, host_scripts.PACK.then(READ_WAL_SCRIPT))
-    report = fetch_file(host, script, path, progress)
-    with path.open("rb") as stream:
-        log = wal.read(stream)
-    end = log.end - path.stat().st_size + int(report["last"])
-    path.unlink()
-    if end < 0:
-        raise HostError(
-            f"its WAL is damaged {-end} bytes before the start of its last file",
-            host=host.name,
-        )
-    return log, end

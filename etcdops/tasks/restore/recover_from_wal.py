@@ -6,7 +6,8 @@ without it if it cannot be read.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Mapping
+from dataclasses import replace
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.wal import Position
@@ -23,6 +24,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.tasks.restore.candidates import Candidate
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tolerated import tolerate
 
@@ -53,8 +55,8 @@ def _require_key(executor: Executor, backup: Manifest) -> None:
         AgeKeys(config.backup.age, config.resolve).identities(backup.name)
 
 
-def recover_without_survivor(backups: Backups) -> Snapshot | None:
-    """Return a snapshot of the state at the end of the available WALs.
+def recover_without_survivor(backups: Backups) -> Candidate | None:
+    """Return the state at the end of the members' WALs.
 
     Return None if the hosts have no WAL, or if no backup connects to it.
     """
@@ -62,55 +64,82 @@ def recover_without_survivor(backups: Backups) -> Snapshot | None:
     catalog = executor.catalog
     for timeline in (*catalog.followed, *catalog.timelines.values()):
         if not all(wal.aside for _, wal in timeline.wals):
-            # If no replay is possible, the caller refuses the recovery.
-            with tolerate(PlanRefused):
-                return end_of_wal(executor, timeline.id, None)
+            with tolerate(PlanRefused):  # a database may still be usable
+                return replay_to_end(executor, timeline.id, "the WAL")
             break
     return None
 
 
+def replay_to_end(
+    executor: Executor, id_: str, source: str, survivor: Snapshot | None = None
+) -> Candidate:
+    """Return the state at the end of timeline ``id_``; see ``end_of_wal``."""
+    snapshot, replay = end_of_wal(executor, id_, survivor)
+    lost = f"writes after revision {snapshot.info.revision} may be lost"
+    return Candidate(
+        source,
+        snapshot,
+        replay.position,
+        is_past_wal=not replay.position.term,
+        warnings=(f"{lost}: {replay.trouble}",) if replay.trouble else (),
+    )
+
+
 def recover_later_writes(
-    backups: Backups, saved: Snapshot, position: Position, damaged: Collection[str]
-) -> Snapshot | None:
-    """Return a snapshot with later writes than ``saved``, or None if there is none.
+    backups: Backups, saved: Candidate, damaged: Mapping[str, Position]
+) -> Candidate:
+    """Return ``saved``, unless the store or a damaged member's WAL has later writes.
 
     Args:
-        saved: The snapshot of the survivor with the newest data.
-        position: The end of that survivor's WAL.
-        damaged: The members with a damaged database, whose WALs may still be usable.
+        saved: The newest data that was read from a single member.
+        damaged: The last readable WAL entry of each member that cannot start.
     """
-    assert saved.manifest
     ui = backups.run.ui
-    id_ = saved.manifest.cluster_id
+    id_ = saved.cluster_id
+    position = saved.position
+    revision = saved.snapshot.info.revision
     sources = [f"the WAL of {', '.join(damaged)}"] if damaged else []
     try:
         store = Executor.of_store(backups, id_)
         stored = store.stored.timeline(id_)
         # Compare term and index, as Raft does. A partitioned leader may have more
         # revisions, but they were never committed.
-        is_overtaken = _archive_end(store, stored) > (position.term, position.index)
-        if is_overtaken or stored.stored_revision > saved.info.revision:
+        is_overtaken = _archive_end(store, stored) > saved.last_entry
+        if is_overtaken or stored.stored_revision > revision:
             sources.append("the store")
-            more = max(stored.stored_revision - saved.info.revision, 0)
+            more = max(stored.stored_revision - revision, 0)
             ui.line(f"the store has {count(more, 'revision')} more than any survivor")
         if not sources:
-            return None
-        executor = Executor.with_hosts(backups, id_)
-        is_committed = position.committed >= position.index
-        survivor = saved if is_committed or not is_overtaken else None
-        snapshot = end_of_wal(executor, id_, survivor)
+            return saved
+        has_new_leader = any(end.term > position.term for end in damaged.values())
+        may_be_superseded = position.committed < position.index and (
+            is_overtaken or has_new_leader
+        )
+        replayed = replay_to_end(
+            Executor.with_hosts(backups, id_),
+            id_,
+            " or ".join(sources),
+            None if may_be_superseded else saved.snapshot,
+        )
     except OpsError as error:
         ui.warn(
             f"could not use {' or '.join(sources) or 'the store'}, which may have"
             f" later writes: {error}; to restore from the store later, losing"
             f" all writes made after this recovery: {restore_command_for(Latest(id_))}"
         )
-        return None
+        return saved
+    snapshot = replayed.snapshot
     has_all_stored = is_overtaken and snapshot.info.revision >= stored.stored_revision
-    if not has_all_stored and _progress(snapshot) <= _progress(saved):
-        return None
-    ui.line(f"{' or '.join(sources)} has later writes: {snapshot.name}")
-    return snapshot
+    is_superseded = may_be_superseded and replayed.position.term > position.term
+    is_ahead = _progress(snapshot) > _progress(saved.snapshot)
+    if has_all_stored or is_superseded or is_ahead:
+        return replayed
+    # Any further entries have changed nothing.
+    return replace(
+        saved,
+        position=max(position, replayed.position),
+        warnings=(*saved.warnings, *replayed.warnings),
+    )
 
 
 def _archive_end(executor: Executor, timeline: Timeline) -> tuple[int, int]:

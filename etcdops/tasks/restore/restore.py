@@ -41,7 +41,8 @@ from etcdops.recovery.execution.restored_snapshot import (
     without_wal,
 )
 from etcdops.recovery.lost_writes import diverged_member, rollback
-from etcdops.recovery.plan.omitted_writes import undo_command
+from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.plan.omitted_writes import undo_hint
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
@@ -71,10 +72,11 @@ from etcdops.tasks.restore import (
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
-from etcdops.tasks.restore.recover import restart_survivors, save_survivors
+from etcdops.tasks.restore.set_aside_source import read_set_aside
 from etcdops.tasks.restore.source import MemberSource, Source, parse_source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
-from etcdops.tasks.restore.swap_data import DataSwap
+from etcdops.tasks.restore.survivors import restart_survivors, save_newest, store_rescue
+from etcdops.tasks.restore.swap_data import RESTORE_ID, DataSwap
 from etcdops.tolerated import tolerate
 
 ROLLBACK_ACTIVITY = (
@@ -153,6 +155,8 @@ def _resolve_snapshot(
 ) -> Snapshot:
     if isinstance(source, MemberSource):
         return without_wal(own, _snapshot_member(own, old, source.name))
+    if isinstance(source, Backup) and RESTORE_ID.fullmatch(source.word):
+        return without_wal(own, read_set_aside(own, old, source.word))
     with open_source_backups(of_cluster, own) as backups:
         match source:
             case LocalFile() | Backup():
@@ -389,8 +393,8 @@ def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
             changes = host_changes.changes_for(wanted, desired.release)
             host_changes.push(member_run, changes, member_facts)
         try:
-            snapshot, _ = save_survivors(member_run, [name], backups, runtime)
-            return snapshot
+            snapshot = save_newest(member_run, [name], backups, runtime)
+            return store_rescue(backups, snapshot)
         finally:
             with run.interrupts.rolling_back(f"etcd was being restarted on {name}"):
                 restart_survivors(member_run, OldCluster(member_facts))
@@ -449,12 +453,14 @@ def _undo_hint(run: Run, old: OldCluster) -> str:
     # The hint is optional, so an unreadable store is not an error.
     with tolerate(OpsError):
         repository = Repository(run, old.recorded_id)
+        set_aside = {}
+        for view in query_members(run, queries="", also=(WALS,)).values():
+            for wal in WALS.of(view):
+                name = wal.aside.removeprefix("aside-")
+                if RESTORE_ID.fullmatch(name):
+                    set_aside[name] = wal.cluster_id
         here = repository.local_rescues()
-        if command := undo_command(repository.catalog(), old.recorded_id, here):
-            return (
-                "to return to the data from before the last restore, losing all writes"
-                f" since then: {command}"
-            )
+        return undo_hint(repository.catalog(), old.recorded_id, here, set_aside)
     return ""
 
 
@@ -655,6 +661,13 @@ def _show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -
             " detected"
         )
     run.ui.line(summary_line)
+    # Only the snapshot of a running member records its entry.
+    if manifest and manifest.purpose == "rescue" and manifest.entry is not None:
+        run.ui.warn(
+            f"writes after revision {info.revision} may be missing, because the cluster"
+            " kept running after this backup; to undo the last restore with all of"
+            " them, use the command that this prints: `inv restore-undo`"
+        )
     create.warn_about_v2_keys(run)
     restore_preflight.warn_of_new_settings(run, old)
     if info.auth_enabled:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from etcdops import paths
 from etcdops.config.settings import Config
@@ -10,6 +10,7 @@ from etcdops.config.types import HostPort
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.releases import parse_version, unsupported_release_reason
 from etcdops.formats.etcd_files.verify import SnapshotInfo
+from etcdops.host_results import HostResults
 from etcdops.pki.layout import MEMBERS
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
@@ -17,14 +18,29 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.desired import DesiredHost
-from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.settings import exceeds_quota
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host
 from etcdops.tasks.deploy import client_access
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import replacement_warnings, unread_data
 from etcdops.tolerated import tolerate
+
+# Prints each argument after the query whose endpoints respond. A member reports an
+# alarm only if it has a quorum.
+PROBE_SCRIPT = """
+query=$1
+shift
+for urls; do
+    {
+        output=$(etcdctl --endpoints="$urls" $SECURE --dial-timeout=4s \\
+            --command-timeout=3s endpoint "$query" 2>&1) ||
+            case $output in *'Active Alarm(s)'*) ;; *) exit ;; esac
+        echo "$urls"
+    } &
+done
+wait
+"""
 
 
 def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
@@ -182,15 +198,7 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     it: any running member responds to "status", whereas "health" requires a quorum.
     """
     members = preflight.member_list.members_not_in_config(run.config, facts)
-    if not members:
-        return []
-    # A host with data also has etcdctl and certificates.
-    query_hosts = [name for name, fact in facts.items() if fact.has_data][:1]
     urls = {name: ",".join(member.client_urls) for name, member in members.items()}
-    running = run.fleet.all(
-        lambda host: [name for name in urls if _responds(host, urls[name], query)],
-        query_hosts,
-    )
     return [
         Refused(
             f"{name} ({urls[name]}) is not in config.yaml and would keep running with"
@@ -201,14 +209,43 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
             ),
             kind="not-in-config",
         )
-        for names in running.values()
-        for name in names
+        for name in _responding(run, facts, urls, query)
     ]
 
 
-def _responds(host: Host, urls: str, query: str) -> bool:
-    script = (
-        'etcdctl --endpoints="$1" $SECURE --dial-timeout=4s --command-timeout=3s'
-        ' endpoint "$2" >/dev/null 2>&1'
+def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused]:
+    """Return a refusal for each unreachable host whose member still has a quorum."""
+    config = run.config
+    scheme = "https" if config.cluster.tls else "http"
+    urls = {
+        name: config.member(name).client_endpoint.url(scheme) for name in facts.errors
+    }
+    return [
+        Refused(
+            f"SSH fails, but its etcd still has a quorum and serves at {urls[name]}",
+            host=name,
+            hint="restore SSH access; then `inv status`",
+            kind="lost-member-serves",
+        )
+        for name in _responding(run, facts, urls, "health")
+    ]
+
+
+def _responding(
+    run: Run, facts: Facts, urls: Mapping[str, str], query: str
+) -> list[str]:
+    """Return the members whose ``urls`` respond to ``query`` from any of the hosts."""
+    if not urls:
+        return []
+    # A host with data also has etcdctl and certificates.
+    query_hosts = [name for name, fact in facts.items() if fact.has_data]
+    outputs = run.fleet.all(
+        lambda host: (
+            host.run_with_credentials(
+                PROBE_SCRIPT, query, *urls.values(), check=False
+            ).stdout
+        ),
+        query_hosts,
     )
-    return host.run_with_credentials(script, urls, query, check=False).rc == 0
+    responding = {line for output in outputs.values() for line in output.splitlines()}
+    return [name for name in urls if urls[name] in responding]

@@ -9,6 +9,7 @@ back and the old cluster is started again.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -54,6 +55,8 @@ from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import host_steps
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.stale_tokens import raise_raft_index
+
+RESTORE_ID = re.compile(r"\d{8}T\d{6}Z-[0-9a-f]{8}")
 
 
 @dataclass(frozen=True)

@@ -13,12 +13,12 @@ from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE
 from etcdops.formats.etcd.quorum_and_leader import statuses_of
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
 from etcdops.formats.etcd.why_down import FREE_SPACE, Fault
+from etcdops.remote.cluster.membership import WITHOUT_DATA
 from etcdops.remote.hosts.runtime_support import is_supported
 from etcdops.tasks.status import repair_steps as steps
 from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.repair_steps import RepairStep, join_names, task
 
-WITHOUT_DATA = (Fault.EMPTY, Fault.DAMAGED, Fault.NEW, Fault.NOT_A_MEMBER)
 NEEDING_START = (
     Fault.STOPPED,
     Fault.FAILING,
@@ -90,21 +90,16 @@ class Scenario:
         return [name for name in self.state.having(*faults) if name not in settled]
 
     @cached_property
-    def _lost(self) -> set[str]:
-        cannot_restart = {*self._having(Fault.HUNG)} & {*self.state.without_files}
-        return {*self.gone, *self._having(*WITHOUT_DATA), *cannot_restart}
-
-    @cached_property
     def intact(self) -> list[str]:
-        """The voters that can serve with their own data."""
-        others = {*self._lost, *self.state.joining}
-        return [name for name in self.state.voters if name not in others]
+        return self.state.intact(self.gone, self.unmounted)
 
     @cached_property
     def left_out(self) -> list[str]:
         """The hosts that tasks must skip until their members have joined again."""
         state = self.state
-        members = {*state.voters, *state.joining} - self._lost
+        members = {*state.voters, *state.joining} - state.lost(
+            self.gone, self.unmounted
+        )
         return [name for name in state.views.names if name not in members]
 
     @property
@@ -226,7 +221,7 @@ class Scenario:
         members = (*state.voters, *state.joining)
         away = [name for name in self._having(Fault.UNREACHABLE) if name in members]
         if away:
-            yield steps.bring_back(away, may_be_up=state.has_quorum or not state.views)
+            yield steps.bring_back(away)
         yield from steps.reconnect(state.closed_ports)
 
     def prepare_hosts(self) -> list[RepairStep]:

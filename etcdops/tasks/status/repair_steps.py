@@ -131,10 +131,11 @@ def restart_container(name: str, runtime: Runtime) -> RepairStep:
     return RepairStep(text, hosts=(name,))
 
 
-def bring_back(names: Sequence[str], *, may_be_up: bool) -> RepairStep:
+def bring_back(names: Sequence[str]) -> RepairStep:
     hosts = "hosts" if names[1:] else "host"
-    text = f"bring the {hosts} of {join_names(names)} back online"
-    return RepairStep(f"{text}, or restore SSH access" if may_be_up else text)
+    return RepairStep(
+        f"bring the {hosts} of {join_names(names)} back online, or restore SSH access"
+    )
 
 
 def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:

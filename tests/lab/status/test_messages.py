@@ -18,6 +18,7 @@ import pytest
 from etcdops.formats.etcd import messages
 from etcdops.pki.ca import CA, LeafRequest
 from tests.support.cluster.releases import unpack
+from tests.support.fake_journal import service_with_journal
 from tests.support.hosts import OLD, VERSION
 from tests.support.local_etcd.plain_etcd import ENV, Member, free_url, until
 
@@ -302,6 +303,10 @@ DAMAGES: dict[str, Callable[[Path], None]] = {
         data / "snap/db", 0, b"x" * 8192
     ),
     "the database ends early": lambda data: cut(data / "snap/db", 8192),
+    "the database ends in the middle of the data": lambda data: cut(
+        data / "snap/db", 32768
+    ),
+    "zeroed pages": lambda data: overwrite(data / "snap/db", 8192, bytes(100_000)),
     "pages of the database": lambda data: overwrite(
         data / "snap/db", 8192, b"x" * 100_000
     ),
@@ -322,14 +327,18 @@ DAMAGES: dict[str, Callable[[Path], None]] = {
 
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_damaged_data_message_matches(
-    programs: Path, tmp_path: Path, damage: str
+    programs: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str
 ) -> None:
+    """The log is filtered as for status, with the long stack trace of a large host."""
+    monkeypatch.setitem(ENV, "GOMAXPROCS", "64")
     member = Member(programs, tmp_path / "one").start().ready()
     for value in range(5):
         member.ctl("put", f"/{value}", stdin="x" * 10_000)
     member.stop()
+    (member.directory / "data").chmod(0o755)
     DAMAGES[damage](member.directory / "data/member")
-    assert re.search(messages.DAMAGE, said := member.last_lines()), said[-3000:]
+    service = service_with_journal(tmp_path, f"Starting etcd\n{member.last_lines()}")
+    assert messages.is_damage(service.failure), service.failure
 
 
 def test_incompatible_data_messages_match(programs: Path, tmp_path: Path) -> None:

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
+from functools import partial
 from itertools import combinations_with_replacement, product
 
 import pytest
 
+from etcdops import paths
 from etcdops.paths import ROOT
 from tests.lab.conftest import NewProject
-from tests.support.cluster import alarms
+from tests.support.cluster import alarms, kept
 from tests.support.cluster.advice import expected_route, printed_routes
 from tests.support.cluster.certificates import end, old_authorities
+from tests.support.cluster.crashes import crash_with
 from tests.support.cluster.members import FIVE, address
-from tests.support.cluster.repair import FAULTS, Outage, screen
+from tests.support.cluster.repair import FAULTS, SMALL_DISK, Outage, screen
+from tests.support.cluster.restores import killed
 from tests.support.hosts import BARE, NAMES, VERSION, Project, members
+from tests.support.local_etcd.damaged_files import damage
 from tests.support.phrases import phrase
 
 LOSSLESS = phrase("no writes are lost")
@@ -242,3 +248,105 @@ def test_every_task_gives_a_short_answer_during_an_outage(outage):
         assert [line.split(": ")[1] for line in errors[:-1]] == [*NAMES]
         assert errors[-1].endswith("inv status")
         assert "inv recover" not in said
+
+
+@pytest.mark.slow
+def test_crash_that_is_not_in_the_journal_is_not_taken_for_a_stop(outage, hosts):
+    project = outage.project
+    log = f"{paths.STATE_DIR}/etcd.log"
+    deploy(project, cluster={"settings": {"log-outputs": log}})
+    outage.cause("stopped")
+    assert [*outage.plan().values()] == [["inv start"]]
+
+    crash_with(hosts, "etcd01", partial(damage, what="newest WAL one byte changed"))
+    project.inv("status").failed(5, phrase("the journal does not say why"))
+    outage.cause("healthy", "healthy", "unreachable")
+    project.inv("recover", "--yes").failed(3)
+    assert [*project.refusal_kinds()] == ["data-may-be-good"]
+    hosts.lab.on("etcd03")
+    hosts.eventually(lambda: project.inv("get", "/later").code == 0)
+    *_, steps = Outage(project).plan().values()
+    assert outage.follow(steps) == ["replace-member"]
+    assert_repaired(project)
+
+
+@pytest.mark.slow
+def test_member_that_was_killed_once_is_only_started(outage, hosts):
+    deploy(outage.project)
+    hosts.sh("etcd01", f"chmod 755 {paths.DATA_DIR}; systemctl restart etcd")
+    hosts.sh("etcd01", "systemctl kill --signal=KILL etcd; systemctl stop etcd")
+    (steps,) = outage.plan().values()
+    assert steps[-1] == "inv start"
+
+
+@pytest.mark.slow
+def test_recover_does_not_count_a_learner(outage, hosts):
+    project = outage.project
+    deploy(project)
+    held = hosts.hold("etcd01", "du")  # runs while the learner catches up
+    run = project.start("replace-member", "etcd01", "--yes")
+    held.reached()
+    run.signal(signal.SIGKILL)
+    held.release()
+    run.end()
+    hosts.eventually(lambda: kept.status(project, "etcd01").get("isLearner"))
+    outage.cause("healthy", "damaged")
+    assert outage.follow(expected_route(outage.plan())[1]) == ["recover"]
+    assert_repaired(project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tls", [True, False])
+def test_hosts_without_ssh_are_not_abandoned_while_they_serve(project, hosts, tls):
+    ours = project(tls=tls, ssh={"connect_timeout": 1})
+    deploy(ours)
+    hosts.sh("etcd03", "systemctl stop etcd")
+    blocked = NAMES[:2]
+    try:
+        for name in blocked:
+            hosts.firewall(name, "tcp dport 22 drop")
+        ours.inv("status").failed(4, phrase("or restore SSH access"))
+        for flag in ("--dry-run", "--yes"):
+            ours.inv("recover", flag).failed(3)
+            assert ours.refusal_kinds() == {"lost-member-serves": [*blocked]}
+        hosts.sh("etcd01", "systemctl stop etcd")  # etcd02 alone accepts no writes
+        ours.inv("recover", "--dry-run").ok()
+    finally:
+        for name in blocked:
+            hosts.firewall(name, "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["damaged while stopped", "empty", "removed"])
+def test_read_only_disk_is_remounted_before_its_member_rejoins(outage, hosts, fault):
+    project = outage.project
+    deploy(project)
+    hosts.change_disk("etcd01", SMALL_DISK)
+    outage.cause("damaged while stopped" if fault == "removed" else fault)
+    hosts.sh("etcd01", f"mount -o remount,ro {paths.STATE_DIR}")
+    if fault == "removed":
+        project.inv("replace-member", "etcd01", "--yes").failed(4)
+    project.inv("status").failed(5, phrase("is read-only"))
+    outage.follow(expected_route(outage.plan())[1])
+    assert_repaired(project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("moment", "keys"),
+    [("new data coming", ["/backed-up", "/later"]), ("check", ["/backed-up"])],
+    ids=["undone", "kept"],
+)
+def test_recover_starts_an_intact_quorum_after_an_interrupted_restore(
+    outage, hosts, moment, keys
+):
+    project = outage.project
+    deploy(project)
+    killed(project, "latest", moment)
+    hosts.each("systemctl stop etcd")
+    hosts.lab.off("etcd03")
+    project.inv("status").failed(4, "inv recover")
+    project.inv("recover", "--yes").ok()
+    for name in NAMES[:2]:
+        assert [*kept.keys(project, name)] == keys
+    project.inv("backup").ok()

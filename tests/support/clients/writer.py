@@ -9,7 +9,7 @@ import json
 import ssl
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -86,6 +86,7 @@ class Writer(Client):
         self.failures: list[str] = []
         self._ports = {address: list(ports) for address in self._addresses}
         self.acknowledged: list[str] = []
+        self.acknowledged_by: dict[int, list[str]] = defaultdict(list)  # by cluster ID
 
     def goes_on(self, writes: int = 5, seconds: float = WAIT) -> None:
         """Wait until the cluster has acknowledged this many more writes."""
@@ -131,12 +132,13 @@ class Writer(Client):
                 connection = open_.get(address) or open_.setdefault(
                     address, self._connect(address)
                 )
-                post(
+                response = post(
                     connection,
                     "/v3/kv/put",
                     {"key": b64(key.encode()), "value": b64(b"x")},
                 )
                 self.acknowledged.append(key)
+                self.acknowledged_by[int(response["header"]["cluster_id"])].append(key)
                 self.spoken[self._schemes[address][0]] += 1
                 if self._fresh:
                     open_.pop(address).close()

@@ -256,6 +256,12 @@ def test_hint_matches_the_failure(why: str, fault: Fault, words: str) -> None:
         ("discovery failed: proto: Record: illegal tag 0 (wire type 7)", True),
         # Since 3.7, the message sometimes contains a no-break space.
         ("discovery failed: proto:\xa0cannot parse invalid wire-format data", True),
+        ("panic: assertion failed: page 92: has unexpected type/flags: 77", True),
+        ("C | etcdmain: wal: max entry size limit exceeded", True),
+        ("index out of range [562949953441792] with length 281474976710655", True),
+        ("panic: runtime error: index out of range [3] with length 3", False),
+        ("panic: lease ID must be 8-byte", True),
+        ("panic: invalid revision length: 8", True),
         # The WAL is readable; only its end is missing.
         ("tocommit(81) is out of range [lastIndex(3)]", False),
     ],

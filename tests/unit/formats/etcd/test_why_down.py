@@ -18,6 +18,7 @@ from etcdops import host_scripts, paths
 from etcdops.formats.etcd.messages import is_damage
 from etcdops.formats.etcd.why_down import Cause, Fault, ServiceFacts, find_cause, parse
 from etcdops.remote.hosts.script_report import Report
+from tests.support.fake_journal import service_with_journal
 from tests.unit.fake_host import FakeHosts
 
 pytestmark = pytest.mark.linux
@@ -91,7 +92,7 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
         " deletes old WAL files that etcd does not need",
     ),
     "read-only disk": (
-        {"read_only": True},
+        {"read_only": "/var/lib/etcd"},
         Fault.BAD_DISK,
         "etcd is not running, and /var/lib/etcd is read-only; `mount -o remount,rw"
         " $(findmnt -n -o TARGET -T /var/lib/etcd)`",
@@ -158,7 +159,7 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     ),
     "a drop-in has a limit": (
         {"failure": "limit is too low", "drop_ins": (DROP_IN,), "result": "exit-code"},
-        Fault.STOPPED,
+        Fault.FAILING,
         f"etcd fails to start: limit is too low; {DROP_IN} overrides its unit; `mv"
         f" {DROP_IN} {DROP_IN}.off && systemctl daemon-reload`",
     ),
@@ -170,8 +171,26 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     ),
     "crashed": (
         {"result": "core-dump", "exit_status": "11"},
-        Fault.STOPPED,
+        Fault.FAILING,
         "etcd was terminated by signal 11; `journalctl -u etcd -e`",
+    ),
+    "killed at every start": (
+        {"result": "oom-kill", "exit_status": "9", "restarts": 4},
+        Fault.FAILING,
+        "etcd was killed, probably because the host has too little memory;"
+        " `journalctl -k -g 'out of memory'`",
+    ),
+    "fails, and logs elsewhere": (
+        {"result": "exit-code", "exit_status": "1"},
+        Fault.FAILING,
+        "etcd has failed (exit status 1), and the journal does not say why; find the"
+        " error in etcd's own log file, if it has one, and correct it",
+    ),
+    "damaged, on a read-only disk": (
+        {"failure": "invalid database", "read_only": "/my wal"},
+        Fault.DAMAGED,
+        "its data is damaged (invalid database), and /my wal is read-only; `mount -o"
+        " remount,rw $(findmnt -n -o TARGET -T '/my wal')`",
     ),
     "suspended while starting": (
         {"runs": True, "active": "activating", "is_suspended": True},
@@ -188,6 +207,24 @@ def test_cause_and_hint_match_the_service_facts(
     cause = find_cause(ServiceFacts(**known))
     parts = [cause.message, cause.fix, cause.command and f"`{cause.command}`"]
     assert (cause.fault, "; ".join(filter(None, parts))) == (fault, text)
+
+
+@pytest.mark.parametrize(
+    ("known", "fault"),
+    [
+        ({"result": "start-limit-hit"}, Fault.FAILING),
+        ({"result": "protocol"}, Fault.FAILING),
+        ({"active": "activating", "restarts": 3}, Fault.FAILING),
+        ({"failure": "fatal error: x", "drop_ins": (DROP_IN,)}, Fault.FAILING),
+        ({"failure": "write db: input/output error"}, Fault.BAD_DISK),
+        ({"restarts": 3}, Fault.STOPPED),
+        ({"result": "timeout", "active": "activating", "restarts": 3}, Fault.STOPPED),
+        ({"result": "exit-code", "exit_status": "143"}, Fault.STOPPED),
+        ({"runs": True, "active": "activating", "restarts": 3}, Fault.WAITING),
+    ],
+)
+def test_only_a_failure_of_etcd_itself_is_a_crash(known, fault):
+    assert find_cause(ServiceFacts(**known)).fault is fault
 
 
 @pytest.mark.parametrize(
@@ -254,6 +291,47 @@ def test_last_failure_is_reported_only_while_relevant(
     )
     service = parse(Report(done.stdout).rows)
     assert service and service.failure == failure
+
+
+PERMISSION = '{"level":"warn","msg":"check file permission","error":"is 0755"}'
+REFUSED = '{"level":"warn","msg":"failed hash kv request","error":"refused"}'
+FAULT = ["fatal error: fault", "[signal SIGBUS: bus error code=0x2 addr=0x7f]"]
+RAFT_PANIC = "panic: tocommit(81) is out of range [lastIndex(3)]"
+CRASHES = {
+    "a later line has a keyword": ([STARTING, *FAULT], FAULT[0]),
+    "a long trace": ([STARTING, *FAULT, *["", *TRACE] * 1000, *ENDED], FAULT[0]),
+    "a warning with an error": ([STARTING, REFUSED, RAFT_PANIC], RAFT_PANIC),
+    "the panic omits the error": ([STARTING, FAILED, "panic: failed to open"], WHY),
+    "only a routine warning": ([STARTING, PERMISSION, *ENDED], ""),
+    "before the last start": ([STARTING, *FAULT, *ENDED, STARTING, STARTED], ""),
+    "a unit that only logs its starts": ([STARTED, *FAULT, *ENDED, STARTED], ""),
+    "the last start of such a unit": ([STARTED, FAILED, STARTED, *FAULT], FAULT[0]),
+}
+
+
+@pytest.mark.parametrize(("journal", "failure"), CRASHES.values(), ids=CRASHES)
+def test_crash_is_explained_by_its_most_severe_line(tmp_path, journal, failure):
+    assert service_with_journal(tmp_path, "\n".join(journal)).failure == failure
+
+
+def test_crash_of_a_pod_is_found_before_a_long_trace(fake_hosts: FakeHosts) -> None:
+    host = fake_hosts["etcd01"]
+    host.put(paths.ADOPTED, f"MANAGER=kubeadm\nDATA_DIR={paths.STATE_DIR}\n")
+    lines = [*FAULT, *["", *TRACE] * 300]
+    host.put(
+        f"/var/log/pods/kube-system_etcd-etcd01_{'0a' * 16}/etcd/0.log",
+        "".join(f"2026-12-20T14:31:02Z stderr F {line}\n" for line in lines),
+    )
+    assert service_on(fake_hosts).failure == FAULT[0]
+
+
+@pytest.mark.parametrize("directory", ["", "/default.etcd/member/wal"])
+def test_read_only_data_or_wal_directory_is_reported(fake_hosts, directory):
+    host = fake_hosts["etcd01"]
+    host.put(f"{paths.DATA_DIR}/member/wal/0.wal")
+    assert not service_on(fake_hosts).read_only
+    host.path(paths.STATE_DIR + directory).chmod(0o500)
+    assert service_on(fake_hosts).read_only == paths.STATE_DIR + directory
 
 
 @pytest.mark.parametrize("is_main", [True, False])

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
@@ -9,7 +11,7 @@ from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.omitted_writes import (
     omitted_write_reasons,
     skipped_backup_warnings,
-    undo_command,
+    undo_hint,
 )
 from etcdops.recovery.plan.planner import OTHER_BACKUPS_HINT
 from etcdops.recovery.plan.recovery_target import END
@@ -133,8 +135,19 @@ def test_warning_explains_why_a_newer_backup_is_skipped(backup, words):
 def test_undo_uses_the_rescue_backup_or_else_the_old_timeline(hours, command):
     rescue = base(45, hours, purpose="rescue")
     store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
-    assert undo_command(store, "c2") == f"`inv restore {command}`"
-    assert undo_command(store, ID) == ""
+    # The set-aside data of an earlier restore is of no use.
+    hint = undo_hint(store, "c2", set_aside={"older": "c0"})
+    assert hint.endswith(f": `inv restore {command}`")
+    assert re.search(r"its writes after revision \d+ .* may be missing", hint)
+    assert undo_hint(store, ID) == ""
+
+
+@pytest.mark.parametrize("rescues", [[], [base(45, 5.1, purpose="rescue")]])
+def test_undo_prefers_the_data_that_was_set_aside(rescues):
+    store = catalog(ARCHIVE, [*BACKUPS, *rescues, FIRST], [RESTORE])
+    hint = undo_hint(store, "c2", set_aside={"older": "c0", "last": ID})
+    assert hint.endswith(": `inv restore last`")
+    assert "missing" not in hint
 
 
 def test_restore_under_a_slow_clock_reports_no_omitted_writes():
@@ -149,4 +162,4 @@ def test_undo_can_use_a_rescue_backup_outside_the_store() -> None:
     restore = record("c2", "restore", NOW - HOUR, parent=ID)
     store = catalog([], [base(10, 5)], [restore])
     here = {"/my folder/a.db": base(20, 1.1, purpose="rescue")}
-    assert undo_command(store, "c2", here) == "`inv restore '/my folder/a.db'`"
+    assert undo_hint(store, "c2", here).endswith("`inv restore '/my folder/a.db'`")

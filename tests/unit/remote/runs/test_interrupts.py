@@ -318,14 +318,15 @@ def test_restore_restarts_a_member_that_it_stopped_despite_ctrl_c(
 
     def save(*_):
         ctrl_c()
-        return "snapshot", None
+        return "snapshot"
 
     def restart(*_):
         with suppress(Interrupted):
             interrupts.stop_if_interrupted()  # as before every round of commands
             restarted.append("etcd02")
 
-    monkeypatch.setattr(restore, "save_survivors", save)
+    monkeypatch.setattr(restore, "save_newest", save)
+    monkeypatch.setattr(restore, "store_rescue", Mock())
     monkeypatch.setattr(restore, "restart_survivors", restart)
     interrupts.planned = True
     backups = Mock(run=build_run(interrupts=interrupts))

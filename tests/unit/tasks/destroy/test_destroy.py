@@ -292,7 +292,9 @@ def test_running_member_missing_from_config_is_refused(
     cluster.run.config = config(members=NAMES[:2])
     # A member without a quorum responds only to this query.
     monkeypatch.setattr(
-        restore_preflight, "_responds", lambda host, urls, query: query == "status"
+        restore_preflight,
+        "_responding",
+        lambda run, facts, urls, query: [*urls] * (query == "status"),
     )
     with pytest.raises(Refused) as refused:
         destroy(cluster.run, delete_data=True)

@@ -24,7 +24,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.destroy import final_backup
 from etcdops.tasks.destroy.final_backup import FinalBackup
-from etcdops.tasks.restore import recover
+from etcdops.tasks.restore import survivors
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit import snapshots
 from tests.unit.build import (
@@ -59,11 +59,11 @@ class StoppedCluster:
         self._root = root
         self._digits = count()  # each real snapshot has a name of its own
         monkeypatch.chdir(root)
-        monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
-        monkeypatch.setattr(recover, "_read_wal", self._read_wal)
-        monkeypatch.setattr(recover, "save_stopped_member", self._save)
+        monkeypatch.setattr(survivors.host_steps, "step", lambda *_: None)
+        monkeypatch.setattr(survivors, "_read_wal", self._read_wal)
+        monkeypatch.setattr(survivors, "save_stopped_member", self._save)
         monkeypatch.setattr(
-            recover,
+            survivors,
             "verify_snapshot",
             lambda path: SimpleNamespace(revision=self.revisions[path.stem]),
         )

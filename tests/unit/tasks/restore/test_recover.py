@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,11 +16,17 @@ from etcdops.errors import DiskFull, HostError, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.host_results import HostResults
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.remote.ssh import Fleet
 from etcdops.tasks.restore import recover, recover_from_wal
+from etcdops.tasks.restore import survivors as saving
+from etcdops.tasks.restore.candidates import Candidate
+from etcdops.tasks.restore.member_copy import MemberCopy
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import (
     NAMES,
@@ -82,6 +89,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         discard_on_error=discard_on_error,
         start_new_cluster=lambda: output.append("swapped"),
         commit=lambda repository, task: None,
+        id="ID",
         result="",
     )
     repository = SimpleNamespace(manifests=list, catalog=lambda: None)
@@ -92,14 +100,19 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     monkeypatch.setattr(recover.post_restore, "steps", lambda *_: [])
     monkeypatch.setattr(recover.post_restore, "finish_interrupted", lambda *_: None)
     monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
-    for name in ("show_stored", "recover_without_survivor", "recover_later_writes"):
-        monkeypatch.setattr(recover_from_wal, name, lambda *_: None)
+    monkeypatch.setattr(recover_from_wal, "show_stored", lambda *_: None)
+    monkeypatch.setattr(
+        recover_from_wal, "recover_later_writes", lambda _, saved, damaged: saved
+    )
+    monkeypatch.setattr(recover.member_copy, "read_all", lambda *_: [])
 
     def save(*_: object):
         output.append("stopped")
-        return SimpleNamespace(info=SimpleNamespace(size=20480)), None
+        snapshot = SimpleNamespace(info=SimpleNamespace(size=20480, revision=7))
+        return saving.Survivors(Candidate("etcd02", snapshot, Position()))
 
-    monkeypatch.setattr(recover, "save_survivors", save)
+    monkeypatch.setattr(recover, "save_stopped", save)
+    monkeypatch.setattr(recover.member_copy, "announce", lambda *_: [])
     monkeypatch.setattr(
         recover.ApplicationCutover, "plan", lambda *args, **_: NoApplications(*args)
     )
@@ -258,7 +271,7 @@ def test_interrupted_recovery_is_canceled_if_a_quorum_is_back(
     run.dry_run = False
     done: list[str] = []
     monkeypatch.setattr(
-        recover, "query_member", lambda host, queries: hosts.facts[host.name].view
+        saving, "query_member", lambda host, queries: hosts.facts[host.name].view
     )
     monkeypatch.setattr(
         recover.host_steps,
@@ -396,21 +409,6 @@ def test_recovery_after_an_address_change_abandons_nothing(
     ]
 
 
-@pytest.mark.parametrize(
-    ("revisions", "with_short_wal", "newest"),
-    [
-        ({"a": 7, "b": 9}, (), "a"),  # b may have entries that were never committed
-        ({"a": 7, "b": 9}, ("b",), "b"),
-        ({"a": 7, "b": 7}, ("b",), "a"),
-        ({"a": 7, "b": 6, "c": 8}, ("a", "c"), "c"),
-    ],
-)
-def test_newest_survivor_is_chosen_by_wal_and_revision(
-    revisions: dict[str, int], with_short_wal: Sequence[str], newest: str
-) -> None:
-    assert recover.newest_survivor(revisions, with_short_wal) == newest
-
-
 def test_partial_swap_takes_precedence_over_a_blocked_recovery() -> None:
     """Undoing only the recovery would let etcd start on half-swapped data."""
     restores = {
@@ -436,12 +434,12 @@ def test_only_the_newest_survivor_needs_local_disk_space(
     run._fleet = FakeFleet()
     log = Wal(Position(), 0, 0, 0, 0, 0, 0)
     monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
-    monkeypatch.setattr(recover, "_read_wal", lambda *_: (log, 0))
-    monkeypatch.setattr(recover, "save_stopped_member", save)
-    monkeypatch.setattr(recover, "verify_snapshot", lambda path: info())
+    monkeypatch.setattr(saving, "_read_wal", lambda *_: (log, 0))
+    monkeypatch.setattr(saving, "save_stopped_member", save)
+    monkeypatch.setattr(saving, "verify_snapshot", lambda path: info())
     repository = SimpleNamespace(add_rescue=lambda path, saved: saved)
     backups: Any = SimpleNamespace(work=tmp_path, repository=repository)
-    snapshot, _ = recover.save_survivors(run, NAMES[:2], backups)
+    snapshot = saving.save_stopped(run, NAMES[:2], backups).best.snapshot
     assert [*tmp_path.glob("*.db")] == [snapshot.path]
     assert "old data of etcd02" in run.left_to_do[0].message
 
@@ -453,16 +451,15 @@ def test_survivor_that_skipped_writes_loses_a_tie(monkeypatch, tmp_path) -> None
     run._fleet = FakeFleet()
     log = Wal(Position(), 0, 0, 0, 0, 0, 0)
     monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
-    monkeypatch.setattr(recover, "_read_wal", lambda *_: (log, 0))
-    monkeypatch.setattr(recover, "save_stopped_member", lambda *_: (manifest(), False))
+    monkeypatch.setattr(saving, "_read_wal", lambda *_: (log, 0))
+    monkeypatch.setattr(saving, "save_stopped_member", lambda *_: (manifest(), False))
     monkeypatch.setattr(
-        recover,
+        saving,
         "verify_snapshot",
         lambda path: SimpleNamespace(revision=revisions[path.stem]),
     )
     backups = SimpleNamespace(work=tmp_path)
-    name, *_ = recover.save_stopped(run, NAMES[:2], backups, stores_rescues=False)
-    assert name == "etcd02"
+    assert saving.save_newest(run, NAMES[:2], backups).path.stem == "etcd02"
 
 
 def no_leader(name: str, **known: Any) -> HostFacts:
@@ -480,18 +477,33 @@ def alone(name: str) -> HostFacts:
     return serving(name, view=view(name, status=reported, members=(member(name),)))
 
 
-FIVE = {"ETCD_INITIAL_CLUSTER": ",".join(f"{n}=http://{n}:2380" for n in "abcde")}
+FIVE = ",".join(f"etcd0{n}=http://{n}:2380" for n in range(1, 6))
+OF_FIVE = RestartState(settings=EffectiveSettings({"initial-cluster": FIVE}))
+CRASHING = silent(result="exit-code", exit_status="1")
+WITHOUT_WAL = replace(silent(lost_log=True), restore=STOPPED)
 SPLIT = [alone("etcd01"), serving("etcd02"), serving("etcd03")]
 QUORUMS = {
     "serving": ([serving("etcd01"), serving("etcd02")], ["has-quorum"]),
     "split brain": (SPLIT, []),
     "one of three": ([cut_short("etcd01"), fresh("etcd02")], []),
     "two of three": ([cut_short("etcd01"), no_leader("etcd02")], ["nothing-lost"]),
-    "two of five": ([cut_short(name, conf=FIVE) for name in NAMES[:2]], []),
+    "two of five": ([cut_short(name, next_start=OF_FIVE) for name in NAMES[:2]], []),
     "one is damaged": ([cut_short("etcd01"), damaged("etcd02")], []),
     "one has no WAL": (
         [cut_short("etcd01"), cut_short("etcd02", view=silent(lost_log=True))],
         [],
+    ),
+    "one has no WAL, and recover has stopped it": (
+        [cut_short("etcd01"), cut_short("etcd02", view=WITHOUT_WAL)],
+        [],
+    ),
+    "one is a learner": (
+        [no_leader("etcd01", learner=True), damaged("etcd02"), no_leader("etcd03")],
+        [],
+    ),
+    "a needed one fails without a message": (
+        [cut_short("etcd01"), cut_short("etcd02", view=CRASHING)],
+        ["data-may-be-good"],
     ),
     "a needed one fails": (
         [cut_short("etcd01"), damaged("etcd02", "no space left on device")],
@@ -562,9 +574,10 @@ def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
         assert ("later writes" in question) == (third == BLOCKED)
         done.append("confirmed")
 
-    def keep(*args: object) -> None:
+    def keep(*args: object) -> bool:
         assert args == (run, reachable_run, hosts)
         done.append("kept")
+        return bool(hosts.with_quorum)
 
     run.dry_run = dry_run
     monkeypatch.setattr(run, "confirm", confirm)
@@ -574,6 +587,40 @@ def test_interrupted_swap_is_undone_only_if_a_host_is_still_blocked(
     assert done == ([] if dry_run else ["confirmed", *expected])
     if dry_run:
         assert "put back the data that it replaced" in output[0]
+
+
+@pytest.mark.parametrize(
+    ("second", "started"), [(cut_short, ["etcd01", "etcd02"]), (damaged, [])]
+)
+def test_intact_quorum_is_started_after_an_undo(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch, second, started
+) -> None:
+    facts = cut_short("etcd01"), second("etcd02")
+    set_hosts(monkeypatch, reachable(*facts, etcd01=BLOCKED), reachable(*facts))
+    set_answers(monkeypatch, AWAY)
+    start = Mock()
+    monkeypatch.setattr(recover.swap_data, "start_old_members", start)
+    recover.recover(run)
+    assert [name for call in start.call_args_list for name in call.args[2]] == started
+    assert ("swapped" in output) == (not started)
+
+
+@pytest.mark.parametrize("restore", [RestoreState(), BLOCKED])
+@pytest.mark.parametrize("probes_before", [0, 1])
+def test_member_that_serves_without_ssh_is_not_abandoned(
+    run: Run, output: list[str], monkeypatch, restore, probes_before
+) -> None:
+    """The members are probed before each step that could not be taken back."""
+    set_hosts(monkeypatch, reachable(cut_short("etcd02"), etcd02=restore), SURVIVOR)
+    set_answers(monkeypatch, AWAY, AWAY)
+    refusal = Refused("serves", kind="lost-member-serves")
+    probe = Mock(side_effect=[*[[]] * probes_before, [refusal]])
+    monkeypatch.setattr(recover, "serving_without_ssh", probe)
+    monkeypatch.setattr(recover, "restart_survivors", Mock())
+    with pytest.raises(Refused) as caught:
+        recover.recover(run)
+    assert caught.value.reasons == (refusal,)
+    assert "swapped" not in output
 
 
 def test_interrupted_swap_is_not_undone_under_a_quorum(run: Run) -> None:
@@ -601,6 +648,8 @@ class Survivors:
         )
         self.revisions = dict(zip(NAMES, [45, 40, 35], strict=True))
         self.truncated: list[str] = []
+        self.with_damaged_wal: list[str] = []
+        monkeypatch.setattr(saving.member_copy, "read_all", self.read_copies)
         self.errors: dict[str, OpsError] = {}
         self.halted: list[str] = []
         self.rescued: list[str] = []
@@ -609,10 +658,10 @@ class Survivors:
         self.run._fleet = FakeFleet()
         self.backups = Mock(work=work, repository=Mock(add_rescue=self.add_rescue))
         monkeypatch.setattr(recover.host_steps, "step", self.step)
-        monkeypatch.setattr(recover, "_read_wal", self.read_wal)
-        monkeypatch.setattr(recover, "save_stopped_member", self.save)
+        monkeypatch.setattr(saving, "_read_wal", self.read_wal)
+        monkeypatch.setattr(saving, "save_stopped_member", self.save)
         monkeypatch.setattr(
-            recover,
+            saving,
             "verify_snapshot",
             lambda path: SimpleNamespace(revision=self.revisions[path.stem]),
         )
@@ -624,7 +673,15 @@ class Survivors:
     def read_wal(self, host: Any, path: Path, progress: Any) -> tuple[Wal, int]:
         assert host.name in self.halted
         assert path.name == f"{host.name}.wal" and callable(progress)
-        return Wal(self.positions[host.name], 0, 0, 0, 0, 0, 0), 64
+        is_damaged = host.name in self.with_damaged_wal
+        return Wal(self.positions[host.name], 0, 0, 0, 0, 0, 0, is_damaged), 64
+
+    def read_copies(self, run: Run, names: Sequence[str], work: Path) -> list[Any]:
+        """Return copies whose databases are unusable."""
+        return [
+            MemberCopy(run, name, work, wal=Mock(end=self.positions[name]), error="bad")
+            for name in names
+        ]
 
     def save(self, host: Any, cluster: str, binaries: str, path: Path, *rest: Any):
         log, end, progress = rest
@@ -641,9 +698,8 @@ class Survivors:
         return saved
 
     def newest(self, names: Sequence[str] = NAMES, **options: bool) -> str:
-        name, snapshot, position = recover.save_stopped(
-            self.run, names, self.backups, **options
-        )
+        best = saving.save_stopped(self.run, names, self.backups, **options).best
+        name, snapshot, position = best.source, best.snapshot, best.position
         assert snapshot.path.stem == snapshot.manifest.member == name
         assert snapshot.name == snapshot.manifest.name
         assert position == self.positions[name]
@@ -690,6 +746,25 @@ def test_older_survivor_never_stands_in_for_the_newest(
     assert survivors.rescued == []
 
 
+@pytest.mark.parametrize("where", ["WAL", "start"])
+@pytest.mark.parametrize("name", ["etcd02", "etcd03"])
+def test_damage_that_is_found_late_is_fatal_only_if_writes_would_be_lost(
+    survivors: Survivors, where: str, name: str
+) -> None:
+    if where == "WAL":
+        survivors.with_damaged_wal = [name]
+    else:
+        survivors.errors[name] = HostError("does not start: wal: file not found")
+    saved = saving.save_stopped(survivors.run, NAMES, survivors.backups)
+    assert [copy.name for copy in saved.damaged] == [name]
+    if name == "etcd03":
+        assert saved.require_included(saved.best).source == "etcd02"
+        return
+    with pytest.raises(OpsError) as caught:
+        saved.require_included(saved.best)
+    assert "snapshot.rebuild" in caught.value.hint
+
+
 @pytest.mark.parametrize("is_full", [False, True])
 def test_largest_cluster_wins_after_a_split_brain(
     survivors: Survivors, is_full: bool
@@ -708,18 +783,23 @@ def test_largest_cluster_wins_after_a_split_brain(
 def test_data_from_a_wal_wins_and_is_stored_as_a_rescue_backup(
     survivors: Survivors, monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
-    replayed = Mock(path=Path("wal.db"), manifest=manifest(member="wal"))
-    hosts = reachable(damaged("etcd01"), cut_short("etcd03"))
+    snapshot = Snapshot("wal", Path("wal.db"), info(), manifest(member="wal"))
+    replayed = Candidate("the WAL", snapshot, Position(3, 80))
+    intact = [] if source == "no survivor" else [cut_short("etcd03")]
+    hosts = reachable(damaged("etcd01"), *intact)
 
-    def later_writes(backups: Any, saved: Any, position: Any, damaged: Any) -> Any:
-        assert (backups, saved.path.stem) == (survivors.backups, "etcd03")
-        assert (position, [*damaged]) == (Position(3, 70), ["etcd01"])
-        return replayed if source == "later writes" else None
+    def later_writes(backups: Any, saved: Candidate, damaged: Any) -> Candidate:
+        assert (backups, saved.source) == (survivors.backups, "etcd03")
+        assert damaged == {"etcd01": Position(2, 90)}
+        return replayed if source == "later writes" else saved
 
     monkeypatch.setattr(recover_from_wal, "recover_later_writes", later_writes)
+    monkeypatch.setattr(recover.member_copy, "announce", lambda *_: [])
+    monkeypatch.setattr(
+        recover_from_wal, "recover_without_survivor", lambda backups: replayed
+    )
     recovery = recover.Recovery(survivors.run, survivors.run, hosts, survivors.backups)
-    if source == "no survivor":
-        recovery.from_wals = replayed
+    recovery.read_damaged()
     expected = {
         "survivor": ["etcd03"],
         "later writes": ["etcd03", "wal"],
@@ -743,5 +823,5 @@ def test_survivor_is_saved_with_the_binaries_of_its_runtime(
     survivors: Survivors,
 ) -> None:
     runtime = Mock(bin_dir={"3.6.16": "/opt/etcd/current"}.get)
-    recover.save_stopped(survivors.run, ["etcd01"], survivors.backups, runtime)
+    saving.save_stopped(survivors.run, ["etcd01"], survivors.backups, runtime)
     assert survivors.rescued == ["etcd01"]

@@ -11,6 +11,7 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.tasks.restore import recover_from_wal
+from etcdops.tasks.restore.candidates import Candidate
 
 
 def snapshot(revision: int, auth_revision: int = 1) -> Any:
@@ -28,7 +29,8 @@ USUAL = {
     "position": Position(2, 100, 100),
     "archive_end": None,  # the term and index of the last archived entry
     "stored": 50,
-    "damaged": (),
+    "damaged": {},
+    "end": Position(2, 110),  # where the replay ends
     "replayed": snapshot(60),
 }
 UNCOMMITTED = Position(2, 100, 99)
@@ -56,19 +58,39 @@ CASES: dict[str, tuple[dict[str, Any], list[Any], bool]] = {
         True,
     ),
     "damaged member is ahead": (
-        {"damaged": ["etcd01"], "position": UNCOMMITTED},
+        {"damaged": {"etcd01": Position(2, 110)}, "position": UNCOMMITTED},
         [SAVED],
         True,
     ),
     "damaged member is level": (
-        {"damaged": ["etcd01"], "replayed": snapshot(50)},
+        {"damaged": {"etcd01": Position(2, 110)}, "replayed": snapshot(50)},
         [SAVED],
         False,
     ),
     "damaged member has a newer user": (
-        {"damaged": ["etcd01"], "replayed": snapshot(50, 2)},
+        {"damaged": {"etcd01": Position(2, 110)}, "replayed": snapshot(50, 2)},
         [SAVED],
         True,
+    ),
+    "damaged member has followed a new leader": (
+        {
+            "position": UNCOMMITTED,
+            "damaged": {"etcd01": Position(3, 95)},
+            "end": Position(3, 95),
+            "replayed": snapshot(45),
+        },
+        [None],
+        True,
+    ),
+    "new leader's entries cannot be replayed": (
+        {
+            "position": UNCOMMITTED,
+            "damaged": {"etcd01": Position(3, 95)},
+            "end": Position(2, 90),
+            "replayed": snapshot(45),
+        },
+        [None],
+        False,
     ),
     "replay fails": ({"stored": 51, "replayed": OpsError("damaged")}, [SAVED], False),
 }
@@ -89,14 +111,15 @@ def test_replay_wins_only_if_it_has_later_committed_writes(
         of_store=lambda *args: {(backups, "c1"): store}[args],
         with_hosts=lambda *args: args,
     )
-    replay = Mock(side_effect=[case.replayed])
+    result = case.replayed, SimpleNamespace(position=case.end, trouble="")
+    fails = isinstance(case.replayed, OpsError)
+    replay = Mock(side_effect=[case.replayed if fails else result])
     monkeypatch.setattr(recover_from_wal, "Executor", executors)
     monkeypatch.setattr(recover_from_wal, "end_of_wal", replay)
     monkeypatch.setattr(recover_from_wal, "users_in", lambda path: path)
-    result = recover_from_wal.recover_later_writes(
-        backups, SAVED, case.position, case.damaged
-    )
-    assert result is (case.replayed if wins else None)
+    saved = Candidate("etcd03", SAVED, case.position)
+    chosen = recover_from_wal.recover_later_writes(backups, saved, case.damaged)
+    assert chosen.snapshot is (case.replayed if wins else SAVED)
     assert [call.args for call in replay.call_args_list] == [
         ((backups, "c1"), "c1", base) for base in bases
     ]

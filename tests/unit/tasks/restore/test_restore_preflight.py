@@ -13,9 +13,10 @@ import pytest
 
 from etcdops import paths
 from etcdops.config.settings import PkiSection
-from etcdops.errors import Refused
+from etcdops.errors import Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd_files.verify import SnapshotInfo
+from etcdops.host_results import HostResults
 from etcdops.output import format_size
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
@@ -27,7 +28,8 @@ from etcdops.tasks.restore import restore_preflight
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit import build, snapshots
 from tests.unit.build import NAMES, cut_short, fresh, member, serving, three, view
-from tests.unit.fleet import FakeFleet, ended
+from tests.unit.fake_host import FakeHosts
+from tests.unit.fleet import FakeFleet
 from tests.unit.snapshots import info
 from tests.unit.stored_log import at
 from tests.unit.tasks.members.runs import run_of
@@ -207,11 +209,9 @@ def run_in(directory: Path, running: Collection[str] = (), **cluster: Any) -> Ru
     """
 
     def host(name: str) -> SimpleNamespace:
-        def etcdctl(script: str, *argv: str, check: bool = True) -> CommandResult:
-            assert script.startswith("etcdctl ")
-            assert script.endswith(' endpoint "$2" >/dev/null 2>&1')
-            assert check is False
-            return ended("", int(" ".join([name, *argv]) not in running))
+        def etcdctl(script: str, query: str, *urls: str, check: bool) -> CommandResult:
+            found = [url for url in urls if f"{name} {url} {query}" in running]
+            return CommandResult(0, "\n".join(found), "", 0.0)
 
         return SimpleNamespace(run_with_credentials=etcdctl)
 
@@ -302,13 +302,14 @@ def test_snapshot_with_authentication_requires_tls_or_a_user(
 @pytest.mark.parametrize(
     ("running", "count"),
     [
-        ([], 0),
+        (["etcd01 http://c health"], 0),
+        (["etcd03 http://c health"], 1),  # etcd02 may be cut off
         (["etcd02 http://a,http://b health"], 1),
         (["etcd02 http://a,http://b health", "etcd02 http://c health"], 2),
         (["etcd02 http://c health", "etcd03 http://c health"], 1),
     ],
 )
-def test_unlisted_members_are_probed_from_one_host_with_data(
+def test_unlisted_members_are_probed_from_the_hosts_with_data(
     tmp_path: Path, running: list[str], count: int
 ) -> None:
     _, *with_data = listing(
@@ -319,6 +320,29 @@ def test_unlisted_members_are_probed_from_one_host_with_data(
         run_in(tmp_path, running), three(fresh, *with_data), "health"
     )
     assert len(refusals) == count
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    ("response", "is_refused"),
+    [
+        ("exit 0", True),
+        ("echo 'is unhealthy: Active Alarm(s): NOSPACE' >&2; exit 1", True),
+        ("echo 'is unhealthy: context deadline exceeded' >&2; exit 1", False),
+    ],
+)
+def test_unreachable_member_is_refused_only_if_it_has_a_quorum(
+    fake_hosts: FakeHosts, response: str, is_refused: bool
+) -> None:
+    fake_hosts["etcd03"].program(
+        "etcdctl",
+        f"case $* in *=https://{build.address('etcd01')}:2379*health) {response} ;;"
+        " *) exit 1 ;; esac",
+    )
+    away = Unreachable("no answer")
+    facts = HostResults({"etcd01": away, "etcd02": away, "etcd03": cut_short("etcd03")})
+    refusals = restore_preflight.serving_without_ssh(fake_hosts.run(), facts)
+    assert [refusal.host for refusal in refusals] == ["etcd01"] * is_refused
 
 
 @pytest.mark.parametrize(

@@ -2,14 +2,16 @@
 
 It knows what Raft needs and what each task accepts, and shares no decision with the
 planner. A step that would fail, hang or do harm on real hosts fails an assertion.
+Whether recover accepts a state is decided by the task's own code.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
+from types import SimpleNamespace
 
 from etcdops.errors import Reason, Unreachable
 from etcdops.formats.etcd.etcdctl_output import View
@@ -17,6 +19,8 @@ from etcdops.formats.etcd.why_down import ServiceFacts
 from etcdops.host_results import HostResults
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.tasks.monitoring.expiry import RENEW_HINT
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.recover import quorum_not_lost
 from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.other_causes import with_causes
 from tests.unit import build
@@ -37,6 +41,7 @@ VIEWS = {
     "unreachable": Unreachable("no answer"),
 }
 config, member, status = map(cache, (build.config, build.member, build.status))
+host = cache(build.cut_short)
 
 
 def names_in(text: str) -> list[str]:
@@ -103,6 +108,19 @@ class Model:
             closed_ports=closed,
             expired=[Reason("expired", RENEW_HINT, name) for name in self.expired],
         )
+
+    def refusals_of_recover(self) -> list[str]:
+        """Return the kinds of refusal with which the real task would respond."""
+        facts = {}
+        for name, state in self.members.items():
+            if state in {"gone", "unreachable"}:
+                facts[name] = VIEWS["unreachable"]
+            else:
+                data = "" if state == "empty" else "wal"
+                facts[name] = replace(host(name), view=self._view(name), data=data)
+        run = SimpleNamespace(config=config(self.version, (*self.members,)))
+        refusals = quorum_not_lost(run, OldCluster(HostResults(facts)))
+        return [refusal.kind for refusal in refusals]
 
     def _view(self, name: str):
         if self.members[name] in VIEWS:
@@ -193,6 +211,7 @@ class Model:
 
     def recover(self, _: str) -> None:
         assert {*self.members} - self.those("empty", "gone"), "there is no data"
+        assert not self.refusals_of_recover()
         self.outside = self.those("gone")
         self._rebuild("recover")
 

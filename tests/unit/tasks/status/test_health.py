@@ -99,7 +99,7 @@ def test_every_task_ends_with_the_same_plan(run_with, capsys, task):
         "error: etcd02: its data is damaged (invalid database)",
         "error: etcd03: no answer",
         "To repair the cluster (no writes are lost):",
-        "  1. bring the host of etcd03 back online",
+        "  1. bring the host of etcd03 back online, or restore SSH access",
         "  2. inv replace-member etcd02",
         "Only if etcd03 is permanently lost (the newest writes may be lost):",
         "  1. keep etcd03 powered off, and run: inv recover",

@@ -46,6 +46,8 @@ def check(model: Model) -> None:
     if plan and unmounted.can_keep_every_write:
         assert not plan.routes[0].loss, model
         assert all(route.condition for route in plan.routes if route.loss), model
+    if not model.those("unreachable"):
+        assert bool(model.refusals_of_recover()) == model.can_keep_every_write, model
     if away := model.those("unreachable"):
         assert away <= {*names_in(plan.routes[-1].condition)}, model
     broken = {*model.members} - model.those("healthy")
@@ -56,6 +58,12 @@ def check(model: Model) -> None:
 def test_every_combination_is_repaired(size):
     for states in product(STATES, repeat=size):
         check(Model.of(*states))
+
+
+@pytest.mark.parametrize("voters", [1, 2, 3])
+def test_every_combination_with_a_learner_is_repaired(voters):
+    for states in product(STATES, repeat=voters):
+        check(Model.of("healthy", *states, learner="etcd01"))
 
 
 @pytest.mark.parametrize("version", [OLD_RELEASE, VERSION])

@@ -166,7 +166,10 @@ PLANS = {
     "two damaged, one unreachable": (
         state(DAMAGED, DAMAGED, AWAY),
         {
-            LOSSY: ["bring the host of etcd03 back online", "`inv recover`"],
+            LOSSY: [
+                "bring the host of etcd03 back online, or restore SSH access",
+                "`inv recover`",
+            ],
             "Only if etcd03 is permanently lost (the newest writes may be lost):": [
                 "keep etcd03 powered off, and run: `inv recover`",
                 "`inv remove-member etcd03`",
@@ -255,7 +258,7 @@ PLANS = {
         state(WAITING, DAMAGED, recorded_members=[NAMES] * 2),
         {
             LOSSLESS: [
-                "bring the host of etcd03 back online",
+                "bring the host of etcd03 back online, or restore SSH access",
                 "`inv replace-member etcd02`",
             ],
             "Only if etcd03 is permanently lost (the newest writes may be lost):": [
@@ -269,7 +272,7 @@ PLANS = {
     ),
     "never deployed, one unreachable": (
         state(NEW, NEW, AWAY, has_formed=False, backup=NO_BACKUP),
-        {FIRST: ["bring the host of etcd03 back online"]},
+        {FIRST: ["bring the host of etcd03 back online, or restore SSH access"]},
     ),
     "never started": (
         state(STOPPED, STOPPED, STOPPED, has_formed=False),
@@ -289,7 +292,7 @@ PLANS = {
     "new hosts and a backup, one unreachable": (
         state(NEW, NEW, AWAY, has_formed=False),
         {
-            FIRST: ["bring the host of etcd03 back online"],
+            FIRST: ["bring the host of etcd03 back online, or restore SSH access"],
             "Only if etcd03 is permanently lost (writes after the backup are lost):": [
                 "keep etcd03 powered off, and put new hosts in config.yaml",
                 "`inv restore latest`",

@@ -1,19 +1,19 @@
-"""Which members a repair plan counts, if config.yaml and the cluster disagree."""
+"""Which members count toward the quorum, if config.yaml and the cluster disagree."""
 
 from __future__ import annotations
 
 import pytest
 
 from etcdops.host_results import HostResults
-from etcdops.tasks.status.cluster_state import NOT_IN_CONFIG, ClusterState
+from etcdops.remote.cluster.membership import NOT_IN_CONFIG, Membership
 from tests.unit.build import NAMES, config, member, silent, unstarted, view
 
 MEMBERS = tuple(map(member, NAMES))
 FOUR = (*NAMES, "etcd04")
 
 
-def state(*views, **known) -> ClusterState:
-    return ClusterState(
+def state(*views, **known) -> Membership:
+    return Membership(
         config(), HostResults(dict(zip(NAMES, views, strict=True))), **known
     )
 
