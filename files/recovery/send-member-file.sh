@@ -21,7 +21,7 @@ case $2 in
     report identity "$(base64 -w0 "$identity" 2>/dev/null)"
     ;;
 db)
-    # In a crash loop, etcd commits to its database at each start. It waits for this lock.
+    # In a crash loop, etcd writes its database at each start, but waits for this lock.
     exec 4<"$database"
     flock -s -w 30 4 || give_up 'etcd is using its database'
     pack "$database"

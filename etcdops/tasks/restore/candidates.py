@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -52,10 +53,10 @@ def newest(candidates: Sequence[Candidate]) -> Candidate:
     revision is higher. So does one with the same last entry, because the other has then
     skipped writes.
     """
-    by_wal = max(candidates, key=lambda candidate: candidate.last_entry)
+    by_wal = max(candidates, key=attrgetter("last_entry"))
     contenders = [
         candidate
         for candidate in candidates
         if candidate.is_past_wal or candidate.last_entry == by_wal.last_entry
     ]
-    return max([by_wal, *contenders], key=lambda each: each.snapshot.info.revision)
+    return max([by_wal, *contenders], key=attrgetter("snapshot.info.revision"))

@@ -239,6 +239,8 @@ class Recovery:
     def _use(self, chosen: Candidate, damaged: Sequence[MemberCopy]) -> None:
         self.chosen = chosen
         self.unused = member_copy.announce(self.run.ui, chosen, damaged)
+        if not (self.unused or chosen.warnings or self.hosts.split):
+            self.run.ui.line("only writes that reached no survivor are lost")
 
     def confirm(self) -> None:
         run = self.run
@@ -330,10 +332,10 @@ class Recovery:
         saved = save_stopped(run, self.sources, backups)
         damaged = [*self.damaged, *saved.damaged]
         if hosts.split:  # the other sources may belong to any of the clusters
-            found = member_copy.choose(saved.best, saved.damaged)
+            newest = member_copy.choose(saved.best, saved.damaged)
         else:
-            found = self._extend(saved.best, damaged)
-        chosen = saved.require_included(found)
+            newest = self._extend(saved.best, damaged)
+        chosen = saved.require_included(newest)
         self._use(chosen, damaged)
         if not saved.best or chosen.snapshot is not saved.best.snapshot:
             store_rescue(backups, chosen.snapshot)

@@ -425,9 +425,10 @@ def undo(run: Run) -> None:
             run.ui.result(f"the restore can no longer be undone; {hint}")
         return
     if not old.unfinished:
-        hint = _undo_hint(run, old) or "`inv status`"
         if old.stopped:
             hint = f"etcd is not running on {', '.join(old.stopped)}: `inv start`"
+        else:
+            hint = _undo_hint(run, old) or "`inv status`"
         raise Refused(
             "no restore was interrupted on any of these hosts",
             hint=hint,
