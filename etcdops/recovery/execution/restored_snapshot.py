@@ -99,7 +99,6 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
     if not plan.end.is_end and plan.replays:  # a fork with nothing stored after it
         return _at_point(executor, plan)
     assert plan.base and plan.end.time
-    ui = executor.backups.run.ui
     if plan.replays:
         saved = _within_quota(executor, PlanReplay(executor, plan).save())
         name = _name_at_end(plan.base.name, saved)
@@ -108,11 +107,12 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
         snapshot = executor.fetch(plan.base)
     if plan.end.is_end and plan.end.time > plan.base.taken:
         written = revision_times.time_of(snapshot.info.revision, plan.timeline.times())
-        ui.line(
+        coverage = (
             "the WAL archive contains all writes up to about"
             f" {time_args.show(plan.end.time)}; the last write was no later than"
             f" {time_args.show(written or plan.end.time)}"
         )
+        return replace(snapshot, coverage=coverage)
     return snapshot
 
 

@@ -33,6 +33,7 @@ class Snapshot:
     # The target revision and auth revision, if etcd generated the snapshot in this run.
     generated_for: tuple[int, int] | None = None
     last_entry: int = 0  # the last WAL entry that a restore replayed into the snapshot
+    coverage: str = ""  # a sentence on the time up to which it has every write
 
     @property
     def fingerprint(self) -> str:

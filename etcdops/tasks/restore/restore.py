@@ -257,6 +257,8 @@ def _replace_data(
     for line in cutover.lines:
         run.ui.line(f"it will {line}")
     patroni.warn_of_lost_login(run, cutover.postgres)
+    if snapshot.coverage:  # last, because the operator's decision depends on it
+        run.ui.line(snapshot.coverage)
     restoration = Restoration(backups, old, snapshot, cutover)
     post_steps = post_restore.steps(
         repository,

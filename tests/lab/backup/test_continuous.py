@@ -101,7 +101,8 @@ def test_cluster_is_restored_from_the_bucket_alone(
     changes = new.inv("snapshot.changes", "--since=1h", "--json").ok().json()["changes"]
     assert ("deleted", 33) in [(one["change"], one["count"]) for one in changes]
     done = new.inv("restore", "latest", "--yes").ok()
-    assert phrase("contains all writes up to") in done.stderr
+    summary = done.stderr.partition(phrase("contains all writes up to"))[0]
+    assert phrase("no member is responding") in summary
     assert everything(new) == last
     assert new.etcdctl("etcd01", "user list").split() == ["anna", "berta"]
     assert "TTL(3000s)" in new.etcdctl("etcd01", f"lease timetolive {lease}")
