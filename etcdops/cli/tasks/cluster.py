@@ -136,7 +136,8 @@ def config(
     A change preserves the rest of config.yaml, including comments, and works even
     if the file has other errors. It does not touch any host. Configuring a new
     store replaces the old one after a confirmation, but does not move the
-    existing backups. All settings are described in docs/config.md.
+    existing backups. In a terminal, removing your own age key also needs a
+    confirmation. All settings are described in docs/config.md.
     """
     from etcdops.tasks.config import get_set
     from etcdops.tasks.config.suggestions import InvalidSetting

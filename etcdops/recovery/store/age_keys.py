@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from etcdops import file_encoding
-from etcdops.config.settings import AgeSection, Config
+from etcdops.config.settings import EXAMPLE_RECIPIENT, AgeSection, Config
 from etcdops.errors import OpsError, Reason, UsageError
-from etcdops.extras import missing_extra_error
+from etcdops.extras import MissingExtra, missing_extra_error
 from etcdops.tolerated import tolerate
 
 
@@ -67,11 +67,19 @@ class AgeKeys:
             own = self.identities("")[0].to_public()
         except UsageError as error:
             return Reason(error.message, error.hint)
+        command = "`inv config backup.age.recipients '[{}]'`"
+        hint = f"to encrypt only for the key in it: {command.format(own)}"
+        if others := [key for key in self.public_keys if key != EXAMPLE_RECIPIENT]:
+            both = command.format(", ".join([str(own), *others]))
+            hint = (
+                "add their secret key to this file; or to encrypt for them and for the"
+                f" key in it: {both}; if their keys are lost or leaked:"
+                f" {command.format(own)}"
+            )
         return Reason(
             f"{self._identity} has no secret key for any of backup.age.recipients, so"
             " it cannot decrypt new backups",
-            "add their secret key to this file; or to encrypt only for the key in it:"
-            f" `inv config backup.age.recipients '[{own}]'`",
+            hint,
         )
 
     def encrypt(self, content: bytes) -> bytes:
@@ -150,6 +158,24 @@ def key_mismatch(config: Config) -> Reason | None:
         return AgeKeys(config.backup.age, config.resolve).mismatch()
     except UsageError as error:
         return Reason(error.message, error.hint)
+
+
+def new_key_mismatch(old: Config, new: Config) -> Reason | None:
+    """Return the mismatch if ``new`` stops encrypting for a key on this machine.
+
+    Replacing the whole section may also unset the identity, so the old one counts then.
+    """
+    before = old.backup.age
+    after = new.backup.age
+    if not after or key_mismatch(old):
+        return None
+    if before and not after.identity:
+        after = after.model_copy(update={"identity": before.identity})
+    with tolerate(MissingExtra):
+        keys = AgeKeys(after, new.resolve)
+        if keys.identity_public_keys:
+            return keys.mismatch()
+    return None
 
 
 def decryption_error(name: str, error: Exception) -> OpsError:

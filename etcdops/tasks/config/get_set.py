@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from etcdops.config import keys
 from etcdops.config.edit_config import Draft
-from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
+from etcdops.config.settings import EXAMPLE_RECIPIENT, BackupSection, Config
 from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.known_bugs import data_loss_bug
@@ -17,7 +17,7 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES, minor
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output.markup import quoted
 from etcdops.recovery.store.address import store_address
-from etcdops.recovery.store.age_keys import key_mismatch
+from etcdops.recovery.store.age_keys import key_mismatch, new_key_mismatch
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.config import listing, store_migration, suggestions
 
@@ -129,24 +129,40 @@ def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
 
 
 def _write(run: Run, action: str, old: Draft, new: Draft, *, dry_run: bool) -> None:
-    """Write the change, but ask a person first if it replaces the store."""
     new.write(action, check_only=True)
-    if dry_run:
-        return
     before = _with_store(old)
     after = _with_store(new)
-    # A script gets only the warning afterward.
-    if (
-        run.can_confirm
-        and before
-        and after
-        and store_migration.replaces_chosen_store(before, after)
-    ):
+    if before and after:
+        _confirm_store_change(run, before, after, asks=run.can_confirm and not dry_run)
+    if not dry_run:
+        new.write(action)
+
+
+def _confirm_store_change(run: Run, old: Config, new: Config, *, asks: bool) -> None:
+    """Ask before replacing the store or dropping this machine's age key.
+
+    The change is shared as soon as it is written, so a later warning is too late. A
+    script still gets only a warning.
+    """
+    if asks and store_migration.replaces_chosen_store(old, new):
         run.confirm(
-            f"This replaces the store {store_address(before)} with"
-            f" {store_address(after)}, and does not move the existing backups"
+            f"This replaces the store {store_address(old)} with"
+            f" {store_address(new)}, and does not move the existing backups"
         )
-    new.write(action)
+    if mismatch := new_key_mismatch(old, new):
+        run.ui.warn_once(mismatch.text)
+        if asks:
+            run.confirm(_describe_key_loss(old.backup, new.backup))
+
+
+def _describe_key_loss(old: BackupSection, new: BackupSection) -> str:
+    removes_key = old.age and new.age and {*old.age.recipients} - {*new.age.recipients}
+    if removes_key and old.include_folder:
+        return (
+            "This revokes the recipients that it removes, and listing them again does"
+            " not fully undo that"
+        )
+    return "This leaves you without a key for new backups"
 
 
 def _with_store(draft: Draft) -> Config | None:

@@ -51,7 +51,7 @@ def test_backups_resume_after_the_age_key_is_replaced(
     cluster.inv("status").failed(5, MISFIT)
     done = cluster.inv("backup", "--json").failed(1, MISFIT)
     assert done.json()["pruned"] == []
-    (command,) = re.findall(r"inv (config .*)", done.stderr)
+    _, command = re.findall(r"inv (config [^;\n]*)", done.stderr)  # for a lost key
     assert cluster.inv(*shlex.split(command)).ok().stderr == ""
 
     kept.fill(cluster, "after")

@@ -9,6 +9,7 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
+import pyrage
 import pytest
 from invoke.exceptions import Exit
 
@@ -383,6 +384,87 @@ def test_only_the_default_directory_is_replaced_without_a_confirmation(
     text = f"{BASE}backup: {{dir: {directory}}}\n"
     with terminal("no"):
         assert user.types("backup.s3.bucket", "new", into=text).code == code
+
+
+@pytest.fixture
+def public_keys(user: User) -> dict[str, str]:
+    """Three age keys. The identity file has MINE, the only recipient, and SPARE."""
+    names = ("MINE", "SPARE", "THEIRS")
+    secrets = {name: pyrage.x25519.Identity.generate() for name in names}
+    public = {name: str(secret.to_public()) for name, secret in secrets.items()}
+    user.path.with_name("age.txt").write_text(f"{secrets['MINE']}\n{secrets['SPARE']}")
+    user.path.with_name("theirs.txt").write_text(str(secrets["THEIRS"]))
+    age = f"{{recipients: [{public['MINE']}], identity: age.txt}}"
+    user.path.write_text(f"{BASE}backup: {{include_folder: true, age: {age}}}\n")
+    return public
+
+
+def with_keys(typed: str, public_keys: dict[str, str]) -> list[str]:
+    typed = re.sub("|".join(public_keys), lambda name: public_keys[name[0]], typed)
+    return typed.split(maxsplit=1)
+
+
+@pytest.mark.parametrize(
+    ("typed", "question"),
+    [
+        ("backup.age.recipients [THEIRS]", "This revokes"),
+        ("backup.age {recipients: [THEIRS], identity: age.txt}", "This revokes"),
+        ("backup.age {recipients: [THEIRS]}", "This revokes"),
+        ("backup {age: {recipients: [THEIRS]}}", "This revokes"),
+        ("backup.age.identity theirs.txt", "without a key for new backups"),
+    ],
+)
+@pytest.mark.parametrize("approval", ["answer", "--yes", "script"])
+def test_dropping_the_own_age_key_asks_a_person_and_warns_a_script(
+    user: User, public_keys: dict[str, str], typed: str, question: str, approval: str
+) -> None:
+    before = user.text
+    words = with_keys(typed, public_keys)
+    with terminal("no"):
+        refused = user.types(*words)
+        planned = user.types(*words, "--dry-run")
+    assert (refused.code, planned.code, user.text) == (3, 0, before)
+    assert question in refused.err
+    if approval == "script":
+        said = user.types(*words)
+    else:
+        with terminal("yes" if approval == "answer" else "no"):
+            said = user.types(*words, *{approval} & {"--yes"})
+    assert (said.code, user.text != before) == (0, True)
+    for output in (refused, planned, said):
+        assert output.err.count("cannot decrypt new backups") == 1
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "backup.age.recipients [MINE, THEIRS]",
+        "backup.age.recipients [SPARE]",
+        "backup.age {recipients: [THEIRS], identity: theirs.txt}",
+        "backup.age {recipients: [MINE]}",
+        "backup.age.identity not-copied-yet.txt",
+        "--unset backup.age.identity",
+    ],
+)
+def test_age_change_that_keeps_an_own_key_needs_no_confirmation(
+    user: User, public_keys: dict[str, str], typed: str
+) -> None:
+    with terminal("no"):
+        assert user.types(*with_keys(typed, public_keys)).code == 0
+
+
+def test_key_mismatch_hint_keeps_the_other_recipients_except_the_example(
+    user: User, public_keys: dict[str, str]
+) -> None:
+    typed = f"backup.age.recipients [THEIRS, {EXAMPLE_RECIPIENT}]"
+    warning = user.types(*with_keys(typed, public_keys)).err
+    with terminal("no"):  # the mismatch is not new
+        assert user.types("backup.compress", "true").code == 0
+    command = re.findall(r"inv config ([^;\n]*)", warning)[0]
+    assert user.types(*shlex.split(command)).err == ""
+    age = load_config(user.path).backup.age
+    assert age
+    assert age.recipients == [public_keys["MINE"], public_keys["THEIRS"]]
 
 
 def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
