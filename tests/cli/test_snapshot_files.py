@@ -340,3 +340,30 @@ def test_aliases_in_the_encryption_configuration_have_a_limit(read, tmp_path) ->
     )
     done = read("keys --encryption-config=aliases.yaml")
     assert "with its aliases expanded, this value is larger" in done.stderr
+
+
+@pytest.mark.parametrize("has_config", [True, False])
+@pytest.mark.parametrize(
+    ("word", "words"),
+    [
+        ("sftp://backup@127.0.0.1/prod", "init --from=STORE"),
+        ("s3://backups/prod/a.db?endpoint=http://127.0.0.1:1", "init --from=STORE"),
+        ("https://127.0.0.1/a.db", "is an address"),
+        ("backup@127.0.0.1:prod/a.db", "is an address"),
+        ("127.0.0.1:/prod/a.db", "is an address"),
+        ("./2026-12-26T04:00:00Z_etcd", "No such file"),
+        ("old/a.db", "No such file"),
+    ],
+)
+def test_address_is_not_reported_as_a_missing_file(
+    inv, config: Path, nowhere: Path, has_config: bool, word: str, words: str
+) -> None:
+    done = inv("snapshot.verify", word, config=config if has_config else nowhere)
+    assert done.returncode == 1
+    assert words in done.stderr
+
+
+def test_file_whose_path_looks_like_an_address_is_read(inv, tmp_path, nowhere) -> None:
+    (tmp_path / "etcd01:").mkdir()
+    snapshots.put(tmp_path / "etcd01:/a.db", SMALL)
+    assert inv("snapshot.verify", "etcd01:/a.db", config=nowhere).returncode == 0

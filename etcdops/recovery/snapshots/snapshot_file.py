@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -26,6 +27,9 @@ from etcdops.recovery.store.manifest import (
     Manifest,
     manifest_path,
 )
+
+# A URL, or scp's HOST:/PATH or USER@HOST:PATH.
+ADDRESS = re.compile(r"[^/]+:/|[^/]+@[^/]+:")
 
 
 class Tolerance(Enum):
@@ -151,6 +155,7 @@ def is_encrypted(file: LocalFile) -> bool:
 
 
 def require_file(file: LocalFile) -> None:
+    reject_address(file.word)
     if not local_files.exists(file.path):
         raise OpsError(
             f"{file.word}: No such file or directory",
@@ -166,6 +171,28 @@ def require_file(file: LocalFile) -> None:
             f"{file.word} is a pipe or a device",
             hint="save the snapshot to a regular file",
         )
+
+
+def reject_address(word: str) -> None:
+    """Raise ``OpsError`` if ``word`` is an address and no local file has that name.
+
+    Reporting it as a missing file would suggest that the backup is lost.
+    """
+    if not ADDRESS.match(word) or local_files.exists(Path(word)):
+        return
+    if word.lower().startswith(("sftp://", "s3://")):
+        raise OpsError(
+            f"{word} is a store's address, not a local file",
+            hint=(
+                "pass latest, or a backup's name from snapshot.list; if this directory"
+                " does not use that store, first run this in an empty one:"
+                " `inv init --from=STORE`"
+            ),
+        )
+    raise OpsError(
+        f"{word} is an address, not a local file",
+        hint="pass a backup's name, or the path of a copy on this machine",
+    )
 
 
 def is_directory_error(word: str, directory: Path) -> OpsError:

@@ -17,6 +17,7 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, parse_point_target
+from etcdops.recovery.snapshots.snapshot_file import reject_address
 from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
@@ -115,6 +116,7 @@ def restore_keys(
                 f"{which} contains the keys from a single point in time",
                 hint="omit --at and --revision, or specify a backup",
             )
+        reject_address(which)
         source = which
         old = read_document(Path(which), in_hex)
         old = {key: entry for key, entry in old.items() if key.startswith(start)}

@@ -641,3 +641,10 @@ def test_export_without_the_prefix_suggests_other_sources(parts: Mock) -> None:
     with pytest.raises(OpsError) as caught:
         call(parts.run, "/c", "a.json")
     assert caught.value.hint == restore_keys.OTHER_SOURCE_HINT
+
+
+def test_address_of_a_json_file_is_not_reported_as_missing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with pytest.raises(OpsError, match="is a store's address"):
+        restore(monkeypatch, Cluster(), [], snapshot="sftp://127.0.0.1/prod/a.json")
