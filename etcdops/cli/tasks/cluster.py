@@ -48,7 +48,7 @@ def init(
     of_cluster: str = "",
     keep: str = "",
 ) -> None:
-    """Create a config.yaml to start from.
+    """Create a config.yaml, or join a cluster with --from.
 
         inv init 10.0.0.11 10.0.0.12 10.0.0.13
         inv init --from=s3://backups/prod --identity=age.txt

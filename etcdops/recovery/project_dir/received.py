@@ -17,6 +17,10 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
 RECORD = TypeAdapter[Version](Version)
+JOIN_HINT = (
+    "to get the cluster's settings and CAs, run this in an empty directory:"
+    " `inv init --from=STORE`"
+)
 # A host gets its record once it has a configuration, so none is left on a clean one.
 WRITE = host_scripts.COMMON.then(
     f"""set -eu
@@ -55,17 +59,25 @@ def compare(run: Run, version: Version) -> tuple[Version, dict[str, Changes]]:
     return version, unseen
 
 
-def stale_reason(unseen: dict[str, Changes]) -> Reason:
+def stale_reason(unseen: dict[str, Changes], *, is_new: bool) -> Reason:
+    """Describe the missed changes. ``is_new`` means that the directory never synced."""
     authors = {max(changes).author for changes in unseen.values()} - {""}
-    where = describe(authors) or "the directory that made them"
+    where = one_line(describe(authors) or "the directory that made them")
+    hint = (
+        f"once the store works, take a backup in {where} to store them, and try again;"
+        " if that directory is lost, run the task in a terminal without --yes"
+    )
+    if is_new:
+        hint = (
+            f"{JOIN_HINT}; if the store has no current copy, first take a backup in"
+            f" {where}; if both are lost, run the task in a terminal without --yes"
+        )
     return Reason(
         one_line(
             "the hosts have changes that this directory has not seen and could revert:"
             f" {describe(unseen)}"
         ),
-        f"once the store works, take a backup in {one_line(where)} to store them, and"
-        " try again; if that directory is lost, run the task in a terminal without"
-        " --yes",
+        hint,
     )
 
 

@@ -384,11 +384,13 @@ class Syncer:
         if unseen and directory.is_missing_pki:  # it has no files to send
             unseen = {name: unseen[name] for name in unseen if not is_file(name)}
         if unseen:
-            stale = received.stale_reason(unseen)
+            is_new = not directory.origin.path
+            stale = received.stale_reason(unseen, is_new=is_new)
             if run.sync.stale:  # the reason from the store has the better hint
                 self._warn(stale.message)
                 return
-            question = f"{stale.message}. Overwrite them? [mine/stop]"
+            join = f"; {received.JOIN_HINT}\n" if is_new else ". "
+            question = f"{stale.message}{join}Overwrite them? [mine/stop]"
             if not self._is_blocking or _ask(run, question) != "mine":
                 self._set_stale(stale)
                 return

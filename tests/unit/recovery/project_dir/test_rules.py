@@ -13,6 +13,7 @@ from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.pki import revocation
 from etcdops.recovery.project_dir import records, update
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.recovery.project_dir.received import JOIN_HINT
 from etcdops.recovery.project_dir.sync import syncing
 from etcdops.recovery.store.local import LocalStore
 from tests.unit.keystore import NOW, make_ca
@@ -182,6 +183,7 @@ def test_directory_that_missed_a_change_is_refused_until_it_is_stored(machines):
     with pytest.raises(Refused, match=CA) as refused:
         machines.deploy("second")
     assert str(machines.root / "first") in refused.value.hint
+    assert "init --from" not in refused.value.hint
     machines.sync("first", Sync.REPORTS_STALE)
     machines.deploy("second")
     assert CA not in machines.hosts.files
@@ -241,6 +243,19 @@ def test_directory_from_before_the_first_copy_is_refused(machines, setting) -> N
         with terminal("mine"):
             machines.deploy("second")
     assert not any(machines.hosts.received.values())
+
+
+def test_new_directory_is_told_how_to_join(machines: Machines, capsys) -> None:
+    machines.set("second", "backup.include_folder", None)
+    machines.set("second", "backup.dir", "backups")
+    shutil.rmtree(machines.root / "second/pki")
+    machines.deploy("first")
+    with terminal("stop"), pytest.raises(Refused) as refused:
+        machines.deploy("second")
+    assert "inv init --from=STORE\nOverwrite them?" in capsys.readouterr().err
+    assert refused.value.hint.startswith(JOIN_HINT)
+    with terminal("mine"):
+        machines.deploy("second")
 
 
 def test_unreadable_pki_does_not_block_a_repair(machines: Machines) -> None:
