@@ -146,9 +146,10 @@ def restore_keys(
     Reads the keys with this prefix from the latest backup, and writes those that
     are missing from the cluster. Without --snapshot, --at, --revision or --to, it
     prefers the state just before the deletion if the cluster's history still has
-    it. Other keys are left unchanged unless you pass --overwrite. Shows the
-    number of keys and asks for confirmation first. With --namespace or --object,
-    the point just before the deletion is found automatically.
+    it. Keys with a different value are restored only with --overwrite, and newer
+    keys are never deleted. Shows the number of keys and asks for confirmation
+    first. With --namespace or --object, the point just before the deletion is
+    found automatically.
     """
     if {namespace, object} != {None}:
         if prefix or to is not None or exact or hex:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -195,7 +195,11 @@ def _compare_with_cluster(
         entry._replace(key=target + key.removeprefix(start))
         for key, entry in old.items()
     ]
-    differences = compare(renamed, client.read(target or b"\0", range_end(target)))
+    if selection.exact:
+        current: Iterable[KeyValue] = client.read_each([target])
+    else:
+        current = client.read(target or b"\0", range_end(target))
+    differences = compare(renamed, current)
     run.ui.line(f"{source} has {count(len(old), 'key')}: {differences}")
     return differences
 

@@ -27,8 +27,6 @@ Stage = Sequence[Sequence[KeyValue]]  # groups of keys to write in one transacti
 class KeyDifferences:
     """The differences between the old keys and the current ones.
 
-    Keys that exist only in the cluster are ignored.
-
     Attributes:
         missing: The old entries whose key no longer exists, with revision 0.
         changed: The old entries whose key has a different value, each with the key's
@@ -36,12 +34,14 @@ class KeyDifferences:
         same: The number of unchanged keys.
         leased: The number of keys that are skipped because they had a lease, or because
             they now have a different value and a lease that a write would detach.
+        newer: The number of keys that exist only in the cluster, which are kept.
     """
 
     missing: Sequence[KeyValue]
     changed: Sequence[KeyValue]
     same: int
     leased: int = 0
+    newer: int = 0
 
     def __str__(self) -> str:
         parts = {
@@ -52,7 +52,10 @@ class KeyDifferences:
                 self.leased
             ),
         }
-        return ", ".join(f"{number} {what}" for what, number in parts.items() if number)
+        text = ", ".join(f"{number} {what}" for what, number in parts.items() if number)
+        if self.newer:
+            text += f"; the cluster also has {self.newer} newer (kept)"
+        return text
 
     def wanted(self, *, overwrite: bool) -> list[KeyValue]:
         return [*self.missing, *(self.changed if overwrite else ())]
@@ -61,12 +64,16 @@ class KeyDifferences:
 def compare(old: Collection[KeyValue], current: Iterable[KeyValue]) -> KeyDifferences:
     """Classify the ``old`` keys by comparing them with the ``current`` ones."""
     missing = {entry.key: entry for entry in old if not entry.lease}
-    leased = len(old) - len(missing)
+    had_lease = {entry.key for entry in old if entry.lease}
+    leased = len(had_lease)
     changed = []
     same = 0
+    newer = 0
     for current_entry in current:
         before = missing.pop(current_entry.key, None)
         if before is None:
+            if current_entry.key not in had_lease:
+                newer += 1
             continue
         if before.value == current_entry.value:
             same += 1
@@ -79,6 +86,7 @@ def compare(old: Collection[KeyValue], current: Iterable[KeyValue]) -> KeyDiffer
         changed,
         same,
         leased,
+        newer,
     )
 
 

@@ -648,3 +648,21 @@ def test_address_of_a_json_file_is_not_reported_as_missing(
 ) -> None:
     with pytest.raises(OpsError, match="is a store's address"):
         restore(monkeypatch, Cluster(), [], snapshot="sftp://127.0.0.1/prod/a.json")
+
+
+@pytest.mark.parametrize(
+    ("given", "summary"),
+    [
+        ({}, "1 with a different value; the cluster also has 2 newer (kept)"),
+        ({"exact": True}, "1 with a different value"),
+        ({"to": "/ab"}, "1 with a different value"),
+        ({"to": "/b"}, "1 missing; the cluster also has 1 newer (kept)"),
+    ],
+)
+def test_newer_keys_in_the_selection_are_counted_and_kept(
+    monkeypatch: pytest.MonkeyPatch, capsys: Any, given: dict[str, Any], summary: str
+) -> None:
+    cluster = Cluster(*(at(key, "new", 9) for key in ("/a", "/ab", "/ac", "/bc")))
+    restore(monkeypatch, cluster, [at("/a", "1")], prefix="/a", overwrite=True, **given)
+    assert f"latest has 1 key: {summary}\n" in capsys.readouterr().err
+    assert cluster.keys[b"/ac"].value == cluster.keys[b"/bc"].value == b"new"

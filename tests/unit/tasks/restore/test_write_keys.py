@@ -58,7 +58,7 @@ def test_compare_selects_neither_unchanged_nor_leased_keys() -> None:
     missing = [key("f", revision=0), key("g", revision=0)]
     changed = [key("e", revision=9)]
     differences = write_keys.compare(old, current)
-    assert differences == KeyDifferences(missing, changed, same=2, leased=4)
+    assert differences == KeyDifferences(missing, changed, same=2, leased=4, newer=1)
     assert differences.wanted(overwrite=False) == missing
     assert differences.wanted(overwrite=True) == missing + changed
 
