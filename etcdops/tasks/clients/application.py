@@ -122,7 +122,7 @@ class Application(BaseModel):
             keys += f" or {self.kind.extra_write_prefix}"
         if self.kind.extra_read_key:
             keys += f", and read the key {self.kind.extra_read_key}"
-        limited = f"{verb} the keys that start with {keys}, and no others"
+        limited = f"{verb} the keys that start with {keys}"
         if auth_is_on:
             return f"{self.name} can {limited}"
         return (

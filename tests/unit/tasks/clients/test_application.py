@@ -198,3 +198,9 @@ def test_section_has_the_password_only_if_etcd_requires_it(program: str) -> None
     gateway = PROGRAMS[program].uses_gateway
     assert ("secret" in section(program, "/a/")) is gateway
     assert "secret" not in section(program, "/a/", on=False)
+
+
+@pytest.mark.parametrize("auth_is_on", [True, False])
+def test_description_does_not_rule_out_manual_grants(auth_is_on: bool) -> None:
+    description = Application(name="shop", prefix="/shop/").describe(auth_is_on)
+    assert description.endswith("can read and write the keys that start with /shop/")
