@@ -64,6 +64,12 @@ def field_name(key: str) -> str:
     return next((name for name in FIELDS if is_within(generic_key, name)), "")
 
 
+def has_type(key: str, container: type) -> bool:
+    """Return whether ``key`` is a setting that accepts a ``list``, or a ``dict``."""
+    annotation = FIELDS[key].annotation if key in FIELDS else None
+    return container in map(get_origin, (annotation, *get_args(annotation)))
+
+
 def is_known(key: str) -> bool:
     """Return whether ``key`` names a setting or a section."""
     if any(is_within(name, key) for name in FIELDS):

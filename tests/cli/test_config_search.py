@@ -11,7 +11,7 @@ import pytest
 
 def arguments_in(suggestion: str) -> list[str]:
     _, arguments = suggestion.split(": inv ")
-    return shlex.split(arguments)
+    return shlex.split(arguments.partition(";")[0])
 
 
 @pytest.mark.parametrize(

@@ -91,7 +91,8 @@ def set_value(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
         new = old.with_typed(full_key, typed)
     except UsageError as error:
         if keys.is_known(full_key):
-            raise suggestions.for_invalid_value(old, full_key, str(error)) from None
+            why = str(error)
+            raise suggestions.for_invalid_value(old, full_key, typed, why) from None
         raise suggestions.for_unknown_key(old, key, has_value=True) from None
     _write(run, f"set {full_key}", old, new, dry_run=dry_run)
     value = keys.format_value(full_key, find(new.values, full_key))

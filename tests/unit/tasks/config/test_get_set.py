@@ -15,7 +15,7 @@ from invoke.exceptions import Exit
 
 from etcdops.cli.task import error_boundary
 from etcdops.cli.tasks import cluster
-from etcdops.config import keys
+from etcdops.config import keys, security
 from etcdops.config.load import load_config
 from etcdops.config.settings import EXAMPLE_RECIPIENT
 from etcdops.config.values import as_text
@@ -580,13 +580,54 @@ def test_next_step_replaces_a_release_that_loses_data(user: User) -> None:
 
 
 @pytest.mark.parametrize(
-    ("word", "key"), [("retention", "backup.keep.last"), ("bastion", "ssh.gateway")]
+    ("word", "key"),
+    [
+        ("retention", "backup.keep.last"),
+        ("backup.retention", "backup.keep.last"),
+        ("bastion", "ssh.gateway"),
+        ("ssh.bastion", "ssh.gateway"),
+        ("ssh.jump_host", "ssh.gateway"),
+        ("backup.recipients", "backup.age.recipients"),
+        ("backup_recipient", "backup.age.recipients"),
+        ("backup.bucket", "backup.s3.bucket"),
+        ("memory", "cluster.unit"),
+        ("cluster.memory-limit", "cluster.unit"),
+    ],
 )
-def test_descriptions_are_searched_only_without_a_value(
+def test_last_word_finds_the_setting_with_or_without_a_value(
     user: User, word: str, key: str
 ) -> None:
     assert key in user.types(word).settings
-    assert key not in user.types(word, "7").err
+    assert key in user.types(word, "7").settings
+
+
+@pytest.mark.parametrize("typed", ["plain false", "ssh.impostor no", "tls.verify no"])
+def test_last_word_finds_no_unsafe_setting(user: User, typed: str) -> None:
+    assert not any(map(security.can_weaken, user.types(*typed.split()).settings))
+
+
+@pytest.mark.parametrize(
+    ("typed", "shown"),
+    [
+        ("ssh.port abc", ""),
+        ("ssh.port [22]", ""),
+        ("backup.compress no", ""),
+        ("ssh {port: abc}", ""),
+        ("firewall.clients [10.0.8.0/99]", ""),
+        ("pki.names a.example", "list"),
+        ("firewall {clients: 10.0.8.0/24}", "list"),
+        ("backup.keep 90d", "section"),
+        ("cluster.unit 1", "section"),
+        ("backup.sftp.host nas", "section"),
+    ],
+)
+def test_syntax_is_explained_only_if_it_is_the_problem(
+    user: User, typed: str, shown: str
+) -> None:
+    said = user.types(*typed.split(maxsplit=1))
+    assert said.code == 2
+    assert ("'[a, b]'" in said.err) is (shown == "list")
+    assert ("a whole section" in said.err) is (shown == "section")
 
 
 def test_unsafe_setting_is_suggested_if_it_was_named(user: User) -> None:
