@@ -670,3 +670,18 @@ def test_max_gap_implies_the_canary(
     monkeypatch.setattr(Run, "show_left_to_do", lambda run: limits.append(run.max_gap))
     assert line(*typed.split()) == 0
     assert limits == [max_gap]
+
+
+@pytest.mark.parametrize("is_file", [True, False])
+def test_init_warns_if_a_host_name_is_a_file(
+    inv, tmp_path: Path, nowhere: Path, is_file: bool
+) -> None:
+    (tmp_path / "home/.ssh/config").write_text("Host *\n  ProxyCommand false\n")
+    if is_file:
+        (tmp_path / "hosts.txt").touch()
+    else:
+        (tmp_path / "hosts.txt").mkdir()
+    done = inv("init", "hosts.txt", config=nowhere)
+    assert done.returncode == 0
+    assert ("hosts.txt is a file" in done.stderr) is is_file
+    assert "hosts.txt" in nowhere.read_text()

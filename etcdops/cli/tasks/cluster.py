@@ -67,8 +67,9 @@ def init(
     store. See docs/rehearse.md.
     """
     from etcdops.tasks.init.detect_firewall import add_firewall
-    from etcdops.tasks.init.new_config import write_new
+    from etcdops.tasks.init.new_config import warn_of_files, write_new
 
+    warn_of_files(run.ui, hosts)
     script = run.path.with_name("inv")
     is_new = not os.path.lexists(script)
     is_terminal = os.isatty(0) and os.isatty(2)

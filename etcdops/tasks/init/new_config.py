@@ -18,6 +18,7 @@ from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES
 from etcdops.output import Reporter
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
+from etcdops.tolerated import tolerate
 
 DEFAULT_NAME = "etcd-cluster"
 EXAMPLE_ADDRESSES = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
@@ -64,6 +65,17 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
 
 def parse_logins(hosts: str) -> list[str]:
     return [host.strip() for host in hosts.split(",") if host.strip()]
+
+
+def warn_of_files(ui: Reporter, hosts: str) -> None:
+    """Warn about each address that is also a file, which may be a list of hosts."""
+    for login in parse_logins(hosts):
+        with tolerate(OSError):
+            if local_files.is_file(Path(login)):
+                ui.warn(
+                    f"{login} is a file, but init takes it as a host name and does not"
+                    " read it; if it lists your hosts, use their addresses instead"
+                )
 
 
 def write_project_dir(path: Path, text: str) -> str:
