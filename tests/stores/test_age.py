@@ -14,7 +14,7 @@ from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import AgeSection
 from etcdops.errors import OpsError, UsageError
 from etcdops.extras import MissingExtra
-from etcdops.recovery.store.age_keys import NoMatchingKey
+from etcdops.recovery.store.age_keys import AgeKeys, NoMatchingKey
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.local import LocalStore
@@ -152,6 +152,7 @@ def test_unrelated_key_cannot_decrypt_a_backup(
         ("-----BEGIN AGE ENCRYPTED FILE-----\n", "protected by a passphrase"),
         ("\udcff", "contains no age secret key"),
         ("# a key\nAGE-SECRET-KEY-1ABC\n", "line 2 is not a valid age secret key"),
+        ("# old\n# AGE-SECRET-KEY-1QQQ\n", "key in line 2 is commented out"),
         ("AGE-SECRET-KEY-PQ-1ABC\n", "line 1 is a post-quantum age key"),
     ],
 )
@@ -194,6 +195,20 @@ def test_identity_file_may_have_other_encodings_and_extra_text(
     path = Path(keys.identity)
     path.write_bytes(change(path.read_text().splitlines()[-1] + "\n"))
     store.fetch(store.manifests()[0], tmp_path / "target", no_progress)
+
+
+@pytest.mark.parametrize("separator", [" ", "", "\t", "\\n"])
+def test_identity_file_may_be_joined_into_one_line(
+    keys: AgeSection, separator: str
+) -> None:
+    path = Path(keys.identity)
+    joined = path.read_text().replace("\n", separator)
+    path.write_text(joined)
+    assert AgeKeys(keys, Path).identity_public_keys == {*keys.recipients}
+
+    other = pyrage.x25519.Identity.generate()
+    path.write_text(f"{joined}\n{other}\n")  # the first key is now a comment
+    assert AgeKeys(keys, Path).identity_public_keys == {str(other.to_public())}
 
 
 def test_a_full_disk_is_reported(store: EncryptedStore, tmp_path: Path) -> None:

@@ -18,6 +18,12 @@ from etcdops.errors import OpsError, Reason, UsageError
 from etcdops.extras import MissingExtra, missing_extra_error
 from etcdops.tolerated import tolerate
 
+ANY_KEY = r"(AGE-SECRET-KEY-[\w-]+)"
+# Any other text in an identity file may be a note on whose key it is.
+KEY_LINE = rf"^[^#]*?{ANY_KEY}"
+# The output of age-keygen after it was pasted into a field that has only one line.
+JOINED_KEY = rf"# public key: age1[a-z0-9]+(?:\s|\\[rn])*{ANY_KEY}"
+
 
 class NoMatchingKey(OpsError):
     """A file that none of the secret keys can decrypt, or whose header is damaged."""
@@ -125,19 +131,18 @@ class AgeKeys:
             )
         identities = []
         post_quantum_line = 0  # a line number; 0 if there is no such key
-        for number, line in enumerate(text.splitlines(), 1):
-            # Skip all other lines, which may be notes on whose key it is.
-            if key := re.match(r"[^#]*?(AGE-SECRET-KEY-[\w-]+)", line):
-                if key[1].startswith("AGE-SECRET-KEY-PQ-"):
-                    post_quantum_line = number
-                    continue
-                try:
-                    identities.append(pyrage.x25519.Identity.from_str(key[1]))
-                except pyrage.IdentityError:
-                    message = f"{path}: line {number} is not a valid age secret key"
-                    raise UsageError(
-                        message, hint="copy that key again, or delete the line"
-                    ) from None
+        # A comment counts only as a last resort, because it may hold a retired key.
+        for number, key in _find_keys(KEY_LINE, text) or _find_keys(JOINED_KEY, text):
+            if key.startswith("AGE-SECRET-KEY-PQ-"):
+                post_quantum_line = number
+                continue
+            try:
+                identities.append(pyrage.x25519.Identity.from_str(key))
+            except pyrage.IdentityError:
+                message = f"{path}: line {number} is not a valid age secret key"
+                raise UsageError(
+                    message, hint="copy that key again, or comment out the line"
+                ) from None
         if identities:
             return identities
         if post_quantum_line:
@@ -146,10 +151,24 @@ class AgeKeys:
                 " etcdops cannot use",
                 hint="generate an X25519 key pair: age-keygen -pq=false -o FILE",
             )
+        if commented := _find_keys(ANY_KEY, text):
+            raise UsageError(
+                f"{path}: the secret key in line {commented[0][0]} is commented out",
+                hint="put it on a line of its own, without a #",
+            )
         raise UsageError(
             f"{path}: contains no age secret key (AGE-SECRET-KEY-1...)",
             hint=hint,
         )
+
+
+def _find_keys(pattern: str, text: str) -> list[tuple[int, str]]:
+    """Return the line number and the secret key for each match of ``pattern``."""
+    return [
+        (number, key)
+        for number, line in enumerate(text.splitlines(), 1)
+        for key in re.findall(pattern, line)
+    ]
 
 
 def key_mismatch(config: Config) -> Reason | None:
