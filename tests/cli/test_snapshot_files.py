@@ -12,6 +12,7 @@ import tarfile
 import zipfile
 from pathlib import Path
 
+import pyrage
 import pytest
 from ruamel.yaml import YAML
 
@@ -367,3 +368,16 @@ def test_file_whose_path_looks_like_an_address_is_read(inv, tmp_path, nowhere) -
     (tmp_path / "etcd01:").mkdir()
     snapshots.put(tmp_path / "etcd01:/a.db", SMALL)
     assert inv("snapshot.verify", "etcd01:/a.db", config=nowhere).returncode == 0
+
+
+@pytest.mark.parametrize("line_end", [b"\n", b"\r\n"])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_armored_age_file_is_decrypted(inv, tmp_path, config, pack, line_end) -> None:
+    identity = pyrage.x25519.Identity.generate()
+    config.with_name("age.txt").write_text(str(identity))
+    section = f"{{recipients: [{identity.to_public()}], identity: age.txt}}"
+    assert inv("config", "backup.age", section, config=config).returncode == 0
+    armored = pyrage.encrypt(pack(SMALL), [identity.to_public()], armored=True)
+    (tmp_path / "a.age").write_bytes(armored.replace(b"\n", line_end))
+    done = inv("keys", "--count", "--snapshot=a.age", config=config)
+    assert done.stdout == f"{snapshots.said('3.6.16')['keys']}\n"

@@ -28,6 +28,7 @@ from etcdops.recovery.store.manifest import (
     manifest_path,
 )
 
+AGE_ARMOR = b"-----BEGIN AGE ENCRYPTED FILE-----"  # from `age --armor`
 # A URL, or scp's HOST:/PATH or USER@HOST:PATH.
 ADDRESS = re.compile(r"[^/]+:/|[^/]+@[^/]+:")
 
@@ -151,7 +152,8 @@ def is_encrypted(file: LocalFile) -> bool:
     A manifest cannot tell, because the file may have been decrypted manually.
     """
     require_file(file)
-    return next(read_chunks(file.path, len(AGE)), b"") == AGE
+    start = next(read_chunks(file.path, len(AGE_ARMOR)), b"")
+    return start.startswith((AGE, AGE_ARMOR))
 
 
 def require_file(file: LocalFile) -> None:
