@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from functools import partial
 
 from etcdops.errors import UsageError
@@ -15,6 +16,9 @@ from etcdops.remote.cluster import revoke_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
+
+# rotate-ca gives every client new files, so do not suggest it earlier than this.
+CA_NOTICE = timedelta(days=365)
 
 
 def require_tls(run: Run) -> None:
@@ -139,10 +143,14 @@ def show_expiry(run: Run) -> None:
         return
     first = min(pems, key=lambda pem: valid_until(pem, cas))
     end = valid_until(first, cas)
+    expiry = f"the certificates expire on {end:%Y-%m-%d}"
     if any(ca.not_after == end for ca in issuers_of(first, cas)):
+        if end - datetime.now(UTC) > CA_NOTICE:
+            run.ui.line(expiry)
+            return
         hint = "to renew them and their CA before then: `inv rotate-ca`"
     elif revoke_member.can_issue(run):
         hint = "to renew them automatically: `inv upkeep.schedule`"
     else:
         hint = "to request new ones when they are due: `inv gen-server-cert --requests`"
-    run.ui.line(f"the certificates expire on {end:%Y-%m-%d}; {hint}")
+    run.ui.line(f"{expiry}; {hint}")
