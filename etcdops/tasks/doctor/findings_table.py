@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -62,19 +61,11 @@ def report(
         plan: The repair plan to print at the end.
     """
     results = apply(rules, cluster)
-    # The same finding on several hosts counts once.
-    distinct = {
-        (result.rule, replace(finding, host=""))
-        for result in results
-        for finding in result.findings
-    }
-    counts = Counter[str](finding.level for _, finding in distinct)
-    problems = [
-        count(counts[level], level) for level in SERIOUS_LEVELS if counts[level]
-    ]
+    failed_rules = [result.rule for result in results if result.state in SERIOUS_LEVELS]
+    has_errors = any(result.state == "error" for result in results)
     document = {
         "cluster": run.config.cluster.name,
-        "well": not problems,
+        "well": not failed_rules,
         "checks": [
             {"check": result.rule, "state": result.state, "summary": result.summary}
             for result in results
@@ -94,9 +85,10 @@ def report(
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
-    failed_rules = [result.rule for result in results if result.state in SERIOUS_LEVELS]
-    summary = f"{' and '.join(problems)}: {', '.join(failed_rules)}"
-    if plan and counts["error"]:
+    verb = "needs" if len(failed_rules) == 1 else "need"
+    checks = count(len(failed_rules), "check")
+    summary = f"{checks} {verb} attention: {', '.join(failed_rules)}"
+    if plan and has_errors:
         run.emit(
             plain_document(document),
             lambda: _show_before_plan(run, results, plan, show_all=show_all),
@@ -109,8 +101,8 @@ def report(
         lambda: _show(run, results, cluster.hosts.errors.values(), show_all=show_all),
     )
     cluster.hosts.raise_errors()
-    if problems:
-        raise (Unhealthy if counts["error"] else NeedsAttention)(summary)
+    if failed_rules:
+        raise (Unhealthy if has_errors else NeedsAttention)(summary)
 
 
 def _show_before_plan(
@@ -190,17 +182,14 @@ def _show(
 
 
 def _print_rows(run: Run, rows: Sequence[Sequence[str]]) -> None:
-    """Print a table, except that a terminal gets each finding as a message.
+    """Print the checks without findings as a table, and each finding as a message.
 
     Findings are whole sentences, which rarely fit in a row.
     """
-    states_as_messages = LEVELS if TerminalInfo.of(sys.stdout).width else ()
-    if table := [
-        (state, *rest) for state, *rest in rows if state not in states_as_messages
-    ]:
+    if table := [(state, *rest) for state, *rest in rows if state not in LEVELS]:
         run.ui.table(COLUMNS, table)
     for state, check, reason in rows:
-        if state in states_as_messages:
+        if state in LEVELS:
             run.ui.result(f"{state}: {check}: {one_line(reason)}")
 
 

@@ -59,7 +59,8 @@ def test_check_passes_on_bare_hosts(fresh: Project, hosts: Hosts) -> None:
     ) == {""}
     table = fresh.inv("check")
     assert (table.stderr == "") == (table.code == 0)
-    assert [rule for rule in CHECK_RULES if rule not in table.stdout.split()] == []
+    words = table.stdout.replace(":", " ").split()
+    assert [rule for rule in CHECK_RULES if rule not in words] == []
 
 
 @pytest.mark.slow

@@ -85,7 +85,8 @@ def test_doctor_passes_on_a_healthy_cluster(patient: Project, hosts: Hosts) -> N
     assert "inv doctor --all" in brief[0]
     table = patient.inv("doctor", "--all")
     assert (table.stderr == "") == (table.code == 0)
-    assert [rule for rule in DOCTOR_RULES if rule not in table.stdout.split()] == []
+    words = table.stdout.replace(":", " ").split()
+    assert [rule for rule in DOCTOR_RULES if rule not in words] == []
     assert hosts.listing() == before
     assert "SSLv2" in patient.inv("logs", "--since=10m").ok().stdout
     errors = patient.inv("logs", "--since=10m", "--errors").ok().lines
@@ -494,7 +495,7 @@ def test_doctor_reports_a_fragmented_or_full_database(
         ][1][2:]
     )
     shown = patient.inv("doctor").failed(5).lines
-    lines = [line for line in shown if line.split()[1:2] == ["database"]]
+    lines = [line for line in shown if line.split()[1:2] == ["database:"]]
     assert lines
     for line in lines:
         reference = line.split()[-1]

@@ -66,7 +66,7 @@ ERRORS: dict[str, tuple[OpsError, list[str]]] = {
         ["error: unknown task; inv --list"],
     ),
     "unhealthy": (Unhealthy("no leader"), ["error: no leader"]),
-    "only warnings": (NeedsAttention("1 warning: disk"), ["warning: 1 warning: disk"]),
+    "only warnings": (NeedsAttention("slow disk"), ["warning: slow disk"]),
     "what would command the terminal": (
         OpsError("a\x1b[2Jb\u2028c\udcff"),
         ["error: a\\x1b[2Jb\\u2028c\\xff"],

@@ -46,15 +46,14 @@ def test_problems_follow_the_other_results_and_advice_comes_last(
     lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
     assert [line for line in lines if line.strip("-─")] == [
         "state check reason",
-        "note version old [1]",
         "ok clock in sync",
-        "state check reason",
-        "error service etcd01: stopped [2]",
-        "warning release bug [1]",
+        "note: version: old [1]",
+        "error: service: etcd01: stopped [2]",
+        "warning: release: bug [1]",
         "[1] to fix it: inv upgrade",
         "[2] run: inv start",
     ]
-    assert error.message == "1 error and 1 warning: service, release"
+    assert error.message == "2 checks need attention: service, release"
 
 
 def test_terminal_gets_findings_as_messages(monkeypatch, capsys):

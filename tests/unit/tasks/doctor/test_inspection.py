@@ -265,7 +265,7 @@ def test_every_json_field_is_documented(
     assert [name for name in sorted(names) if f"`{name}`" not in text] == []
 
 
-def test_error_count_matches_the_table_rows(
+def test_summary_counts_each_failed_check_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A single row reports that nothing is deployed on three hosts."""
@@ -275,12 +275,14 @@ def test_error_count_matches_the_table_rows(
     )
     monkeypatch.setattr(doctor, "_repair_plan", lambda run, cluster: RepairPlan())
     monkeypatch.setattr(inspection, "with_newest_backup", lambda run, cluster: cluster)
-    with pytest.raises(Unhealthy, match=r"^1 error: service$") as raised:
+    with pytest.raises(
+        Unhealthy, match=r"^1 check needs attention: service$"
+    ) as raised:
         doctor.doctor(run)
     assert raised.value.label == "error"
 
     warns = {"disk": lambda cluster: iter([Finding("warning", "slow")])}
     monkeypatch.setattr(doctor, "DOCTOR_RULES", warns)
-    with pytest.raises(Unhealthy, match=r"^1 warning: disk$") as raised:
+    with pytest.raises(Unhealthy, match=r"^1 check needs attention: disk$") as raised:
         doctor.doctor(run)
     assert (raised.value.label, raised.value.exit_code) == ("warning", 5)
