@@ -184,9 +184,7 @@ TASK_SYNONYMS = {
     ): "ca, renew-ca, new-ca, ca-renew, root-ca, replace-ca",
     "`inv enable-tls`": "tls, ssl, https, tls-on, encrypt, tls-enable",
     "if an application needs access: `inv client.add NAME PREFIX`; to add an operator,"
-    " give them a copy of config.yaml and pki/": (
-        "user, users, user-add, add-user, invite, admin"
-    ),
+    " see docs/team.md#join": ("user, users, user-add, add-user, invite, admin"),
     "`inv client.add NAME`": (
         "app, application, app-add, add-app, access, "
         "grant, role, roles, role-add, client, clients, add-client, connect, "
@@ -266,8 +264,9 @@ TASK_SYNONYMS = {
         "cert, certificate, certificates, expiry, expired, cert-list, "
         "cert-status, cert-expiry, check-expiration"
     ),
-    "`inv etcdctl user passwd NAME`; etcdops itself logs in as auth.user from"
-    " config.yaml": (
+    "an old password stops working at once; for an application from client.add:"
+    " `inv client.renew NAME --password`; for any other user:"
+    " `inv etcdctl user passwd NAME`": (
         "password, passwd, user-passwd, user-password, reset-password, change-password"
     ),
     "to measure the disks before a deploy: `inv check`; in a running cluster:"

@@ -263,7 +263,8 @@ def read(keystore: Keystore, name: str) -> Application | None:
         application = Application.model_validate_json(record)
     except ValidationError:
         raise UsageError(
-            f"{path}: damaged", hint="delete it, then run client.add again"
+            f"{path}: damaged",
+            hint="delete only that file, and repeat client.add with the same options",
         ) from None
     # On a case-insensitive file system, as on most Macs, both names share a directory.
     if application.name != name and application.name.lower() == name.lower():

@@ -43,7 +43,7 @@ WARNINGS = {
     ),
     "backup.schedule.dir": (
         "any backups in {old} stay on the hosts, unencrypted, and neither restore nor"
-        " destroy looks there: move or delete them yourself"
+        " destroy looks there"
     ),
 }
 # Subcommands that git and other tools take before the key, and our equivalent flags.

@@ -188,7 +188,9 @@ def _find_trusted_copy(
         raise Refused(
             "no copy of the directory was accepted, so nothing was written",
             hint=(
-                f"to continue without one, move {records.RECORDS_DIR}/ out of the store"
+                "without a copy, all clients need new certificates; to continue anyway,"
+                f" move the records of {cluster} in {records.RECORDS_DIR}/ out of the"
+                " store, and keep them"
             ),
             kind="not-confirmed",
         )

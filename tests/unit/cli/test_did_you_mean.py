@@ -102,6 +102,8 @@ def test_typo_is_a_single_edit(typed: str, is_typo: bool) -> None:
         (["alarm", "list"], "inv alarms"),
         (["role", "delete", "shop"], "inv client.revoke NAME"),
         (["user", "passwd", "root"], "inv etcdctl user passwd"),
+        (["user", "passwd", "patroni"], "inv client.renew NAME --password"),
+        (["user", "add", "anna"], "docs/team.md#join"),
         (["user", "add", "shop"], "inv client.add NAME"),
         (["unlock", "/locks/it's"], "inv etcdctl get KEY"),
         (["export", "/app/"], "inv get KEY --prefix --json"),
