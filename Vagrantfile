@@ -12,7 +12,9 @@
 #   ETCD_LAB_DRIVER   libvirt's domain type      kvm; qemu emulates where KVM does not work (slow)
 #
 # VirtualBox 6.1.28 and newer allows host-only networks in 192.168.56.0/21 alone, unless a line of
-# /etc/vbox/networks.conf allows another:  * 192.168.40.0/24
+# /etc/vbox/networks.conf allows another.  That file replaces the default ranges, so repeat them:
+#
+#   * 192.168.40.0/24 192.168.56.0/21 fe80::/10
 #
 # The three need 6 GiB of memory with qemu, and 3 GiB otherwise.
 

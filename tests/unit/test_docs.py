@@ -84,6 +84,12 @@ def test_documents_fit_their_word_budget(pages: list[Path], budget: int) -> None
     assert words <= budget, "remove repetition, or move a reason next to its code"
 
 
+@pytest.mark.parametrize("name", ["docs/lab.md", "Vagrantfile"])
+def test_virtualbox_advice_keeps_the_default_ranges(name: str) -> None:
+    """A networks.conf replaces the ranges that the user's other machines are in."""
+    assert "* 192.168.40.0/24 192.168.56.0/21 fe80::/10\n" in (ROOT / name).read_text()
+
+
 def test_every_release_in_the_changelog_has_a_date() -> None:
     headings = re.findall(r"(?m)^## (\d.*)", (ROOT / "CHANGELOG.md").read_text())
     assert headings
