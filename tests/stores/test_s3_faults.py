@@ -205,8 +205,9 @@ def test_aws_login_profile_is_refused_with_the_export_command(
     assert S3Store(s3.section()).files() == {}
 
 
+@pytest.mark.parametrize("setting", ["AWS_CA_BUNDLE", "ca_bundle"])
 def test_changed_ca_bundle_takes_effect_when_the_store_is_reopened(
-    faulty: FaultyS3, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    faulty: FaultyS3, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, setting: str
 ) -> None:
     """The archiver reopens the store after each error, in the same process."""
     valid = ("ecdsa-p256", timedelta(days=1), datetime.now(UTC))
@@ -219,12 +220,17 @@ def test_changed_ca_bundle_takes_effect_when_the_store_is_reopened(
     endpoint = faulty.section().endpoint.replace("http:", "https:")
     section = faulty.section().model_copy(update={"endpoint": endpoint})
     bundle = tmp_path / "bundle.pem"
-    monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
+    if setting == "AWS_CA_BUNDLE":
+        monkeypatch.setenv(setting, str(bundle))
+    else:
+        monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)
+        monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+        (tmp_path / "config").write_text(f"[default]\n{setting} = {bundle}\n")
     bundle.write_bytes(CA.create("Old", *valid).certificate_pem)
     with pytest.raises(
         HostError, match="could not establish a trusted TLS connection"
     ) as caught:
         S3Store(section).files()
-    assert "AWS_CA_BUNDLE" in caught.value.hint
+    assert setting in caught.value.hint
     bundle.write_bytes(ca.certificate_pem)
     assert S3Store(section).files() == {}

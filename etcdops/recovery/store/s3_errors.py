@@ -152,7 +152,10 @@ def _error_from_exception(where: str, error: Exception) -> OpsError:
     if isinstance(error, boto_errors.SSLError):
         return HostError(
             f"{where}: could not establish a trusted TLS connection: {text}",
-            hint="set AWS_CA_BUNDLE to a file with the server's CA",
+            hint=(
+                "set ca_bundle in ~/.aws/config to a file with the server's CA;"
+                " AWS_CA_BUNDLE takes precedence"
+            ),
         )
     if isinstance(
         error,

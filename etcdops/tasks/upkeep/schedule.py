@@ -213,7 +213,7 @@ def _report_archiver(run: Run, units: LocalUnits, started: datetime | None) -> N
         raise OpsError(
             "the archiver service is running, but cannot archive the WAL:"
             f" {last.error}",
-            hint=f"it keeps retrying; {UNATTENDED_DOCS}",
+            hint=f"it keeps retrying; {journal}; {UNATTENDED_DOCS}",
         )
     run.ui.result(f"the WAL archiver is running as a service; {journal}")
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import shlex
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from etcdops import paths
-from etcdops.errors import UsageError
+from etcdops.errors import OpsError, UsageError
+from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.tasks.backup.schedule import remaining_writers_warning
 from etcdops.tasks.upkeep import schedule
@@ -59,6 +61,17 @@ def test_schedule_says_whether_archiving_is_off(
         run.config = config_with(tmp_path, **backup)
         schedule.schedule(run)
         assert ("archiving is off" in capsys.readouterr().err) == (not backup)
+
+
+def test_archiver_failure_names_its_service(tmp_path: Path) -> None:
+    """The manual tells the operator to edit each service that the task has printed."""
+    run = run_of(FakeFleet())  # type: ignore[arg-type]
+    run.config = config_with(tmp_path)
+    ArchiverRecord(ended=datetime.now(UTC), error="access denied").write(run.config)
+    units = LocalUnits(Path("service"), Path("timer"), Path("log.service"), ())
+    with pytest.raises(OpsError, match="access denied") as failed:
+        schedule._report_archiver(run, units, None)
+    assert "`journalctl -u log.service`" in failed.value.hint
 
 
 def test_inaccessible_unit_directory_has_no_units(
