@@ -190,7 +190,7 @@ class Unreachable(HostError):
 
 
 class NoForwarding(HostError):
-    HINT = "set AllowTcpForwarding local in its sshd_config"
+    HINT = "set AllowTcpForwarding local in its sshd_config, and reload sshd"
 
 
 class CommandTimeout(HostError):

@@ -177,14 +177,11 @@ def open_port_hint(
         return _firewall_hint(config, host, target, where)
     hint = (
         f"open port {port} of {name} to the other members in every firewall between"
-        " them"
+        " them, with a permanent rule"
     )
     if host.firewall:
         return f"{hint}, and look for a {host.firewall.name} rule that denies it"
-    return (
-        f"{hint} (nftables: tcp dport {port} accept, or iptables -I INPUT -p tcp"
-        f" --dport {port} -j ACCEPT)"
-    )
+    return hint
 
 
 def _firewall_hint(

@@ -19,6 +19,7 @@ from etcdops.formats.etcd.runtime import (
 )
 from etcdops.output.markup import clauses
 
+RESTORE_CONTAINERS = "docs/members.md#restore-etcd-that-runs-in-containers"
 TABLE = {
     # These tasks only talk to etcd, read its files, or need no host at all.
     (ManagedUnit, AdoptedUnit, KubeadmPods, Container): (
@@ -102,9 +103,8 @@ def container_refusal(task: str, runtime: Runtime) -> WrongRuntime:
             f"etcd runs in a container managed by {manager}, with its data in"
             f" {runtime.data_dir}",
             hint=(
-                "to restore keys there: `inv restore-keys PREFIX`; for all data: stop"
-                " its containers, and replace that directory with the output of"
-                " etcdutl snapshot restore"
+                "to restore keys there: `inv restore-keys PREFIX`; for all data, see"
+                f" {RESTORE_CONTAINERS}"
             ),
             kind="runs-in-container",
         )

@@ -366,7 +366,7 @@ def explain(
     if "MaxStartups" in pre_banner:
         return SshdBusy(
             f"{endpoint}: its sshd has too many concurrent logins",
-            hint="try again in a minute, or raise MaxStartups in its sshd_config",
+            hint="try again in a minute; the limit is MaxStartups in its sshd_config",
         )
     # OpenSSH 9.8+ sends this for both MaxStartups and PerSourcePenalties.
     if "Not allowed at this time" in pre_banner:

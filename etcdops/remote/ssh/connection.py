@@ -208,7 +208,7 @@ class SshConnection:
         except ChannelException as error:
             raise HostError(
                 f"sshd refused to open a session ({error.text})",
-                hint="set MaxSessions in its sshd_config to 1 or more",
+                hint="set MaxSessions in its sshd_config to 1 or more, and reload sshd",
             ) from None
 
     def _open_session_on(self, transport: Transport, limit: float) -> Channel:

@@ -207,9 +207,7 @@ def unused_in_firewall(
         return UnusedSetting("firewall.clients", why, hint, name, needs_attention=True)
 
     if firewall is None:
-        yield unused(
-            "neither firewalld nor ufw is enabled", f"enable one, or {REMOVE_HINT}"
-        )
+        yield unused("neither firewalld nor ufw is enabled", REMOVE_HINT)
         return
     port = config.member(name).client_endpoint.port
     clients = [*map(ip_network, config.firewall.clients)]
@@ -218,7 +216,8 @@ def unused_in_firewall(
     if everybody in allowed and everybody not in clients:
         yield unused(
             f"{firewall.name} appears to open port {port} to all addresses",
-            "start it if it is stopped, or remove the rule that opens the port",
+            "the setting restricts access only while the firewall is running and has"
+            " no other rule for that port",
         )
     for client in clients:
         if client.version == 6 and not firewall.has_ipv6:

@@ -335,10 +335,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
     if prefix and not key:
         raise UsageError(
             "the prefix is empty, so it matches every key",
-            hint=(
-                "check for an unset variable; if you really want to delete every key"
-                " in the cluster, without confirmation: `inv etcdctl del --prefix ''`"
-            ),
+            hint="check for an unset variable; only the etcdctl task accepts this",
         )
     name = parse_name(key, in_hex)
     run.announce(KeyEdit(name, is_prefix=prefix))

@@ -13,6 +13,7 @@ from etcdops.errors import HostsFailed, OpsError, OtherCluster, cause
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.hosts.preflight.restart_safety import CHANGE_DISK
 from etcdops.remote.runs.run import Run
 
 # identity.json is removed last, because it keeps the unit from starting etcd without
@@ -65,8 +66,7 @@ def leftovers(fact: HostFacts) -> str:
     if fact.data and fact.mounted:
         raise fact.refused(
             f"{paths.DATA_DIR} is a mount point, so its data cannot be set aside",
-            f"mount the disk at {paths.STATE_DIR}; or, if the data is not needed, stop"
-            " etcd on that host and delete the data",
+            f"a disk belongs at {paths.STATE_DIR}, not below it: {CHANGE_DISK}",
             kind="data-is-mount-point",
         )
     if fact.identity:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import shutil
 import tarfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from etcdops.tasks.lab.process import run
 from tests.support.cluster.members import address
-from tests.support.hosts import VERSION, Hosts, mirrors
+from tests.support.hosts import NAMES, VERSION, Hosts, mirrors
 from tests.support.scenarios import guide
 
 HOST = "etcd04"  # deleted afterwards, along with its packages
@@ -28,31 +28,43 @@ podman --root=/opt/podman --runroot=/run/podman-test --tmpdir=/run/podman-tmp \\
 """
 
 
-def install_podman(hosts: Hosts, work: Path) -> None:
-    """Install Podman from packages downloaded here, because the host is offline."""
-    root = guide.root(hosts, HOST)
-    status = shutil.copy(root / "var/lib/dpkg/status", work)
+def install_podman(hosts: Hosts, work: Path, names: Sequence[str]) -> None:
+    """Install Podman from packages downloaded here, because the hosts are offline."""
+    roots = {name: guide.root(hosts, name) for name in names}
+    status = shutil.copy(roots[names[0]] / "var/lib/dpkg/status", work)
     (work / "partial").mkdir()
     options = [f"-oDir::State::status={status}", f"-oDir::Cache::archives={work}"]
     options += ["--yes", "--download-only", "--no-install-recommends"]
     with mirrors():
         run(["apt-get", *options, "install", "podman", "crun"], seconds=300)
-    shutil.copytree(work, root / "root/packages")
     # On a busy machine, this exceeds the timeout of ``Hosts.sh``.
     install = "dpkg --install /root/packages/*.deb && touch /root/installed"
-    hosts.sh(HOST, f"systemd-run --quiet --unit=test-dpkg sh -c '{install}'")
-    hosts.eventually((root / "root/installed").exists, 300)
+    for name, root in roots.items():
+        shutil.copytree(work, root / "root/packages")
+        hosts.sh(name, f"systemd-run --quiet --unit=test-dpkg sh -c '{install}'")
+    for root in roots.values():
+        hosts.eventually((root / "root/installed").exists, 300)
 
 
 @contextmanager
-def host_with_podman(hosts: Hosts, work: Path) -> Iterator[None]:
-    """Provide ``HOST`` during the block, with everything that ``START`` needs."""
-    with hosts.more(4):
+def hosts_with_podman(hosts: Hosts, work: Path, count: int) -> Iterator[list[str]]:
+    """Add ``count`` hosts with Podman during the block, and yield their names.
+
+    Each has etcd's release in /opt, for use as a container's root file system.
+    """
+    with hosts.more(len(NAMES) + count, kinds=["plain"]) as members:
+        names = [member["name"] for member in members[len(NAMES) :]]
         (work / "packages").mkdir()
-        install_podman(hosts, work / "packages")
+        install_podman(hosts, work / "packages", names)
         with tarfile.open(hosts.archive(VERSION)) as archive:
             archive.extractall(work / "image")
-        shutil.copytree(
-            work / "image", guide.root(hosts, HOST) / "opt", dirs_exist_ok=True
-        )
-        yield
+        for name in names:
+            shutil.copytree(
+                work / "image", guide.root(hosts, name) / "opt", dirs_exist_ok=True
+            )
+        yield names
+
+
+def host_with_podman(hosts: Hosts, work: Path) -> AbstractContextManager[list[str]]:
+    """Provide ``HOST`` during the block, with everything that ``START`` needs."""
+    return hosts_with_podman(hosts, work, 1)

@@ -127,8 +127,7 @@ def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
         yield from known
     elif shown := cluster_id_mismatch(views_of(facts)):
         hint = (
-            "decide which one to keep; on the other hosts:"
-            " `systemctl disable --now etcd`; then see"
+            "to choose which one to keep, see"
             " docs/restore.md#handle-old-hosts-that-come-back"
         )
         yield Refused(

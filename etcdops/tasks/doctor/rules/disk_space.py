@@ -6,6 +6,7 @@ from etcdops import paths
 from etcdops.formats.etcd.quota_and_defrag import members_near_quota
 from etcdops.output import MIB, format_size
 from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts.preflight.restart_safety import CHANGE_DISK
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.tasks.space.defrag import databases
@@ -15,6 +16,7 @@ from etcdops.tasks.space.defrag import databases
 SPACE_FOR_WAL = 256 * MIB
 MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 REMOTE_FILESYSTEMS = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
+LOCAL_DISK_HINT = f"etcd needs a local disk: {CHANGE_DISK}"
 
 
 def room(cluster: Inspection) -> FindingsAndSummary:
@@ -28,14 +30,14 @@ def room(cluster: Inspection) -> FindingsAndSummary:
                 f"{directory} is in memory ({host.filesystem}): a reboot deletes the"
                 " member's data",
                 name,
-                f"mount a disk at {paths.STATE_DIR}",
+                LOCAL_DISK_HINT,
             )
         elif host.filesystem in REMOTE_FILESYSTEMS:
             yield Finding(
                 "warning",
                 f"{directory} is on a remote file system ({host.filesystem})",
                 name,
-                f"etcd needs a local disk: mount one at {paths.STATE_DIR}",
+                LOCAL_DISK_HINT,
             )
         space = host.free_space
         wal_path = host.wal_path

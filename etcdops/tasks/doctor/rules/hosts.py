@@ -65,8 +65,7 @@ def names(cluster: Inspection) -> FindingsAndSummary:
                 "warning",
                 f"its hostname is {short_hostname}, the name of another member",
                 name,
-                "if the hosts are mixed up, correct 'address' or 'ssh' in config.yaml;"
-                " otherwise, rename the host",
+                "if the hosts are mixed up, correct 'address' or 'ssh' in config.yaml",
             )
     if cluster.hosts:
         yield "no host is named after another member"

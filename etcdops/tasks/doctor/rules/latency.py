@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterator
 from statistics import median_high
 
-from etcdops import paths
 from etcdops.formats.etcd.releases import logs_slow_requests
 from etcdops.output import count
+from etcdops.remote.hosts.preflight.restart_safety import CHANGE_DISK
 from etcdops.tasks.doctor.etcd_metrics import MIN_SAMPLES
 from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection, Inspection
 from etcdops.tasks.doctor.rules import network
@@ -25,8 +25,8 @@ LIMITS = {
 MAX_OPEN_FILES_RATIO = 0.8  # of the process's open file limit
 MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for the 99th percentile
 FASTER_DISK_HINT = (
-    f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check which other"
-    " programs use the disk"
+    "etcd needs 10 ms or less, as on an SSD that no other busy program uses:"
+    f" {CHANGE_DISK}"
 )
 MAX_LOAD = 4  # per processor; the load includes processes waiting for the disk
 SLOW_REQUEST_THRESHOLD = 100  # requests slower than 300 ms, per hour
@@ -80,7 +80,7 @@ def disk(cluster: Inspection) -> FindingsAndSummary:
                 "check AllowTcpForwarding in its sshd_config, and listen-metrics-urls"
                 " in cluster.settings",
             )
-    hint = "use a faster disk, or one that no other busy program uses"
+    hint = f"etcd needs a fast disk that no other busy program uses: {CHANGE_DISK}"
     yield from _latency_findings(cluster, "wal fsync", hint)
     yield from _latency_findings(cluster, "backend commit", hint)
     if cluster.running:
@@ -121,8 +121,8 @@ def high_load_hint(host: HostInspection) -> str:
         return ""
     return (
         f"its host has a load of {host.load:.0f} on"
-        f" {count(host.processors, 'processor')}: stop other programs there, or give it"
-        " more processors"
+        f" {count(host.processors, 'processor')}: it needs more processors, or less"
+        " work from other programs"
     )
 
 

@@ -89,7 +89,7 @@ def membership(cluster: Inspection) -> FindingsAndSummary:
     views = cluster.views
     yield from findings(
         cluster_health.member_list_differences(views),
-        "`inv members`; on the host whose list is wrong: `systemctl stop etcd`",
+        "`inv members`; `inv status`",
     )
     yield from findings(
         preflight.member_list.members_differ_from_config(config, cluster.hosts)

@@ -46,8 +46,8 @@ def lost_packets(cluster: Inspection) -> Iterator[Finding]:
             "error",
             f"large packets are dropped between {where}, although connections succeed",
             hint=(
-                "set the same MTU along the entire path, and allow ICMP through every"
-                f" firewall{move_leader_hint(cluster, links)}"
+                "the entire path needs the same MTU, and every firewall must allow"
+                f" ICMP{move_leader_hint(cluster, links)}"
             ),
         )
 

@@ -394,7 +394,9 @@ MAKE_ONE = "to take one now: inv backup; to take them regularly: inv snapshot.sc
 AT_ONCE = "for the cause, on the hosts: journalctl -u etcdops-backup"
 SYNCHRONISE = "synchronize the clocks (chrony, systemd-timesyncd)"
 RESET = "; afterwards, to reset this figure: inv restart etcd02"
-FASTER = f"use a faster disk, or one that no other busy program uses{RESET}"
+CHANGE_DISK = "docs/members.md#change-a-members-disk"
+FASTER = f"etcd needs a fast disk that no other busy program uses: {CHANGE_DISK}{RESET}"
+SSD = "etcd needs 10 ms or less, as on an SSD that no other busy program uses"
 HEARTBEAT = (
     "raise heartbeat-interval and election-timeout in cluster.settings, then inv deploy"
     + RESET
@@ -459,8 +461,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         cluster(host(healthy("etcd02"), hostname="etcd03.example.org")),
         [
             "warning etcd02: its hostname is etcd03, the name of another member; if"
-            " the hosts are mixed up, correct 'address' or 'ssh' in config.yaml;"
-            " otherwise, rename the host"
+            " the hosts are mixed up, correct 'address' or 'ssh' in config.yaml"
         ],
     ),
     "any other name": ("names", cluster(host(healthy("etcd02"), hostname="db7")), []),
@@ -503,7 +504,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(host(fresh("etcd02"), filesystem="tmpfs")),
         [
             "error etcd02: /var/lib/etcd/default.etcd is in memory (tmpfs): a reboot"
-            " deletes the member's data; mount a disk at /var/lib/etcd"
+            f" deletes the member's data; etcd needs a local disk: {CHANGE_DISK}"
         ],
     ),
     "data on NFS": (
@@ -511,7 +512,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(host(fresh("etcd02"), filesystem="nfs")),
         [
             "warning etcd02: /var/lib/etcd/default.etcd is on a remote file system"
-            " (nfs); etcd needs a local disk: mount one at /var/lib/etcd"
+            f" (nfs); etcd needs a local disk: {CHANGE_DISK}"
         ],
     ),
     "firewall blocks the peer port": (
@@ -520,8 +521,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "error etcd02: cannot reach etcd01 on port 2380: no response within 2 s;"
             " open port 2380 of etcd01 to the other members in every firewall between"
-            " them (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp"
-            " --dport 2380 -j ACCEPT)"
+            " them, with a permanent rule"
         ],
     ),
     "firewall blocks the client port": (
@@ -529,9 +529,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(connecting(2379, "blocked", "No route to host")),
         [
             "warning etcd02: cannot reach etcd01 on port 2379: No route to host; open"
-            " port 2379 of etcd01 to the other members in every firewall between them"
-            " (nftables: tcp dport 2379 accept, or iptables -I INPUT -p tcp --dport"
-            " 2379 -j ACCEPT)"
+            " port 2379 of etcd01 to the other members in every firewall between"
+            " them, with a permanent rule"
         ],
     ),
     "only one direction is blocked": (
@@ -540,8 +539,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "error etcd02: cannot reach etcd01 on port 2380: no response within 2 s;"
             " open port 2380 of etcd01 to the other members in every firewall between"
-            " them (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp"
-            " --dport 2380 -j ACCEPT); until then: inv move-leader etcd03"
+            " them, with a permanent rule; until then: inv move-leader etcd03"
         ],
     ),
     "large packets get lost": (
@@ -554,8 +552,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         ),
         [
             "error -: large packets are dropped between etcd01 and etcd02, etcd01 and"
-            " etcd03, although connections succeed; set the same MTU along the entire"
-            " path, and allow ICMP through every firewall; until then: inv move-leader"
+            " etcd03, although connections succeed; the entire path needs the same"
+            " MTU, and every firewall must allow ICMP; until then: inv move-leader"
             " etcd02"
         ],
     ),
@@ -637,9 +635,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(connecting(2380, "blocked", "Invalid argument")),
         [
             "error etcd02: cannot reach etcd01 on port 2380: Invalid argument; open"
-            " port 2380 of etcd01 to the other members in every firewall between them"
-            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
-            " 2380 -j ACCEPT)"
+            " port 2380 of etcd01 to the other members in every firewall between"
+            " them, with a permanent rule"
         ],
     ),
     "interrupted restore": (
@@ -680,8 +677,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(host(fresh("etcd02"), write_seconds=(0.020,) * 99 + (0.5,))),
         [
             "warning etcd02: a typical write to its disk takes 20.0 ms, and the"
-            " slowest of 100 took 500.0 ms; etcd needs 10 ms or less: put"
-            " /var/lib/etcd on an SSD, or check which other programs use the disk"
+            f" slowest of 100 took 500.0 ms; {SSD}: {CHANGE_DISK}"
         ],
     ),
     "disk that is slow at times": (
@@ -689,8 +685,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(host(fresh("etcd02"), write_seconds=(0.002,) * 98 + (0.030,) * 2)),
         [
             "note etcd02: most writes to its disk are fast enough, but the slowest of"
-            " 100 took 30.0 ms; etcd needs 10 ms or less: put /var/lib/etcd on an SSD,"
-            " or check which other programs use the disk"
+            f" 100 took 30.0 ms; {SSD}: {CHANGE_DISK}"
         ],
     ),
     "disk that was not measured": (
@@ -806,8 +801,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             )
         ),
         [
-            "error -: the members disagree about the member list; inv members; on the"
-            " host whose list is wrong: systemctl stop etcd"
+            "error -: the members disagree about the member list; inv members; inv status"
         ],
     ),
     "learner": (
@@ -1137,7 +1131,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "warning etcd02: p99 of wal fsync is 600 ms since etcd started"
             " (recommended: at most 10 ms); its host has a load of 100 on 2"
-            " processors: stop other programs there, or give it more processors" + RESET
+            " processors: it needs more processors, or less work from other"
+            " programs" + RESET
         ],
     ),
     "a setting without effect": (
@@ -1321,7 +1316,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         shown(HandshakeResult(unseen="its sshd does not allow forwarding")),
         [
             "note etcd02: could not read the certificates on its ports: its sshd does"
-            " not allow forwarding; set AllowTcpForwarding local in its sshd_config"
+            " not allow forwarding; set AllowTcpForwarding local in its sshd_config,"
+            " and reload sshd"
         ],
     ),
     "another CA": (
