@@ -99,7 +99,7 @@ def read_file(path: Path) -> bytes:
         with path.open("rb") as stream:
             data = stream.read(MAX_SIZE + 1)
     except OSError as error:
-        remedy = "to create one: `inv init`"
+        remedy = "to create one: `inv init`; to fetch one: `inv init --from=STORE`"
         if isinstance(error, IsADirectoryError):
             remedy = "pass the file inside this directory"
         elif isinstance(error, PermissionError):

@@ -1066,7 +1066,8 @@ def test_missing_config_file_is_a_usage_error(tmp_path: Path) -> None:
     assert str(caught.value) == f"{tmp_path}/none.yaml: No such file or directory"
     assert (
         caught.value.hint
-        == "to create one: `inv init`; or select a different file with -f or"
+        == "to create one: `inv init`; to fetch one: `inv init --from=STORE`;"
+        " or select a different file with -f or"
         " ETCDOPS_CONFIG"
     )
     assert caught.value.exit_code == 2
