@@ -20,12 +20,11 @@ from tests.support.phrases import product_text
 PAGES = [page for page in (ROOT / "docs").glob("*.md") if page.name != "etcd-errors.md"]
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 OUR_OUTPUT = re.compile(r"(?m)^ {4,}((?:error|refused|warning|done|confirmed)\b.*)")
-# Quotations from Patroni, etcd and k3s.
+# Quotations from Patroni and etcd.
 OTHER_PROGRAMS = (
     "Trying to authenticate",
     "unmarshal should",
     "Removing zombie",
-    "membership has been reset",
 )
 EXAMPLE_NAMES = r"\b(?:prod|staging|shop|patroni|root|pki|sftp)\b"
 WORDS = re.compile(r"(?<![^\s(])[A-Z]?[a-z]+(?: [a-z]+){2,}(?![^\s,:;)])")

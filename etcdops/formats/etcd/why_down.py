@@ -35,8 +35,9 @@ KILLED = "9"  # SIGKILL
 # The exit codes of a wrapper script whose etcd got SIGINT, SIGKILL or SIGTERM.
 ENDED_BY_SIGNAL = {"130", "137", "143"}
 NOT_RESPONDING = "etcd is running but not responding"
-FREE_SPACE = "free some space on the data disk"
-REPAIR_DISK = "repair the disk (journalctl -k shows its errors)"
+CHANGE_DISK = "docs/members.md#change-a-members-disk"
+FREE_SPACE = "free some space, but delete none of etcd's files"
+REPAIR_DISK = f"it needs a working disk (journalctl -k shows the errors): {CHANGE_DISK}"
 CORRECT_ERROR = "correct that error; see docs/runbook.md#if-a-command-does-not-help"
 FIND_ERROR = "find the error in etcd's own log file, if it has one, and correct it"
 
@@ -70,17 +71,20 @@ class Cause:
     Attributes:
         fix: What the operator must do by hand, whatever the other members' state.
         command: A command to run on the host after ``fix``.
+        caution: A clause on when not to run ``command``.
     """
 
     fault: Fault
     message: str
     fix: str = ""
     command: str = ""
+    caution: str = ""
 
     @property
     def hint(self) -> str:
         """The advice from a task that has not inspected the whole cluster."""
-        command = self.command and f"on the host: `{self.command}`"
+        where = f"on the host, {self.caution}" if self.caution else "on the host"
+        command = self.command and f"{where}: `{self.command}`"
         manual = "; ".join(filter(None, [self.fix, command]))
         if self.fault is Fault.MISCONFIGURED:
             return f"{manual}; then {DEPLOY}" if manual else DEPLOY
@@ -112,7 +116,10 @@ FAILURES = {
         Fault.UNCLEAR,
         f"it has v2 API keys, users or roles; under etcd 3.5, {MOVE_CLIENTS_HINT}",
     ),
-    messages.DISK_IS_FULL: (Fault.STOPPED, f"{FREE_SPACE}, or some inodes (df -i)"),
+    messages.DISK_IS_FULL: (
+        Fault.STOPPED,
+        f"{FREE_SPACE}; check the inodes too (df -i)",
+    ),
     messages.DATA_IS_NEWER: (
         Fault.UNCLEAR,
         "its data is from a newer etcd: set cluster.version back to that release",
@@ -310,12 +317,17 @@ def with_disk_fixes(cause: Cause, service: ServiceFacts) -> Cause:
         cause = replace(cause, fix=FREE_SPACE)
     if directory := service.read_only:
         message = f"{cause.message}, and {directory} is read-only"
-        cause = replace(cause, message=message, command=_remount(directory))
+        cause = _with_remount(replace(cause, message=message), directory)
     return cause
 
 
-def _remount(directory: str) -> str:
-    return f"mount -o remount,rw $(findmnt -n -o TARGET -T {shlex.quote(directory)})"
+def _with_remount(cause: Cause, directory: str) -> Cause:
+    target = f"$(findmnt -n -o TARGET -T {shlex.quote(directory)})"
+    return replace(
+        cause,
+        command=f"mount -o remount,rw {target}",
+        caution="unless the kernel log shows disk errors",
+    )
 
 
 def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
@@ -338,11 +350,8 @@ def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
             f"etcd cannot start: another tool has replaced {paths.CONF}",
         )
     if service.read_only:
-        yield Cause(
-            Fault.BAD_DISK,
-            f"etcd is not running, and {service.read_only} is read-only",
-            command=_remount(service.read_only),
-        )
+        message = f"etcd is not running, and {service.read_only} is read-only"
+        yield _with_remount(Cause(Fault.BAD_DISK, message), service.read_only)
     if service.free_bytes < WAL_FILE_SIZE:
         left = format_size(service.free_bytes)
         message = f"etcd is not running, and {paths.STATE_DIR} has only {left} left"
@@ -350,11 +359,13 @@ def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
             message += "; the start task deletes old WAL files that etcd does not need"
         yield Cause(Fault.STOPPED, message, "" if service.has_old_wal else FREE_SPACE)
     if service.port:
-        stop = f"systemctl stop {service.port_owner}"
-        if process := re.search(r"\(pid (\d+)\)", service.port_owner):
-            stop = f"kill {process[1]}"
         what = f"port {service.port}, which etcd needs, is in use by"
-        yield Cause(Fault.STOPPED, f"{what} {service.port_owner}", command=stop)
+        message = f"{what} {service.port_owner}"
+        # A process without a unit may be restarted by anything, or be a live etcd.
+        if service.port_owner.endswith(".service"):
+            stop = f"systemctl stop {service.port_owner}"
+            yield Cause(Fault.STOPPED, message, command=stop)
+        yield Cause(Fault.STOPPED, message, "free that port")
     # The start task corrects the ownership.
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
         yield Cause(

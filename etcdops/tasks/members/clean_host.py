@@ -11,9 +11,9 @@ from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, OpsError, OtherCluster, cause
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.why_down import CHANGE_DISK
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
-from etcdops.remote.hosts.preflight.restart_safety import CHANGE_DISK
 from etcdops.remote.runs.run import Run
 
 # identity.json is removed last, because it keeps the unit from starting etcd without

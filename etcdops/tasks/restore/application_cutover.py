@@ -34,6 +34,8 @@ from etcdops.tasks.restore import passwords
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.passwords import PasswordMatch
 
+PATRONI_DOCS = "docs/applications.md#restore-a-cluster-that-patroni-uses"
+
 
 @dataclass(frozen=True)
 class ApplicationCutover:
@@ -167,7 +169,7 @@ class ApplicationCutover:
                 yield Refused(
                     f"{cluster} is running, and restoring its old keys could promote"
                     " the wrong node",
-                    hint="omit --as-it-is, or stop Patroni on all nodes",
+                    hint=f"omit --as-it-is; see {PATRONI_DOCS}",
                     kind="patroni-runs",
                 )
         # Patroni cannot be paused if its keys are available from neither a member nor
@@ -177,10 +179,7 @@ class ApplicationCutover:
             yield Refused(
                 "the snapshot predates Patroni and no member can report which node is"
                 " the primary, so a lagging replica could be promoted",
-                hint=(
-                    "use a later backup; or stop Patroni on all nodes, restore with"
-                    " --as-it-is, and start Patroni on the former primary first"
-                ),
+                hint=f"use a later backup; otherwise, see {PATRONI_DOCS}",
                 kind="patroni-unknown",
             )
 

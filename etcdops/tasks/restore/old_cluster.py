@@ -257,7 +257,8 @@ def lost_hosts_hint(config: Config, old: OldCluster) -> str:
         return f"they will serve the old data again if they come back; {STATUS_HINT}"
     return (
         f"if they are permanently lost, remove them from {config.path.name}, then run"
-        " the same command again"
+        " the same command again; they must stay off:"
+        " docs/restore.md#handle-old-hosts-that-come-back"
     )
 
 

@@ -572,9 +572,8 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
             "some survivors have data from before an earlier restore or recovery"
             f" (cluster tokens: {shown})",
             hint=(
-                "keep the data with the newest token; on the other hosts:"
-                " `systemctl stop etcd`; `mv /var/lib/etcd/default.etcd"
-                " /var/lib/etcd/default.etcd.old`"
+                "remove the hosts with an older token from config.yaml, then repeat:"
+                " `inv recover`; see docs/restore.md#handle-old-hosts-that-come-back"
             ),
             kind="mixed-tokens",
         )

@@ -106,7 +106,7 @@ class KeyRestorer:
             if not is_live(volume, plan.present):
                 yield (
                     f"{volume} of {claim} was deleted, probably with its data, which"
-                    " is not stored in etcd; delete the claim, or if the data is in"
+                    " is not stored in etcd, so the claim stays Lost; if the data is in"
                     f" your storage: {self.commands.restore(volume)}"
                 )
             elif claim.uid != plan.present[volume.key].claim:

@@ -167,12 +167,18 @@ def _routes(state: ClusterState) -> Iterator[Route]:
 def _without_doubtful_members(state: ClusterState) -> Iterator[Route]:
     """Yield the route for the case that no unreachable or failing member returns."""
     doubtful = state.having(Fault.UNREACHABLE, Fault.BAD_DISK, Fault.FAILING)
+    # A file system often becomes read-only because its disk is failing.
+    doubtful += [
+        name
+        for name in state.having(Fault.DAMAGED, Fault.EMPTY)
+        if (service := state.views[name].service) and service.read_only
+    ]
     gone = [name for name in doubtful if name in (*state.voters, *state.joining)]
     worst = Scenario(state, gone=gone)
     # A quorum proves that enough members are alive, even if SSH cannot reach them.
     if gone and (worst.is_lossless or not state.has_quorum):
         names = (
-            gone if worst.is_lossless else sorted([*gone, *state.having(Fault.EMPTY)])
+            gone if worst.is_lossless else sorted({*gone, *state.having(Fault.EMPTY)})
         )
         verb = {1: "is", 2: "are both"}.get(len(names), "are all")
         is_reachable = all(name in state.views for name in gone)

@@ -25,6 +25,7 @@ from etcdops.formats.etcd.runtime import (
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
 from etcdops.output.markup import clauses, recommended_tasks
 from etcdops.remote.firewall.closed_ports import ClosedPort
+from etcdops.remote.hosts.runtime_support import RESTORE_CONTAINERS
 from etcdops.tasks.status.cluster_state import RestoreSource
 
 KUBEADM_REJOIN = "docs/kubernetes.md#repair-a-member-that-is-down"
@@ -108,7 +109,7 @@ def fix_host(name: str, cause: Cause, runtime: Runtime) -> Iterator[RepairStep]:
     elif cause.fix:
         yield RepairStep(cause.fix, hosts=(name,))
     if cause.command:
-        yield RepairStep(command=cause.command, hosts=(name,))
+        yield RepairStep(cause.caution, cause.command, (name,))
 
 
 def stop_unit(name: str, runtime: Runtime) -> RepairStep:
@@ -187,10 +188,7 @@ def rebuild_manually(runtimes: Mapping[str, Runtime]) -> Iterator[RepairStep]:
     """Yield the steps for a lost majority if neither recover nor restore applies."""
     if any(runtime.in_container for runtime in runtimes.values()):
         yield REBUILD_SNAPSHOT
-        yield RepairStep(
-            "stop the containers, and restore that snapshot or a backup on every host"
-            " with etcdutl snapshot restore"
-        )
+        yield RepairStep(f"restore that snapshot or a backup: {RESTORE_CONTAINERS}")
         return
     yield RepairStep(
         "undo the adoption",

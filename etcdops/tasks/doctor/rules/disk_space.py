@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from etcdops import paths
 from etcdops.formats.etcd.quota_and_defrag import members_near_quota
+from etcdops.formats.etcd.why_down import CHANGE_DISK
 from etcdops.output import MIB, format_size
 from etcdops.remote.hosts import preflight
-from etcdops.remote.hosts.preflight.restart_safety import CHANGE_DISK
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.tasks.space.defrag import databases

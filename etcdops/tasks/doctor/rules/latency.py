@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from statistics import median_high
 
 from etcdops.formats.etcd.releases import logs_slow_requests
+from etcdops.formats.etcd.why_down import CHANGE_DISK
 from etcdops.output import count
-from etcdops.remote.hosts.preflight.restart_safety import CHANGE_DISK
 from etcdops.tasks.doctor.etcd_metrics import MIN_SAMPLES
 from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection, Inspection
 from etcdops.tasks.doctor.rules import network

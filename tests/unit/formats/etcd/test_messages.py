@@ -179,7 +179,7 @@ WAYS: dict[str, tuple[str, Fault, str]] = {
     "full disk": (
         "failed to commit tx: write db: no space left on device",
         Fault.STOPPED,
-        "space on the data disk, or some inodes",
+        "check the inodes too",
     ),
     "older release": (
         "invalid downgrade; server version is lower than determined cluster version",

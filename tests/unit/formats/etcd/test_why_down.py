@@ -83,7 +83,7 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
         {"free_bytes": 47_000_000, "failure": "no space left on device"},
         Fault.STOPPED,
         "etcd is not running, and /var/lib/etcd has only 44.8 MiB left; free some"
-        " space on the data disk",
+        " space, but delete none of etcd's files",
     ),
     "full disk, with old files of the log": (
         {"free_bytes": 0, "has_old_wal": True},
@@ -106,7 +106,8 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     "disk has failed, so that the data seems to be gone": (
         {"disk_error": True, "lost_data": True},
         Fault.BAD_DISK,
-        "its disk has failed; repair the disk (journalctl -k shows its errors)",
+        "its disk has failed; it needs a working disk (journalctl -k shows the errors):"
+        " docs/members.md#change-a-members-disk",
     ),
     "log is gone": (
         {"lost_log": True},
@@ -149,7 +150,7 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     "its port is taken by a program": (
         {"port": "2380", "port_owner": "nc (pid 12)"},
         Fault.STOPPED,
-        "port 2380, which etcd needs, is in use by nc (pid 12); `kill 12`",
+        "port 2380, which etcd needs, is in use by nc (pid 12); free that port",
     ),
     "a drop-in has a flag": (
         {"failure": SHADOWED, "drop_ins": (DROP_IN,), "result": "exit-code"},
@@ -234,6 +235,10 @@ def test_only_a_failure_of_etcd_itself_is_a_crash(known, fault):
         (
             Cause(Fault.STOPPED, "", "edit it", "mount -a"),
             "edit it; on the host: `mount -a`; then `inv status`",
+        ),
+        (
+            Cause(Fault.BAD_DISK, "", command="mount -a", caution="unless it fails"),
+            "on the host, unless it fails: `mount -a`; then `inv status`",
         ),
         (Cause(Fault.MISCONFIGURED, ""), "`inv deploy`"),
         (Cause(Fault.MISCONFIGURED, "", "edit it"), "edit it; then `inv deploy`"),

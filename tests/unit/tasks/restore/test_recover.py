@@ -112,7 +112,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         return saving.Survivors(Candidate("etcd02", snapshot, Position()))
 
     monkeypatch.setattr(recover, "save_stopped", save)
-    monkeypatch.setattr(recover.member_copy, "announce", lambda *_: [])
+    monkeypatch.setattr(recover.Recovery, "_use", lambda *_: None)
     monkeypatch.setattr(
         recover.ApplicationCutover, "plan", lambda *args, **_: NoApplications(*args)
     )

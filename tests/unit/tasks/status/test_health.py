@@ -118,7 +118,7 @@ def test_status_json_has_the_plan_without_markup(run_with, capsys):
     run = run_with(view(), view("etcd02"), silent(free_bytes=0), json=True)
     assert fail(status.status, run).exit_code == Unhealthy.exit_code
     problem = "etcd is not running, and /var/lib/etcd has only 0 B left"
-    fix = "on etcd03, free some space on the data disk"
+    fix = "on etcd03, free some space, but delete none of etcd's files"
     assert json.loads(capsys.readouterr().out)["plan"] == {
         "problems": [{"member": "etcd03", "problem": problem}],
         "routes": [

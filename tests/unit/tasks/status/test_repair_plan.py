@@ -51,6 +51,11 @@ OK = view()
 WAITING = view(healthy=False, members=None)
 STOPPED = silent()
 DAMAGED = silent(failure="invalid database")
+READ_ONLY = silent(failure="invalid database", read_only="/var/lib/etcd")
+REMOUNT = (
+    "on etcd01, unless the kernel log shows disk errors: `mount -o remount,rw"
+    " $(findmnt -n -o TARGET -T /var/lib/etcd)`"
+)
 EMPTY = silent(lost_data=True)
 NEW = silent(is_new=True)
 NO_BINARY = silent(missing=("/usr/local/bin/etcd",))
@@ -97,7 +102,7 @@ PLANS = {
     ),
     "port taken": (
         state(OK, silent(port="2380", port_owner="nc (pid 12)"), OK),
-        {LOSSLESS: ["on etcd02: `kill 12`", "`inv start`"]},
+        {LOSSLESS: ["on etcd02, free that port", "`inv start`"]},
     ),
     "hung disk": (
         state(OK, silent(runs=True, waits_for_disk=True), OK),
@@ -161,6 +166,19 @@ PLANS = {
                 "`inv restore FILE`",
             ],
         },
+    ),
+    "damaged, on a read-only disk": (
+        state(READ_ONLY, OK, OK),
+        {
+            LOSSLESS: [REMOUNT, "`inv replace-member etcd01`"],
+            "If etcd01 is beyond repair (no writes are lost):": [
+                "with a new host: `inv replace-member etcd01 ADDRESS`"
+            ],
+        },
+    ),
+    "removed, on a read-only disk": (
+        state(READ_ONLY, *2 * [view(members=tuple(map(member, NAMES[1:])))]),
+        {LOSSLESS: [REMOUNT, "`inv add-member etcd01`"]},
     ),
     "two damaged": (state(DAMAGED, DAMAGED, WAITING), {LOSSY: ["`inv recover`"]}),
     "two damaged, one unreachable": (
@@ -454,8 +472,8 @@ PLANS = {
         {
             LOSSY: [
                 "rebuild a snapshot from the newest data: docs/rebuild.md",
-                "stop the containers, and restore that snapshot or a backup on every"
-                " host with etcdutl snapshot restore",
+                "restore that snapshot or a backup:"
+                " docs/members.md#restore-etcd-that-runs-in-containers",
             ]
         },
     ),
@@ -569,7 +587,7 @@ STEPS = {
     ),
     "learner whose port is taken": (
         state(*3 * [WITH_LEARNER], silent(port="2380", port_owner="nc (pid 12)")),
-        ["on etcd04: `kill 12`", "`inv add-member etcd04`"],
+        ["on etcd04, free that port", "`inv add-member etcd04`"],
     ),
     "learner without a name": (
         state(*3 * [listing(unstarted("etcd04"))]),
