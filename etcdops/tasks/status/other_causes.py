@@ -46,13 +46,8 @@ def with_causes(
 def _foreign_etcd(config: Config, fact: HostFacts, facts: Facts) -> Cause | None:
     if fact.identity or fact.runtime.is_adopted or fact.view.restore.unfinished:
         return None
-    port = config.member(fact.name).client_endpoint.port
-    # It may run in a container, or in a unit with a different name.
-    listens = not fact.is_running and any(
-        (listener.port, listener.program) == (port, "etcd")
-        for listener in fact.listeners
-    )
-    if fact.runs_foreign_etcd or listens:
+    member = config.member(fact.name)
+    if fact.runs_foreign_etcd or preflight.host.foreign_listener(member, fact):
         # This is a working setup for backups and for space, so it must not fail.
         if fact.view.healthy and not preflight.restart_safety.of_hosts({"": fact}):
             return None

@@ -10,7 +10,7 @@ import pytest
 
 from etcdops import paths
 from tests.lab.conftest import NewProject
-from tests.support.cluster.adoption import reread, taken_over
+from tests.support.cluster.adoption import reread, skeleton, taken_over
 from tests.support.cluster.directories import elsewhere, run_all, stored_in
 from tests.support.cluster.findings import findings
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, members
@@ -283,3 +283,20 @@ def test_package_blocks_a_deploy_only_once_it_has_held_data(
 
     bare.sh(FIRST, "rm -r /data /var/lib/etcd; mv /var/lib/etcd.old /var/lib/etcd")
     ours.inv("deploy").ok()
+
+
+def test_live_etcd_in_another_unit_leads_to_adopt(
+    project: NewProject, bare: Hosts
+) -> None:
+    """Its binaries and its data are where deploy would put its own."""
+    settings = {**CLUSTER, "data-dir": paths.DATA_DIR}
+    kind = replace(INSTALLATIONS["swarmstack"], settings=settings)
+    ours = project(version=kind.version)
+    kind.build(bare, NAMES)
+    bare.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
+    advice = ours.refuses(3, kind="foreign-etcd").stderr
+    assert {*re.findall(r"\b(?:inv \w+|mv|rm|stop)\b", advice)} == {"inv adopt"}
+    skeleton(ours)
+    ours.inv("adopt", guide.ALL[0]).ok()
+    ours.inv("deploy").ok()
+    assert old_client_reads(bare, kind)

@@ -19,12 +19,13 @@ from etcdops.formats.etcd.releases import (
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output import format_size
 from etcdops.remote.hosts import other_etcd, tls_stage
-from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.facts import HostFacts, Listener
 from etcdops.remote.hosts.packages import install_hint
 from etcdops.remote.hosts.preflight import tls
 
 RUNS_FOREIGN_ETCD = "runs an etcd that etcdops did not set up"
 HAS_FOREIGN_DATA = "has the data of a stopped etcd that etcdops did not set up"
+ADOPT_HINT = "if it belongs to this cluster, run `inv adopt`"
 MOVE_DATA_HINT = (
     f"if its data is not needed: `mv {paths.DATA_DIR} {paths.DATA_DIR}.old`"
 )
@@ -84,9 +85,17 @@ def unsuitable_host(
                 kind="not-own-address",
             )
     yield from data_dir_in_use(member, facts)
-    yield from state_dir_is_symlink(facts)
     yield from not_enough_space(config, facts)
     yield from read_only_dirs(facts, [*_new_files(facts), *written])
+    # The checks below would advise removing what this etcd needs.
+    if listener := foreign_listener(member, facts):
+        yield facts.refused(
+            f"{RUNS_FOREIGN_ETCD} (pid {listener.pid}, port {listener.port})",
+            f"{ADOPT_HINT}; otherwise, use a different host or different ports",
+            kind="foreign-etcd",
+        )
+        return
+    yield from state_dir_is_symlink(facts)
     # Another installation needs its binaries until it is adopted or moved aside.
     if not (facts.other_data or facts.runs_foreign_etcd):
         yield from unmanaged_binaries(facts)
@@ -94,23 +103,43 @@ def unsuitable_host(
     if facts.runs_foreign_etcd:
         yield facts.refused(
             f"{RUNS_FOREIGN_ETCD} ({facts.executable}, {facts.unit.fragment})",
-            "if it belongs to this cluster, run `inv adopt`; otherwise, on that"
-            " host: `systemctl disable --now etcd`",
+            f"{ADOPT_HINT}; if no client needs it, on that host:"
+            " `systemctl disable --now etcd`",
             kind="foreign-etcd",
         )
+
+
+def foreign_listener(member: Member, facts: HostFacts) -> Listener | None:
+    """Return a socket on which another installation's etcd uses the member's ports.
+
+    This finds an etcd in a container or in a unit with a different name, which
+    ``HostFacts.runs_foreign_etcd`` does not.
+    """
+    if facts.is_running or facts.identity or facts.runtime.is_adopted:
+        return None
+    ports = {member.client_endpoint.port, member.peer_endpoint.port}
+    for listener in facts.listeners:
+        if listener.program == "etcd" and listener.port in ports:
+            return listener
+    return None
 
 
 def unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
     """Refuse to replace binaries that may belong to an etcd other than this member."""
     if facts.identity or facts.was_adopted or paths.TAKEN_OVER in facts.paths:
         return
+    advice = "move it out of the way"
+    # A unit without stopped data may be running on other ports.
+    if facts.other_units and not facts.other_data:
+        units = " or ".join(facts.other_units)
+        advice = f"if {units} is in use, run `inv adopt`; otherwise {advice}"
     for program in paths.BINARIES:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
         if fact and fact.kind != "link":
             yield facts.refused(
                 f"{path} was not installed by etcdops",
-                f"move it out of the way: `mv {path} {path}.old`",
+                f"{advice}: `mv {path} {path}.old`",
                 kind="foreign-program",
             )
 
@@ -120,25 +149,28 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
     needed = member_ports | {
         listener_address.port for listener_address in member.extra_listeners
     }
-    standard_ports = member_ports | {paths.METRICS_PORT}
     # Deduplicate, since a process may listen on both IPv4 and IPv6.
     for listener in dict.fromkeys(facts.listeners):
         is_own = listener.pid == facts.unit.pid and facts.is_running
         if is_own or listener.port not in needed:
             continue
         if listener.pid:
+            # Another etcd may serve its own clients on other ports.
+            should_stop = listener.port in member_ports or (
+                listener.port == paths.METRICS_PORT and listener.program != "etcd"
+            )
             yield facts.refused(
                 f"port {listener.port} is taken by {listener.program}"
                 f" (pid {listener.pid})",
-                "stop it; etcd needs this port"
-                if listener.port in standard_ports
+                "stop it permanently; etcd needs this port"
+                if should_stop
                 else "choose a different port under cluster.settings in config.yaml",
                 kind="port-taken",
             )
         else:
             yield facts.refused(
                 f"port {listener.port} is taken by a process that root cannot see",
-                "if it is not this member's etcd, stop it; in a container, root needs"
+                "if it is not an etcd, stop it; in a container, root needs"
                 " CAP_SYS_PTRACE to see it",
                 kind="port-taken",
             )
@@ -177,7 +209,7 @@ def read_only_dirs(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refused]
         yield facts.refused(
             f"{directory} is read-only, but {path if path != directory else 'it'} must"
             " be writable",
-            "remount it read-write, or mount a writable file system there",
+            "if that is not intended, check the kernel log for disk errors",
             kind="read-only-folder",
         )
 
@@ -217,19 +249,23 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
 
 def data_of_unknown_origin(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """Refuse if the host holds unidentified data or files that may be needed."""
+    member = config.member(facts.name)
+    hint = MOVE_DATA_HINT
+    if facts.runs_foreign_etcd or foreign_listener(member, facts):
+        hint = f"the running etcd may be using it; {ADOPT_HINT}"
     if facts.other_data:
-        yield _stopped_installation(config.member(facts.name), facts)
+        yield _stopped_installation(member, facts)
     elif facts.data == "files":
         yield facts.refused(
             f"{paths.DATA_DIR} contains files that do not belong to etcd",
-            MOVE_DATA_HINT,
+            hint,
             kind="foreign-files",
         )
     elif facts.has_data and not facts.token:
         yield facts.refused(
             f"{paths.DATA_DIR} has data, but there is no {paths.CONF} to identify its"
             " cluster",
-            MOVE_DATA_HINT,
+            hint,
             kind="unknown-data",
         )
 
@@ -297,10 +333,11 @@ def cannot_join(
     elif unknown := [*data_of_unknown_origin(config, facts)]:
         yield from unknown
     elif facts.has_data and facts.token not in tokens:
-        hint = f"`systemctl stop etcd`; {MOVE_DATA_HINT}"
         yield facts.refused(
             f"{paths.DATA_DIR} holds data from a different cluster",
-            hint,
+            "if that cluster no longer needs this member, on that host:"
+            " `systemctl disable --now etcd &&"
+            f" mv {paths.DATA_DIR} {paths.DATA_DIR}.old`",
             kind="data-of-other-cluster",
         )
 
@@ -325,7 +362,7 @@ def incomplete_move(
         yield facts.refused(
             f"still has its old address {old.address}, and the other members reject"
             " connections from there",
-            "remove that address from the host first",
+            "first remove that address from the host and its network configuration",
             kind="old-address",
         )
 
@@ -397,7 +434,8 @@ def data_dir_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
             f"a disk is mounted at {paths.STATE_DIR}, where {member.data_path} must be"
             " mounted",
             f"to keep the data on that disk, set data_dir: {paths.STATE_DIR} for"
-            f" {facts.name} in config.yaml; or unmount the disk if it has no data",
+            f" {facts.name} in config.yaml; any other data_dir needs that mount point"
+            " to be free, also at boot",
             kind="disk-in-the-way",
         )
     elif facts.mount_obstacle:
@@ -468,7 +506,7 @@ def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
         if free < need:
             yield facts.refused(
                 f"{format_size(free)} free for {path}, {format_size(need)} needed",
-                "free some space or mount a larger file system there",
+                "free some space",
                 kind="no-space",
             )
 

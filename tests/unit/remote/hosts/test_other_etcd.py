@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import re
+from dataclasses import replace
 
 import pytest
 
@@ -11,7 +13,7 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.remote.hosts import preflight
-from etcdops.remote.hosts.facts import read_facts
+from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, read_facts
 from etcdops.remote.hosts.other_etcd import is_unused
 from tests.unit.build import config, fresh, identity, path, serving, three
 from tests.unit.wal_files import ZEROS, log
@@ -116,6 +118,43 @@ def test_new_member_does_not_replace_it() -> None:
 def test_restore_refuses_only_to_overwrite_its_binaries() -> None:
     (refusal,) = preflight.for_restore(config(), three(fresh, STOPPED))
     assert refusal.kind == "foreign-program"
+
+
+LIVE = fresh(
+    "etcd02",
+    listeners=(Listener(2379, 88, "etcd"), Listener(2381, 88, "etcd")),
+    other_units=("etcd3.service",),
+    paths={
+        f"{paths.BIN_DIR}/etcd": path(),
+        paths.STATE_DIR: PathFact("link", 0o777, "root:root", target="/srv"),
+    },
+)
+
+
+def deploy_hints(facts: HostFacts) -> dict[str, str]:
+    refusals = preflight.for_deploy(config(), three(fresh, facts))
+    return {refusal.kind: refusal.hint for refusal in refusals}
+
+
+@pytest.mark.parametrize("data", ["", "wal", "files"])
+def test_live_etcd_in_another_unit_leads_only_to_adopt(data: str) -> None:
+    hints = deploy_hints(replace(LIVE, data=data))
+    assert "foreign-etcd" in hints
+    for hint in hints.values():
+        assert re.findall("`(.*?)`", hint) == ["inv adopt"]
+
+
+def test_live_etcd_on_other_ports_keeps_running() -> None:
+    hints = deploy_hints(replace(LIVE, listeners=LIVE.listeners[1:]))
+    assert hints["foreign-program"].startswith("if etcd3.service is in use, run `inv")
+    assert hints["port-taken"].startswith("choose a different port")
+
+
+def test_manually_started_etcd_on_a_member_is_not_adopted() -> None:
+    member = replace(LIVE, identity=identity("etcd02"), listeners=LIVE.listeners[:1])
+    hints = deploy_hints(member)
+    assert "foreign-etcd" not in hints
+    assert hints["port-taken"].startswith("stop it")
 
 
 def test_member_of_another_cluster_is_not_compared_with_the_configuration() -> None:

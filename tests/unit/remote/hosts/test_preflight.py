@@ -308,12 +308,11 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             (
                 "etcd02: /usr/local/bin is read-only, but /usr/local/bin/etcd must be"
-                " writable; remount it read-write, or mount a writable file system"
-                " there"
+                " writable; if that is not intended, check the kernel log for disk errors"
             ),
             (
                 "etcd02: /etc is read-only, but /etc/etcd/etcd.conf must be writable;"
-                " remount it read-write, or mount a writable file system there"
+                " if that is not intended, check the kernel log for disk errors"
             ),
         ],
     ),
@@ -354,14 +353,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            (
-                f"etcd02: 511.0 MiB free for {DATA}, 512.0 MiB needed; free some space or"
-                " mount a larger file system there"
-            ),
-            (
-                "etcd02: 0 B free for /opt/etcd, 256.0 MiB needed; free some space or"
-                " mount a larger file system there"
-            ),
+            (f"etcd02: 511.0 MiB free for {DATA}, 512.0 MiB needed; free some space"),
+            ("etcd02: 0 B free for /opt/etcd, 256.0 MiB needed; free some space"),
         ],
     ),
     "no room for another release": (
@@ -370,10 +363,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving,
             serving("etcd02", free_space={layout.DATA_DIR: 0, layout.RELEASES: 0}),
         ),
-        [
-            "etcd02: 0 B free for /opt/etcd, 256.0 MiB needed; free some space or mount"
-            " a larger file system there"
-        ],
+        ["etcd02: 0 B free for /opt/etcd, 256.0 MiB needed; free some space"],
     ),
     "data in another folder than config.yaml says": (
         config(data_dir="/srv/etcd"),
@@ -386,10 +376,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            (
-                f"etcd02: 1.0 MiB free for {DATA}, 512.0 MiB needed; free some space or"
-                " mount a larger file system there"
-            ),
+            (f"etcd02: 1.0 MiB free for {DATA}, 512.0 MiB needed; free some space"),
             (
                 "etcd02: its data is in /var/lib/etcd, but belongs in /srv/etcd"
                 " according to config.yaml; replace the affected members one at a time:"
@@ -404,10 +391,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving("etcd02", free_space={**ROOM, "/wal": 1 << 20}),
         ),
         [
-            (
-                "etcd02: 1.0 MiB free for /wal, 512.0 MiB needed; free some space or mount"
-                " a larger file system there"
-            ),
+            ("etcd02: 1.0 MiB free for /wal, 512.0 MiB needed; free some space"),
             (
                 "etcd02: its write-ahead log is in the data directory, but belongs in"
                 " /wal according to config.yaml; replace the affected members one at a"
@@ -430,7 +414,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             (
                 "etcd03: a disk is mounted at /var/lib/etcd, where /srv must be"
                 " mounted; to keep the data on that disk, set data_dir: /var/lib/etcd"
-                " for etcd03 in config.yaml; or unmount the disk if it has no data"
+                " for etcd03 in config.yaml; any other data_dir needs that mount point"
+                " to be free, also at boot"
             ),
         ],
     ),
@@ -481,12 +466,12 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                "etcd02: port 2379 is taken by nginx (pid 88); stop it; etcd needs this"
-                " port"
+                "etcd02: port 2379 is taken by nginx (pid 88); stop it permanently; etcd"
+                " needs this port"
             ),
             (
                 "etcd02: port 2381 is taken by a process that root cannot see; if it is"
-                " not this member's etcd, stop it; in a container, root needs"
+                " not an etcd, stop it; in a container, root needs"
                 " CAP_SYS_PTRACE to see it"
             ),
         ],
@@ -500,7 +485,10 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 listeners=(Listener(2379, 88, "nginx"), Listener(2379, 88, "nginx")),
             ),
         ),
-        ["etcd02: port 2379 is taken by nginx (pid 88); stop it; etcd needs this port"],
+        [
+            "etcd02: port 2379 is taken by nginx (pid 88); stop it permanently; etcd"
+            " needs this port"
+        ],
     ),
     "port of the metrics of another etcd": (
         config(settings={"listen-metrics-urls": "http://127.0.0.1:12381"}),
@@ -516,12 +504,19 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 listeners=(Listener(2379, 700, "etcd"), Listener(2381, 88, "nginx")),
             ),
         ),
-        ["etcd02: port 2381 is taken by nginx (pid 88); stop it; etcd needs this port"],
+        [
+            "etcd02: port 2381 is taken by nginx (pid 88); stop it permanently; etcd"
+            " needs this port"
+        ],
     ),
     "etcd, started by hand": (
         config(),
         three(fresh, fresh("etcd02", listeners=(Listener(2379, 88, "etcd"),))),
-        ["etcd02: port 2379 is taken by etcd (pid 88); stop it; etcd needs this port"],
+        [
+            "etcd02: runs an etcd that etcdops did not set up (pid 88, port 2379); if it"
+            " belongs to this cluster, run inv adopt; otherwise, use a different host or"
+            " different ports"
+        ],
     ),
     # The running etcd
     "foreign etcd": (
@@ -530,7 +525,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "etcd02: runs an etcd that etcdops did not set up (/usr/bin/etcd,"
             " /etc/systemd/system/etcd.service); if it belongs to this cluster, run inv"
-            " adopt; otherwise, on that host: systemctl disable --now etcd"
+            " adopt; if no client needs it, on that host: systemctl disable --now etcd"
         ],
     ),
     "TLS wanted, plain http runs": (
