@@ -13,6 +13,7 @@ from dataclasses import dataclass, fields
 
 from etcdops import paths
 
+CONTAINERS = "docs/kubernetes.md#manage-etcd-in-containers"
 MANUAL_REJOIN = "docs/adopt.md#rejoin-a-member-manually"
 REPAIR_BEFORE_ADOPTING = "docs/adopt.md#repair-a-cluster-before-adopting-it"
 
@@ -78,7 +79,7 @@ class Container(Runtime):
 
     @property
     def change_hint(self) -> str:  # type: ignore[override]
-        return f"on its hosts, change and restart its container with {self.manager}"
+        return f"use {self.manager} for this, on one member at a time: see {CONTAINERS}"
 
 
 class KubeadmPods(Runtime):

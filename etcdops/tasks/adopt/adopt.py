@@ -64,6 +64,15 @@ OTHER_CONFIG_HINT = (
 LOST_PKI_HINT = (
     "restore the pki directory first; if it is lost, see docs/certificates.md"
 )
+LOST_HOST_HINT = (
+    "adopt needs all members; if a host is permanently lost, see"
+    f" {REPAIR_BEFORE_ADOPTING}"
+)
+# A peer address matches no Host entry that the SSH configuration has under an alias.
+DISCOVERED_HOST_HINT = (
+    "if SSH knows the hosts by other names, list them all: `inv adopt HOST HOST HOST`;"
+    f" {LOST_HOST_HINT}"
+)
 CA_PURPOSES = {"server": "clients", "peer": "peers"}  # by the role that a CA issues
 
 
@@ -324,7 +333,7 @@ def _find_members(run: Run) -> list[RunningMember]:
     Raise ``Refused`` if the cluster cannot be adopted.
     """
     run.announce_inspection()
-    running = _inspect_hosts(run, run.config.members)
+    running = _inspect_hosts(run, run.config.members, LOST_HOST_HINT)
     listed = {
         host_of(other.peer_urls[0])
         for member in running
@@ -333,9 +342,8 @@ def _find_members(run: Run) -> list[RunningMember]:
     }
     if missing := sorted(listed - {member.address for member in running}):
         run.ui.step(f"Also inspect {', '.join(missing)}")
-        running += _inspect_hosts(
-            run, [_unvalidated_member(address, address) for address in missing]
-        )
+        discovered = [_unvalidated_member(address, address) for address in missing]
+        running += _inspect_hosts(run, discovered, DISCOVERED_HOST_HINT)
         running.sort(key=lambda member: member.name)
     both_sides = [*running, *_other_side(run, running)]
     refuse(split_cluster.refusals(both_sides, run.config.auth.user))
@@ -362,7 +370,10 @@ def _other_side(run: Run, running: Sequence[RunningMember]) -> list[RunningMembe
         return []
 
 
-def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
+def _inspect_hosts(
+    run: Run, members: Sequence[Member], hint: str
+) -> list[RunningMember]:
+    """Inspect ``members``; raise ``HostsFailed`` with ``hint`` if a host fails."""
     responses = run.with_members(members).fleet.try_all(_inspect_host)
     refuse(
         reason
@@ -370,10 +381,7 @@ def _inspect_hosts(run: Run, members: Sequence[Member]) -> list[RunningMember]:
         for reason in error.reasons
         if isinstance(reason, Refused)
     )
-    responses.raise_errors(
-        "adopt needs all members; if a host is permanently lost, rejoin its member"
-        f" manually on a new host, or remove it: see {REPAIR_BEFORE_ADOPTING}"
-    )
+    responses.raise_errors(hint)
     return list(responses.values())
 
 

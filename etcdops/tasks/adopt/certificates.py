@@ -176,8 +176,8 @@ def _issuance_refusals(
                 host=member.name,
                 hint=(
                     "to keep the current certificates, move the CA's key"
-                    f" ({', '.join(issuer.key_locations)}) to another machine, then"
-                    " run adopt again"
+                    f" ({', '.join(issuer.key_locations)}) away while adopt runs; then"
+                    " put back the hosts' copies, which other tools may need"
                 ),
                 kind="cannot-issue-certificate",
             )

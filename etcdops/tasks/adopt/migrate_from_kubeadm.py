@@ -16,7 +16,7 @@ from etcdops import host_scripts, paths
 from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
 from etcdops.errors import Reason, Refused, Unhealthy
-from etcdops.formats.etcd.runtime import Runtime
+from etcdops.formats.etcd.runtime import CONTAINERS, Runtime
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import handshake, health_gate, tls_checks
 from etcdops.remote.cluster.query_members import query_members
@@ -152,7 +152,8 @@ def migration_refusals(facts: HostFacts, member_count: int) -> Iterator[Refused]
     if member_count == 2:
         yield facts.refused(
             "in a two-member cluster, writes stop while one of them moves",
-            "add a third one first: `kubeadm join --control-plane`",
+            "add a third one with kubeadm, and adopt the cluster again: see"
+            f" {CONTAINERS}",
             kind="two-members",
         )
     directory = facts.runtime.data_dir
@@ -163,8 +164,7 @@ def migration_refusals(facts: HostFacts, member_count: int) -> Iterator[Refused]
         yield facts.refused(
             f"its data is in {directory}, but must be in the directory"
             f" {paths.STATE_DIR}",
-            f"stop its pod; `mount --bind {directory} {paths.STATE_DIR}`; add that"
-            " mount to /etc/fstab; start the pod with that directory",
+            "etcdops cannot move it, so leave etcd in its pods",
             kind="data-in-other-folder",
         )
     yield from preflight.release.changed_since_adopt(facts)

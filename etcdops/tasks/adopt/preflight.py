@@ -21,8 +21,9 @@ from etcdops.formats.etcd.cluster_health import (
 from etcdops.formats.etcd.quorum_and_leader import member_list
 from etcdops.formats.etcd.releases import SUPPORTED_MINORS, minor, parse_version
 from etcdops.formats.etcd.runtime import MANUAL_REJOIN, REPAIR_BEFORE_ADOPTING
-from etcdops.pki.ca import CA
-from etcdops.pki.read_certificate import PemError
+from etcdops.pki.ca import CA, USAGES
+from etcdops.pki.ca_validation import missing_usages
+from etcdops.pki.read_certificate import PemError, read_certificate
 from etcdops.tasks.adopt.running_etcd import (
     CA_SETTINGS,
     CERTIFICATE_SETTINGS,
@@ -33,9 +34,11 @@ from etcdops.tasks.adopt.running_etcd import (
 )
 
 SAFE_IN_SHELL = re.compile(r"[A-Za-z0-9/._@:+,=\[\]-]*")
-SYMLINK_HINT = (
-    "stop this member; `rm {new} && mkdir {new} && mount --bind {old} {new}`; add that"
-    " mount to /etc/fstab; start it"
+CHANGE_SETTING = "docs/adopt.md#change-a-setting-before-adopting"
+MOVE_PEERS_TO_TLS = "docs/adopt.md#move-peers-to-tls-before-adopting"
+MIGRATE_HINT = (
+    "to move the data into a new cluster instead, see"
+    " docs/adopt.md#migrate-with-a-snapshot-instead"
 )
 # Tools that manage their own etcd, by a part of their paths, with their backup and
 # restore commands.
@@ -100,7 +103,7 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         )
         yield Refused(
             f"{len(host.processes)} etcd processes run here: {shown}",
-            hint="each host can have only one member: move the others",
+            hint=f"adopt supports one etcd per host; {MIGRATE_HINT}",
             kind="several-etcds",
         )
         return
@@ -109,11 +112,7 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         yield Refused(
             f"its data, {etcd.data_dir}, is inside its container, and would be lost"
             " with it",
-            hint=(
-                "etcdctl snapshot save FILE; then restore that file into a directory"
-                " on the host, and mount it in the container, for example with"
-                f" --volume=/var/lib/etcd:{etcd.data_dir}"
-            ),
+            hint=f"adopt needs it in a directory on the host; {MIGRATE_HINT}",
             kind="data-in-container",
         )
     elif etcd.manager:
@@ -125,10 +124,8 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
         yield Refused(
             f"its etcd (pid {etcd.pid}) does not run as a systemd service",
             hint=(
-                "adopt cannot take over an etcd that was started by hand; to move its"
-                " data into a new cluster: `etcdctl snapshot save FILE`; stop all old"
-                " members; then, losing any write after that snapshot:"
-                " `inv restore FILE`; see docs/adopt.md"
+                "adopt cannot take over an etcd that was started by hand;"
+                f" {MIGRATE_HINT}"
             ),
             kind="not-a-service",
         )
@@ -138,16 +135,13 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
                 f"etcd (pid {etcd.pid}) is not the main process of {etcd.service}, but"
                 " a child of it"
             ),
-            hint=(
-                "write 'exec' before etcd in the script that starts it, restart it,"
-                " then run adopt again"
-            ),
+            hint=f"the script that starts etcd must use 'exec': see {CHANGE_SETTING}",
             kind="not-main-process",
         )
     if why := etcd.settings.unreadable:
         yield Refused(
             f"its configuration file cannot be read: {why}",
-            hint="correct it, then restart etcd",
+            hint="put back the file that etcd was started with, then run adopt again",
             kind="unreadable-etcd-config",
         )
     # These values end up in a script that runs as root, so reject anything that could
@@ -165,7 +159,7 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
                 f"{unsafe[0]!r}: adopt does not accept spaces or special characters in"
                 " a path or URL"
             ),
-            hint="change it",
+            hint=f"see {CHANGE_SETTING}",
             kind="special-characters",
         )
     if not host.etcdctl:
@@ -177,6 +171,14 @@ def _check_host(host: EtcdHost) -> Iterator[Refused]:
 
 
 def _check_member(member: RunningMember) -> Iterator[Refused]:
+    # deploy will not touch a container, so its settings do not matter.
+    if not member.manager:
+        yield from _check_settings(member)
+        client_refusals = [*_check_client_access(member)]
+        yield from client_refusals
+        # These settings can keep adopt from connecting to a healthy member.
+        if client_refusals and member.view.status is None:
+            return
     view = member.view
     # The space task repairs a full database, but only after the adoption.
     if (
@@ -198,15 +200,23 @@ def _check_member(member: RunningMember) -> Iterator[Refused]:
             kind="unsupported-release",
         )
     yield from _check_single_host_defaults(member)
-    if member.manager:  # deploy will not touch it
+    if member.manager:
         return
+    yield from _check_peer_access(member)
+    if not member.is_ours:  # etcdops itself creates the symlink to a WAL in wal_dir
+        yield from _check_data_dir(member)
+    yield from _check_drop_ins(member)
+
+
+def _check_settings(member: RunningMember) -> Iterator[Refused]:
+    hint = f"adopt does not support this setting: see {CHANGE_SETTING}"
     if member.settings.is_true("force-new-cluster"):
         yield Refused(
             (
                 "was started with force-new-cluster: its next start would remove the"
                 " other members"
             ),
-            hint="remove that setting, and restart the member",
+            hint=hint,
             kind="force-new-cluster",
         )
     for name in member.settings.values:
@@ -216,17 +226,9 @@ def _check_member(member: RunningMember) -> Iterator[Refused]:
                     f"{name} is set, but the certificates that deploy issues have"
                     " different names"
                 ),
-                hint=(
-                    "remove that setting and restart the members, one at a time; then"
-                    " run adopt again"
-                ),
+                hint=hint,
                 kind="allowed-names",
             )
-    yield from _check_urls(member)
-    yield from _check_certificates(member)
-    if not member.is_ours:  # etcdops itself creates the symlink to a WAL in wal_dir
-        yield from _check_data_dir(member)
-    yield from _check_drop_ins(member)
 
 
 def _check_single_host_defaults(member: RunningMember) -> Iterator[Refused]:
@@ -259,36 +261,8 @@ def _check_single_host_defaults(member: RunningMember) -> Iterator[Refused]:
         )
 
 
-def _check_urls(member: RunningMember) -> Iterator[Refused]:
-    listed = member.listed
-    client_url = member.client_url
-    assert listed is not None
-    scheme = "https" if member.uses_tls else "http"
-    if len({urlsplit(url).scheme for url in (*listed.peer_urls, client_url)}) > 1:
-        yield Refused(
-            (
-                f"peers use {urlsplit(listed.peer_urls[0]).scheme}, but clients use"
-                f" {scheme}"
-            ),
-            hint=(
-                "both must use TLS, or neither: change the peer URLs, one member at a"
-                " time: `etcdctl member update ID --peer-urls=URL`; then run adopt"
-                " again"
-            ),
-            kind="mixed-schemes",
-        )
-        return
-    if len(listed.peer_urls) != 1:
-        yield Refused(
-            f"its peer URLs are {', '.join(listed.peer_urls)}, but only one is"
-            " supported",
-            hint=(
-                f"etcdctl member update {listed.id:x}"
-                f" --peer-urls={scheme}://ADDRESS:{HostPort.of(listed.peer_urls[0]).port}"
-            ),
-            kind="several-peer-urls",
-        )
-    port = HostPort.of(client_url).port
+def _check_client_access(member: RunningMember) -> Iterator[Refused]:
+    port = HostPort.of(member.client_url).port
     urls = member.settings.urls("listen-client-urls")
     listen_ports = [HostPort.of(url).port for url in urls]
     if listen_ports and port not in listen_ports:
@@ -297,40 +271,77 @@ def _check_urls(member: RunningMember) -> Iterator[Refused]:
                 f"advertises port {port} to clients, but listens on"
                 f" {', '.join(map(str, listen_ports))}"
             ),
-            hint="make it listen on the port that it advertises, and restart it",
+            hint=f"advertise-client-urls must use its own port: see {CHANGE_SETTING}",
             kind="advertises-other-port",
         )
+    if member.uses_tls:
+        yield from _check_certificates(member, "", "clients")
 
 
-def _check_certificates(member: RunningMember) -> Iterator[Refused]:
-    if not member.uses_tls:
+def _check_peer_access(member: RunningMember) -> Iterator[Refused]:
+    listed = member.listed
+    assert listed is not None
+    scheme = "https" if member.uses_tls else "http"
+    if (
+        len({urlsplit(url).scheme for url in (*listed.peer_urls, member.client_url)})
+        > 1
+    ):
+        remedy = f"see {MOVE_PEERS_TO_TLS}" if member.uses_tls else MIGRATE_HINT
+        yield Refused(
+            (
+                f"peers use {urlsplit(listed.peer_urls[0]).scheme}, but clients use"
+                f" {scheme}"
+            ),
+            hint=f"both must use TLS, or neither; {remedy}",
+            kind="mixed-schemes",
+        )
         return
+    if len(listed.peer_urls) != 1:
+        yield Refused(
+            f"its peer URLs are {', '.join(listed.peer_urls)}, but only one is"
+            " supported",
+            hint=(
+                "keep one that all its peers can reach:"
+                f" `etcdctl member update {listed.id:x} --peer-urls=URL`"
+            ),
+            kind="several-peer-urls",
+        )
+    if member.uses_tls:
+        yield from _check_certificates(member, "peer-", "peers")
+
+
+def _check_certificates(
+    member: RunningMember, prefix: str, who: str
+) -> Iterator[Refused]:
+    """Check the TLS settings that start with ``prefix``, which apply to ``who``."""
     settings = member.settings
-    for prefix, who in (("", "clients"), ("peer-", "peers")):
-        # etcd ignores auto-tls if a certificate is configured.
-        if not settings.get(f"{prefix}cert-file"):
-            yield Refused(
-                f"{prefix}auto-tls: its certificates are not signed by a CA",
-                hint=(
-                    "install CA-signed certificates, one member at a time; then run"
-                    " adopt again"
-                ),
-                kind="auto-tls",
-            )
-        elif not settings.get(f"{prefix}trusted-ca-file"):
-            yield Refused(
-                (
-                    f"accepts {who} without a certificate, but would reject them after"
-                    " a deploy"
-                ),
-                hint=(
-                    f"give them certificates, then set {prefix}trusted-ca-file, member"
-                    " by member; then run adopt again"
-                ),
-                kind="no-client-cert-auth",
-            )
-        else:
-            yield from _check_certificate_files(member, prefix)
+    # etcd ignores auto-tls if a certificate is configured.
+    has_certificate = bool(settings.get(f"{prefix}cert-file"))
+    if not has_certificate and settings.is_true(f"{prefix}auto-tls"):
+        section = MOVE_PEERS_TO_TLS if prefix else CHANGE_SETTING
+        yield Refused(
+            f"{prefix}auto-tls: its certificates are not signed by a CA",
+            hint=f"it and its {who} need certificates from one CA: see {section}",
+            kind="auto-tls",
+        )
+    elif not has_certificate:
+        yield Refused(
+            f"advertises https to {who}, but has no {prefix}cert-file",
+            hint=f"etcd itself must serve TLS; {MIGRATE_HINT}",
+            kind="auto-tls",
+        )
+    elif not settings.get(f"{prefix}trusted-ca-file"):
+        yield Refused(
+            f"accepts {who} without a certificate, but would reject them after a"
+            " deploy",
+            hint=(
+                f"adopt needs {prefix}trusted-ca-file, which locks out all {who} that"
+                f" have no certificate yet: see {CHANGE_SETTING}"
+            ),
+            kind="no-client-cert-auth",
+        )
+    else:
+        yield from _check_certificate_files(member, prefix)
 
 
 def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
@@ -357,8 +368,18 @@ def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Ref
     if not ca.has_signed(member.files[cert_path]):
         yield Refused(
             f"{cert_path} was not signed by the CA in {ca_path}",
-            hint="add the CA that signed it to that file, and restart etcd",
+            hint=f"adopt needs one CA for both ends of a connection; {MIGRATE_HINT}",
             kind="signed-by-other-ca",
+        )
+    elif member.view.status is None and (
+        usage := missing_usages(
+            read_certificate(member.files[cert_path]), USAGES["client"]
+        )
+    ):
+        yield Refused(
+            f"adopt connects with {cert_path}, which does not allow {usage}",
+            hint=f"the certificate must allow it: see {CHANGE_SETTING}",
+            kind="unusable-certificate",
         )
 
 
@@ -382,7 +403,7 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     for path, target in links.items():
         yield Refused(
             f"{path} is a symlink to {target}",
-            hint=(SYMLINK_HINT.format(old=target, new=path)),
+            hint=f"adopt needs a real directory: see {CHANGE_SETTING}",
             kind="data-is-symlink",
         )
     if links:
@@ -392,17 +413,14 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
     if member.has_separate_wal and wal_path.startswith(f"{old}/member/"):
         yield Refused(
             f"its write-ahead log is in {wal_path}, inside {old}/member",
-            hint=(
-                f"stop this member; `mv {wal_path} {old}/wal`; set wal-dir to"
-                f" {old}/wal; start it"
-            ),
+            hint=f"wal-dir must be outside that directory: see {CHANGE_SETTING}",
             kind="wal-inside-member",
         )
     # Two paths with the same inode are the same directory.
     if target_dir.has_data and source.inode != target_dir.inode:
         yield Refused(
             f"its data is in {old}, but {new} has data, too",
-            hint=f"`mv {new} {new}.old`",
+            hint=f"if that is an unused copy: `mv {new} {new}.old`",
             kind="data-in-both-folders",
         )
 
@@ -416,8 +434,8 @@ def _check_drop_ins(member: RunningMember) -> Iterator[Refused]:
             yield Refused(
                 f"{path} would also change the unit that deploy writes",
                 hint=(
-                    "ln -s /dev/null"
-                    f" /etc/systemd/system/{paths.SERVICE}.d/{path.rpartition('/')[2]}"
+                    "its settings must move into the unit before it is removed: see"
+                    f" {CHANGE_SETTING}"
                 ),
                 kind="drop-in",
             )
@@ -478,7 +496,7 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
             yield Refused(
                 "is a learner",
                 host=listed.name,
-                hint=f"etcdctl member promote {listed.id:x}, or remove it",
+                hint=f"to make it a voter: `etcdctl member promote {listed.id:x}`",
                 kind="learner",
             )
         elif listed.id not in running_ids and listed.name not in unresponsive:
@@ -496,19 +514,22 @@ def cluster_refusals(members: Sequence[RunningMember]) -> Iterator[Refused]:
         shown = ", ".join(f"{name}: {version}" for name, version in versions.items())
         yield Refused(
             f"the members run different minor releases ({shown})",
-            hint="finish the upgrade first",
+            hint="adopt needs the same minor release on all members",
             kind="mixed-releases",
         )
     if len({member.uses_tls for member in members}) > 1:
         yield Refused(
             "some members serve clients with TLS, others without",
-            hint="finish that change first",
+            hint="adopt needs TLS on all members, or on none",
             kind="mixed-tls",
         )
     for setting in CA_SETTINGS.values():
         if len({member.file_content(setting).strip() for member in members}) > 1:
             yield Refused(
                 f"the members do not trust the same CA ({setting})",
-                hint="give all of them the same file",
+                hint=(
+                    "they need identical files, with every CA that is in use: see"
+                    f" {CHANGE_SETTING}"
+                ),
                 kind="different-cas",
             )

@@ -9,14 +9,17 @@ from functools import partial
 
 import pytest
 
+from etcdops.formats.etcd.flags import variable_for_flag
 from etcdops.formats.etcd.runtime import MANUAL_REJOIN
 from etcdops.paths import DATA_DIR
 from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, skeleton
+from tests.support.cluster.manual_steps import commands_in, survives_restarts
 from tests.support.cluster.skipped_writes import SKIPPED, skip_writes
 from tests.support.hosts import NAMES, Hosts, Project, install
 from tests.support.phrases import phrase
 from tests.support.scenarios import guide
+from tests.support.scenarios.installations import CLUSTER, Installation, built
 
 VERSION = "3.5.30"
 CONF = "/etc/etcd/etcd.conf"
@@ -112,3 +115,33 @@ def test_member_that_skipped_writes_is_repaired_before_the_takeover(
     ours.inv("status").ok()
     ours.inv("deploy").ok()
     ours.inv("check-data").ok()
+
+
+@pytest.mark.slow
+def test_member_with_a_separate_wal_rejoins(project: NewProject, bare: Hosts) -> None:
+    """Its settings are flags in the unit, so the edit also needs a reload."""
+    places = {"member/": "/var/lib/etcd/member", "wal-dir": "/var/lib/etcd/log"}
+    kind = Installation(VERSION, {**CLUSTER, "wal-dir": places["wal-dir"]})
+    ours = built(project, bare, kind, NAMES)
+    commands = commands_in(MANUAL_REJOIN)
+
+    def on_intact(command: str) -> str:
+        """Run ``command``; etcd rejects member changes in its first seconds."""
+        command = command.replace("etcdctl", kind.etcdctl("etcd02"))
+        retried = f"for n in $(seq 15); do {command} && exit; sleep 1; done; false"
+        return bare.sh("etcd02", retried)
+
+    bare.sh("etcd01", "systemctl stop etcd")
+    for name in places.keys() & commands:
+        bare.sh("etcd01", f"mv {places[name]} {places[name]}.old")
+    id_ = on_intact("etcdctl member list | grep etcd01 | cut -d, -f1")
+    on_intact(commands.starting("etcdctl member remove").replace("ID", id_))
+    add = commands.starting("etcdctl member add").replace("NAME", "etcd01")
+    printed = on_intact(add.replace("URL", f"http://{guide.ALL[0]}:2380"))
+    for name in ("initial-cluster", "initial-cluster-state"):
+        (value,) = re.findall(f'{variable_for_flag(name)}="(.*)"', printed)
+        bare.sh("etcd01", f"sed -i 's|--{name}=[^ ]*|--{name}={value}|' {kind.unit}")
+    bare.sh("etcd01", commands.starting("systemctl"))
+
+    survives_restarts(bare, kind)
+    ours.inv("adopt", guide.ALL[0]).ok()

@@ -1141,7 +1141,7 @@ def adopt_with(
     """Run adopt against the members ``all_`` and return each host's adopted.conf."""
     records: dict[str, bytes] = {}
 
-    def ask(run: Run, wanted: Sequence[Member]) -> list[RunningMember]:
+    def ask(run: Run, wanted: Sequence[Member], hint: str) -> list[RunningMember]:
         return [
             candidate
             for candidate in all_

@@ -64,7 +64,7 @@ def test_container_manager_is_detected(found: EtcdHost, manager: str) -> None:
     [
         (host(files=MANIFEST), "", ""),
         (host(mounts="/ /var/lib"), "", ""),
-        (host(mounts="/ /proc /var/lib/etc"), "would be lost with it", "--volume="),
+        (host(mounts="/ /proc /var/lib/etc"), "would be lost with it", "#migrate-with"),
         (
             EtcdHost("h", (), "", files=K3S),
             "k3s runs its own etcd",
