@@ -34,7 +34,7 @@ SYSTEM_NAMESPACE_KEY = "namespaces/kube-system"
 CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
 NEW_FILES_HINT = (
     "`inv client.add kubernetes`; copy its three files as described in the generated"
-    " kubeadm.yaml, and restart each API server"
+    " kubeadm.yaml, and restart the API servers one at a time"
 )
 
 
@@ -112,7 +112,7 @@ class Kubernetes:
                 yield Reason(
                     f"{self} will stop working unless --etcd-servers has the new"
                     " endpoints",
-                    f"add {','.join(_new_endpoints(run, effect))} there first",
+                    f"they are {','.join(_new_endpoints(run, effect))}",
                 )
             case ClientImpact.NEW_CA:
                 yield Reason(

@@ -137,4 +137,4 @@ def test_a_revocation_names_only_the_application_of_that_prefix(run, capsys):
 )
 def test_api_server_hint_names_the_remaining_scheme(run, effect, scheme):
     (reason,) = Kubernetes("/registry/", ()).assess_impact(run, effect)
-    assert reason.hint.startswith(f"add {scheme}://")
+    assert reason.hint.startswith(f"they are {scheme}://")
