@@ -17,7 +17,7 @@ LINES = [
     if line and not line.startswith("#")
 ]
 MARKS = dict(line.rsplit(SEPARATOR, 1) for line in LINES)
-WITHOUT_TEST = {"harmless", "not-advice", "untested"}
+WITHOUT_TEST = {"harmless", "not-advice"}
 ON_REAL_HOSTS = ("lab", "chaos", "selinux")
 
 
