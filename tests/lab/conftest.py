@@ -53,6 +53,7 @@ def _saved_clusters(
     saved: dict[str, SavedCluster] = {}
 
     def of_release(version: str) -> SavedCluster:
+        hosts.lab.up(len(NAMES))  # an earlier test may have left a host off
         if version not in saved or not saved[version].is_kept():
             directory = tmp_path_factory.mktemp("long-lived")
             saved[version] = SavedCluster(hosts, directory, version)

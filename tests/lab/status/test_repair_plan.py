@@ -283,6 +283,7 @@ def test_member_that_was_killed_once_is_only_started(outage, hosts):
 def test_recover_does_not_count_a_learner(outage, hosts):
     project = outage.project
     deploy(project)
+    outage.cause("empty")
     held = hosts.hold("etcd01", "du")  # runs while the learner catches up
     run = project.start("replace-member", "etcd01", "--yes")
     held.reached()
