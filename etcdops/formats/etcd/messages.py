@@ -36,6 +36,7 @@ WRONG_PASSWORD = "authentication failed, invalid user ID or password"  # noqa: S
 NO_USER = "user name is empty"
 USER_NOT_FOUND = "user name not found"
 CERTIFICATE_USER_NOT_FOUND = "auth: user not found"
+CERTIFICATE_EXPIRED = "certificate has expired"
 # The prefix distinguishes this from a file permission error.
 PERMISSION_DENIED = "etcdserver: permission denied"
 

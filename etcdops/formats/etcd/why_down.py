@@ -363,9 +363,9 @@ def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
         message = f"{what} {service.port_owner}"
         # A process without a unit may be restarted by anything, or be a live etcd.
         if service.port_owner.endswith(".service"):
-            stop = f"systemctl stop {service.port_owner}"
+            stop = f"systemctl disable --now {service.port_owner}"
             yield Cause(Fault.STOPPED, message, command=stop)
-        yield Cause(Fault.STOPPED, message, "free that port")
+        yield Cause(Fault.STOPPED, message, "free that port permanently")
     # The start task corrects the ownership.
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
         yield Cause(
@@ -443,8 +443,8 @@ def host_command_hint(command: str, then: str) -> str:
 def drop_in_reason(path: str, name: str) -> Reason:
     """Report that the drop-in ``path`` overrides the unit of a running member."""
     return Reason(
-        f"{path} overrides the etcd unit; move what you need from it into"
-        " cluster.unit or cluster.settings",
+        f"{path} overrides the etcd unit; first move what you need from it into"
+        " cluster.unit or cluster.settings, and deploy that",
         host_command_hint(_remove_drop_in(path), "`inv restart`"),
         name,
     )

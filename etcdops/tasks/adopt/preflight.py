@@ -14,6 +14,7 @@ from etcdops import paths
 from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
+from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.cluster_health import (
     cluster_id_mismatch,
     member_list_differences,
@@ -177,7 +178,8 @@ def _check_member(member: RunningMember) -> Iterator[Refused]:
         client_refusals = [*_check_client_access(member)]
         yield from client_refusals
         # These settings can keep adopt from connecting to a healthy member.
-        if client_refusals and member.view.status is None:
+        is_expired = messages.CERTIFICATE_EXPIRED in member.view.error
+        if client_refusals and member.view.status is None and not is_expired:
             return
     view = member.view
     # The space task repairs a full database, but only after the adoption.

@@ -215,7 +215,9 @@ def ca_rotation_refusals(
             why = f"{server.certificate_file} is not signed by the new CA"
         elif stage is ClientImpact.NEW_CA_SIGNS and not server.has_read_ca:
             why = f"it has not read {server.ca_file} yet"
-            hint = f"restart it: `inv ssh {host} kill {server.pid}`"
+            hint = (
+                f"restart it while the others serve: `inv ssh {host} kill {server.pid}`"
+            )
         else:
             continue
         yield Refused(

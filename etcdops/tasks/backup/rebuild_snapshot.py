@@ -91,9 +91,9 @@ def rebuild_snapshot(
             " would reuse the same revisions; correct the clock before you repeat it"
         )
     ui.result(
-        "to restore it, add the member's --name, --initial-cluster and"
-        " --initial-advertise-peer-urls to this command; for kubeadm, k3s, RKE2 and"
-        " Talos, see docs/rebuild.md#restore-the-result"
+        "to restore a single member, add its --name, --initial-cluster and"
+        " --initial-advertise-peer-urls to this command; for several members, kubeadm,"
+        " k3s, RKE2 and Talos, see docs/rebuild.md#restore-the-result"
     )
     name = f"./{target}" if str(target).startswith("-") else str(target)
     ui.command(shlex.join([tool, "snapshot", "restore", name, "--data-dir=restored"]))

@@ -99,7 +99,7 @@ def for_invalid_value(draft: Draft, key: str, typed: str, why: str) -> InvalidSe
     names = [name for name in keys.FIELDS if is_within(name, key)]
     hints = describe_lists(draft, key)
     value = parse_value(typed)
-    if any(
+    if key == "members" or any(
         keys.has_type(name, list) and not isinstance(item, list)
         for name, item in entries(with_value({}, key, value))
     ):

@@ -170,7 +170,7 @@ class MemberCopy:
         source = f"the database of {self.name}"
         snapshot = rebuilt_snapshot(
             self.run,
-            f"{source} with its WAL up to revision {saved.info.revision}",
+            f"{source} with its WAL",
             saved,
             member=self.name,
             cluster=self.identity.get("cluster", self.run.config.cluster.name),

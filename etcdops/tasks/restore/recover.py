@@ -252,7 +252,7 @@ class Recovery:
             f"the data of {name}" for name in hosts.damaged if name not in readable
         ]
         lost = [*hosts.abandoned_members(run.config), *damaged]
-        action = f"Abandon {', '.join(lost)} and create" if lost else "Create"
+        action = f"Abandon {', '.join(lost)}, and create" if lost else "Create"
         source = f"the data of {', '.join([*self.sources, *readable])}"
         warn_about_v2_keys(run)
         run.confirm(

@@ -205,8 +205,8 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
             f"{name} ({urls[name]}) is not in config.yaml and would keep running with"
             " the old data",
             hint=(
-                f"on its host: `systemctl disable --now etcd`; or add {name} to"
-                " config.yaml"
+                f"add {name} to config.yaml; or, to retire it, see"
+                " docs/restore.md#handle-old-hosts-that-come-back"
             ),
             kind="not-in-config",
         )

@@ -124,22 +124,28 @@ def foreign_listener(member: Member, facts: HostFacts) -> Listener | None:
     return None
 
 
+def _unless_in_use(facts: HostFacts, removal: str) -> str:
+    """Qualify the advice to remove something that another etcd unit may need."""
+    # A unit without stopped data may be running on other ports.
+    if facts.other_units and not facts.other_data:
+        units = " or ".join(facts.other_units)
+        return f"if {units} is in use, run `inv adopt`; otherwise {removal}"
+    return removal
+
+
 def unmanaged_binaries(facts: HostFacts) -> Iterator[Refused]:
     """Refuse to replace binaries that may belong to an etcd other than this member."""
     if facts.identity or facts.was_adopted or paths.TAKEN_OVER in facts.paths:
         return
-    advice = "move it out of the way"
-    # A unit without stopped data may be running on other ports.
-    if facts.other_units and not facts.other_data:
-        units = " or ".join(facts.other_units)
-        advice = f"if {units} is in use, run `inv adopt`; otherwise {advice}"
     for program in paths.BINARIES:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
         if fact and fact.kind != "link":
             yield facts.refused(
                 f"{path} was not installed by etcdops",
-                f"{advice}: `mv {path} {path}.old`",
+                _unless_in_use(
+                    facts, f"move it out of the way: `mv {path} {path}.old`"
+                ),
                 kind="foreign-program",
             )
 
@@ -162,7 +168,7 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
             yield facts.refused(
                 f"port {listener.port} is taken by {listener.program}"
                 f" (pid {listener.pid})",
-                "stop it permanently; etcd needs this port"
+                "unless it serves an etcd that is in use, stop it permanently"
                 if should_stop
                 else "choose a different port under cluster.settings in config.yaml",
                 kind="port-taken",
@@ -250,7 +256,7 @@ def member_mismatch(config: Config, facts: HostFacts) -> Iterator[Refused]:
 def data_of_unknown_origin(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """Refuse if the host holds unidentified data or files that may be needed."""
     member = config.member(facts.name)
-    hint = MOVE_DATA_HINT
+    hint = _unless_in_use(facts, MOVE_DATA_HINT)
     if facts.runs_foreign_etcd or foreign_listener(member, facts):
         hint = f"the running etcd may be using it; {ADOPT_HINT}"
     if facts.other_data:
@@ -457,8 +463,11 @@ def state_dir_is_symlink(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"{paths.STATE_DIR} is a symlink to {directory.target}, but systemd needs"
             " a directory there",
-            f"on that host: `rm {paths.STATE_DIR}`; then set data_dir in config.yaml"
-            " to the symlink's target",
+            _unless_in_use(
+                facts,
+                f"on that host: `rm {paths.STATE_DIR}`; then set data_dir in"
+                " config.yaml to the symlink's target",
+            ),
             kind="data-is-symlink",
         )
 

@@ -26,7 +26,7 @@ MAX_OPEN_FILES_RATIO = 0.8  # of the process's open file limit
 MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for the 99th percentile
 FASTER_DISK_HINT = (
     "etcd needs 10 ms or less, as on an SSD that no other busy program uses:"
-    f" {CHANGE_DISK}"
+    " docs/config.md#data-disks"
 )
 MAX_LOAD = 4  # per processor; the load includes processes waiting for the disk
 SLOW_REQUEST_THRESHOLD = 100  # requests slower than 300 ms, per hour

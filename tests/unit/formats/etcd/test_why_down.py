@@ -144,13 +144,14 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     "its port is taken by a service": (
         {"port": "2380", "port_owner": "other.service"},
         Fault.STOPPED,
-        "port 2380, which etcd needs, is in use by other.service; `systemctl stop"
-        " other.service`",
+        "port 2380, which etcd needs, is in use by other.service; `systemctl disable"
+        " --now other.service`",
     ),
     "its port is taken by a program": (
         {"port": "2380", "port_owner": "nc (pid 12)"},
         Fault.STOPPED,
-        "port 2380, which etcd needs, is in use by nc (pid 12); free that port",
+        "port 2380, which etcd needs, is in use by nc (pid 12); free that port"
+        " permanently",
     ),
     "a drop-in has a flag": (
         {"failure": SHADOWED, "drop_ins": (DROP_IN,), "result": "exit-code"},

@@ -466,8 +466,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                "etcd02: port 2379 is taken by nginx (pid 88); stop it permanently; etcd"
-                " needs this port"
+                "etcd02: port 2379 is taken by nginx (pid 88); unless it serves an etcd"
+                " that is in use, stop it permanently"
             ),
             (
                 "etcd02: port 2381 is taken by a process that root cannot see; if it is"
@@ -486,8 +486,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd02: port 2379 is taken by nginx (pid 88); stop it permanently; etcd"
-            " needs this port"
+            "etcd02: port 2379 is taken by nginx (pid 88); unless it serves an etcd"
+            " that is in use, stop it permanently"
         ],
     ),
     "port of the metrics of another etcd": (
@@ -505,8 +505,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "etcd02: port 2381 is taken by nginx (pid 88); stop it permanently; etcd"
-            " needs this port"
+            "etcd02: port 2381 is taken by nginx (pid 88); unless it serves an etcd"
+            " that is in use, stop it permanently"
         ],
     ),
     "etcd, started by hand": (
@@ -1460,3 +1460,18 @@ def test_cloned_host_may_join_only_if_its_original_exists(is_there: bool) -> Non
     assert [str(reason) for reason in reasons] == (
         [] if is_there else ["etcd04: already belongs to member etcd03 of this cluster"]
     )
+
+
+def test_path_that_another_unit_may_use_is_not_removed_unconditionally() -> None:
+    """That unit's etcd may be running on other ports."""
+    link = {layout.STATE_DIR: path("link", target="/data")}
+    for units, start in ((("etcd3.service",), "if etcd3.service is in use"), ((), "")):
+        facts = fresh(other_units=units, paths=link, data="wal")
+        refusals = [
+            *preflight.host.state_dir_is_symlink(facts),
+            *preflight.host.data_of_unknown_origin(config(), facts),
+        ]
+        assert ["inv adopt" in refusal.hint for refusal in refusals] == 2 * [
+            bool(units)
+        ]
+        assert all(refusal.hint.startswith(start) for refusal in refusals)

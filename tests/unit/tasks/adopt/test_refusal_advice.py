@@ -55,6 +55,12 @@ def test_settings_are_checked_before_the_health(
     assert [*hints(running(view=NO_CONNECTION, **known))] == kinds
 
 
+def test_expired_certificate_is_reported_along_with_the_settings() -> None:
+    expired = replace(NO_CONNECTION, error="x509: certificate has expired")
+    found = hints(running(view=expired, trusted_ca_file=None))
+    assert REPAIR_BEFORE_ADOPTING in found["unhealthy"]
+
+
 def test_member_that_responds_is_also_reported_as_unhealthy() -> None:
     no_leader = replace(running().view, healthy=False, error="no leader")
     member = running(view=no_leader, trusted_ca_file=None)

@@ -327,7 +327,7 @@ def test_damaged_data_is_set_aside_and_not_used(
     monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
     recover.recover(run)
     assert questions == [
-        "Abandon the data of etcd01, the data of etcd02 and create a new cluster"
+        "Abandon the data of etcd01, the data of etcd02, and create a new cluster"
         " etcd-cluster from the data of etcd03"
     ]
     why = (

@@ -102,7 +102,7 @@ PLANS = {
     ),
     "port taken": (
         state(OK, silent(port="2380", port_owner="nc (pid 12)"), OK),
-        {LOSSLESS: ["on etcd02, free that port", "`inv start`"]},
+        {LOSSLESS: ["on etcd02, free that port permanently", "`inv start`"]},
     ),
     "hung disk": (
         state(OK, silent(runs=True, waits_for_disk=True), OK),
@@ -587,7 +587,7 @@ STEPS = {
     ),
     "learner whose port is taken": (
         state(*3 * [WITH_LEARNER], silent(port="2380", port_owner="nc (pid 12)")),
-        ["on etcd04, free that port", "`inv add-member etcd04`"],
+        ["on etcd04, free that port permanently", "`inv add-member etcd04`"],
     ),
     "learner without a name": (
         state(*3 * [listing(unstarted("etcd04"))]),
