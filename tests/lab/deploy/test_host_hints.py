@@ -31,7 +31,7 @@ def test_stray_binary_is_moved_and_another_program_is_stopped(
     )
     advice = ours.refuses(3, kind="port-taken").stderr
     (move,) = re.findall("mv .*", advice)
-    (pid,) = re.findall(r"\(pid (\d+)\); stop it", advice)
+    (pid,) = re.findall(r"\(pid (\d+)\); unless it", advice)
     hosts.sh("etcd01", f"{move}; kill {pid}")
     ours.inv("deploy").ok()
     ours.inv("put", "/before", "1").ok()
