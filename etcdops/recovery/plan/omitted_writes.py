@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from itertools import pairwise
 
 from etcdops.errors import Reason
@@ -121,7 +121,7 @@ def undo_hint(
     catalog: Catalog,
     id_: str,
     files: Mapping[str, Manifest] = {},
-    set_aside: Mapping[str, str] = {},
+    set_aside: Collection[tuple[str, str]] = (),
 ) -> str:
     """Return how to undo the restore that created timeline ``id_``, or ''.
 
@@ -130,27 +130,29 @@ def undo_hint(
 
     Args:
         files: The rescue backups outside the store, by path.
-        set_aside: The timeline of the data that each restore has set aside, by name.
+        set_aside: The name and timeline of the data that restores have set aside.
     """
     backups = {**files, **{backup.name: backup for backup in catalog.own_backups}}
     for before, record in pairwise(catalog.history.switches):
         if (record.cluster_id, record.cause) != (id_, "restore"):
             continue
         since = max(before.began - OVERLAP, record.began - MAX_RESTORE_DURATION)
-        rescues = {
-            name: backup
+        rescues = [
+            (backup.taken, name)
             for name, backup in backups.items()
             if backup.purpose == "rescue"
             and backup.cluster_id != id_
             and since <= backup.taken
-        }
-        replaced = {backup.cluster_id for backup in rescues.values()}
-        for name, timeline in set_aside.items():
-            if timeline in (replaced or {before.cluster_id}):
+        ]
+        # The rescue backup of the previous restore may be in that period, too.
+        rescue = max(rescues)[1] if rescues else ""
+        replaced = backups[rescue] if rescue else before
+        for name, timeline in sorted(set_aside, reverse=True):
+            if timeline in (before.cluster_id, replaced.cluster_id):
                 return f"{UNDO}: `inv restore {name}`"
-        for name, backup in rescues.items():
-            command = f"`inv restore {shlex.quote(name)}`"
-            return _partial_undo_hint(end_of(backup), command)
+        if rescue:
+            command = f"`inv restore {shlex.quote(rescue)}`"
+            return _partial_undo_hint(end_of(backups[rescue]), command)
         previous = catalog.timeline(before.cluster_id)
         if previous.id and previous.has_data and previous.stored_end:
             command = restore_command_for(Latest(previous.id))

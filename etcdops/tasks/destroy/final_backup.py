@@ -129,12 +129,15 @@ class FinalBackup:
 
     def _read(self, backups: Backups, names: Sequence[str]) -> Snapshot | None:
         try:
-            return save_newest(self.run, names, backups)
+            saved = save_newest(self.run, names, backups)
         except HostsFailed as error:
             if {type(failure) for failure in error.failures} - SCRIPT_FAILURES:
                 raise  # for example a lost connection, which a retry may fix
             self._warn_or_abort(error.summary, "fix that error")
             return None
+        if saved.warnings:
+            self._warn_or_abort(f"{saved.source} is damaged or unconfirmed", "")
+        return saved.snapshot
 
     def _store(self, backups: Backups, snapshot: Snapshot, names: Sequence[str]) -> str:
         """Store ``snapshot``, and return the restore target for its cluster."""

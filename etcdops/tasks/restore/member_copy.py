@@ -20,6 +20,7 @@ from etcdops.atomic_file import create_private_dir, file_errors
 from etcdops.errors import DamagedData, LockLost, OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import parse_object
 from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd_files.wal import Position
 from etcdops.output import Reporter
 from etcdops.recovery.data_dir.comparison import compare
 from etcdops.recovery.data_dir.files import MemberFiles
@@ -94,6 +95,12 @@ class MemberCopy:
     @property
     def token(self) -> str:
         return str(self.identity.get("token", ""))
+
+    @property
+    def last_written(self) -> Position:
+        """The WAL's last readable entry, or the next one if damage follows it."""
+        end = self.wal.end
+        return replace(end, index=end.index + 1) if self.wal.tail_problem else end
 
     @property
     def obstacle(self) -> Reason | None:
@@ -185,9 +192,8 @@ class MemberCopy:
             revision = saved.info.revision
             warnings.append(f"writes after revision {revision} may be lost: {problem}")
         is_logged = any(saved.last_entry in entries for entries in self.wal.ranges)
-        return Candidate(
-            source, snapshot, result.position(self.wal), not is_logged, (*warnings,)
-        )
+        position = replace(result.position(self.wal), committed=self.wal.committed)
+        return Candidate(source, snapshot, position, not is_logged, (*warnings,))
 
 
 def read_all(run: Run, names: Iterable[str], work: Path) -> list[MemberCopy]:
@@ -224,7 +230,13 @@ def _agrees(rebuilt: Candidate, older: Candidate) -> bool:
     entries that were never committed.
     """
     comparison = compare(rebuilt.snapshot, older.snapshot.path)
-    return not 0 < comparison.first_different <= comparison.last_equal
+    common = comparison.last_equal
+    end = older.position
+    # After the histories have diverged, two records can be equal by coincidence.
+    if end.committed and end.term < rebuilt.position.term and not older.is_past_wal:
+        uncommitted = max(end.index - end.committed, 0)  # at most one revision each
+        common = min(common, older.snapshot.info.revision - uncommitted)
+    return not 0 < comparison.first_different <= common
 
 
 def announce(
@@ -250,6 +262,8 @@ def unused_data(chosen: Candidate, copies: Sequence[MemberCopy]) -> Iterator[Rea
             why = f"its WAL could not be replayed to its end at entry {copy.wal.last}"
         elif copy.error and copy.wal.tail_problem:
             why = copy.error
+        elif not chosen.reaches(copy.last_written):
+            why = copy.wal.tail_problem
         else:
             continue
         message = f"the data of {copy.name} may have writes that are omitted: {why}"

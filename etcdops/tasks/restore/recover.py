@@ -326,7 +326,7 @@ class Recovery:
         for name in hosts.survivors:
             if name not in self.sources:
                 try:
-                    store_rescue(backups, save_newest(run, [name], backups))
+                    store_rescue(backups, save_newest(run, [name], backups).snapshot)
                 except DiskFull as error:
                     skip_survivor(run, name, error, backups.work)
         saved = save_stopped(run, self.sources, backups)

@@ -107,7 +107,7 @@ def recover_later_writes(
         is_overtaken = _archive_end(store, stored) > saved.last_entry
         if is_overtaken or stored.stored_revision > revision:
             sources.append("the store")
-            more = max(stored.stored_revision - revision, 0)
+        if (more := stored.stored_revision - revision) > 0:
             ui.line(f"the store has {count(more, 'revision')} more than any survivor")
         if not sources:
             return saved
@@ -132,7 +132,9 @@ def recover_later_writes(
     has_all_stored = is_overtaken and snapshot.info.revision >= stored.stored_revision
     is_superseded = may_be_superseded and replayed.position.term > position.term
     is_ahead = _progress(snapshot) > _progress(saved.snapshot)
-    if has_all_stored or is_superseded or is_ahead:
+    # The end of a truncated WAL says nothing, and a database has only committed writes.
+    is_behind = saved.is_past_wal and _progress(snapshot) < _progress(saved.snapshot)
+    if is_ahead or ((has_all_stored or is_superseded) and not is_behind):
         return replayed
     # Any further entries have changed nothing.
     return replace(

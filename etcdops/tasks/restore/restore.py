@@ -395,8 +395,8 @@ def _snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
             changes = host_changes.changes_for(wanted, desired.release)
             host_changes.push(member_run, changes, member_facts)
         try:
-            snapshot = save_newest(member_run, [name], backups, runtime)
-            return store_rescue(backups, snapshot)
+            saved = save_newest(member_run, [name], backups, runtime)
+            return store_rescue(backups, saved.snapshot)
         finally:
             with run.interrupts.rolling_back(f"etcd was being restarted on {name}"):
                 restart_survivors(member_run, OldCluster(member_facts))
@@ -453,18 +453,23 @@ def undo(run: Run) -> None:
 
 def _undo_hint(run: Run, old: OldCluster) -> str:
     """Return a hint for undoing the restore that created this cluster, or ''."""
-    # The hint is optional, so an unreadable store is not an error.
-    with tolerate(OpsError):
+    set_aside = {
+        (name, wal.cluster_id)
+        for view in query_members(run, queries="", also=(WALS,)).values()
+        for wal in WALS.of(view)
+        if RESTORE_ID.fullmatch(name := wal.aside.removeprefix("aside-"))
+    }
+    with tolerate(OpsError):  # the set-aside data can be restored without the store
         repository = Repository(run, old.recorded_id)
-        set_aside = {}
-        for view in query_members(run, queries="", also=(WALS,)).values():
-            for wal in WALS.of(view):
-                name = wal.aside.removeprefix("aside-")
-                if RESTORE_ID.fullmatch(name):
-                    set_aside[name] = wal.cluster_id
         here = repository.local_rescues()
         return undo_hint(repository.catalog(), old.recorded_id, here, set_aside)
-    return ""
+    if not set_aside:
+        return ""
+    name, _ = max(set_aside)
+    return (
+        "to return to the newest data that is set aside, losing all writes since then:"
+        f" `inv restore {name}`"
+    )
 
 
 def _undo_and_report(run: Run, old: OldCluster) -> None:

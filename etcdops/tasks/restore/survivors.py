@@ -56,12 +56,13 @@ class Survivors:
     damaged: Sequence[MemberCopy] = ()
 
     def require_included(self, chosen: Candidate | None) -> Candidate:
-        """Return ``chosen``, or raise if a damaged member is known to have more.
+        """Return ``chosen``, or raise if only a damaged member has the last writes.
 
         The operator was not told of this damage, and so has not accepted that loss.
         """
         for copy in self.damaged:
-            if not (chosen and chosen.reaches(copy.wal.end)):
+            is_matched = self.best and self.best.reaches(copy.wal.end)
+            if not (is_matched or (chosen and chosen.reaches(copy.last_written))):
                 why = copy.error or "its WAL is damaged"
                 raise _unsaved_newest_error(HostError(why, host=copy.name), copy.name)
         assert chosen
@@ -70,13 +71,13 @@ class Survivors:
 
 def save_newest(
     run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = MANAGED_UNIT
-) -> Snapshot:
+) -> Candidate:
     """Stop members of a single cluster, and return the newest of their data."""
     saved = save_stopped(run, names, backups, runtime, stores_rescues=False)
     chosen = saved.require_included(member_copy.choose(saved.best, saved.damaged))
     for warning in chosen.warnings:
         run.ui.warn(warning)
-    return chosen.snapshot
+    return chosen
 
 
 def save_stopped(

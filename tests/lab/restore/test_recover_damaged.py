@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
+from etcdops.formats.etcd_files.wal import records
 from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.advice import expected_route, printed_routes
@@ -154,6 +155,86 @@ def test_survivor_that_has_not_noticed_its_damage_keeps_its_last_writes(
         hosts.lab.off("etcd03")
     ours.inv(*task.split(), "--yes").ok()
     assert_has_late_keys(ours, "etcd02")
+
+
+def test_damaged_last_write_is_not_dropped_without_consent(
+    project: NewProject, hosts: Hosts
+) -> None:
+    never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
+    ours = project(ssh={"connect_timeout": 1}, cluster={"settings": never})
+    ours.inv("deploy").ok()
+    kept.fill(ours, "early")
+    ours.inv("restart", "etcd01").ok()
+    keys = kept.keys(ours)
+    ours.etcdctl("etcd01", "put /last 'late value 1'")
+    kill(hosts, "etcd01")
+    hosts.lab.off("etcd02")
+    hosts.lab.off("etcd03")
+    change_record(member_dir(hosts, "etcd01"))
+    ours.inv("recover", "--yes").failed(4, SALVAGE)
+
+    # Once etcd has failed on the damage, it is known before the prompt.
+    crash_with(hosts, "etcd01", lambda _: None)
+    ours.inv("recover").failed(3, SALVAGE)
+    done = ours.inv("recover", "--yes").ok()
+    assert SALVAGE in done.stderr.partition(LEFT_TO_DO)[2]
+    assert kept.keys(ours) == keys
+
+
+def test_data_with_a_damaged_last_write_is_not_deleted(
+    project: NewProject, hosts: Hosts
+) -> None:
+    never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
+    ours = project(members=members("etcd01"), cluster={"settings": never})
+    ours.inv("deploy").ok()
+    ours.etcdctl("etcd01", "put /last 'late value 1'")
+    kill(hosts, "etcd01")
+    member = member_dir(hosts, "etcd01")
+    change_record(member)
+    ours.inv("destroy", "--delete-data", "--yes").failed(1, "nothing was removed")
+    assert (member / "snap/db").exists()
+
+
+def test_database_that_is_past_its_wal_wins_over_a_later_term(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project(ssh={"connect_timeout": 1})
+    ours.inv("deploy").ok()
+    kept.fill(ours, "early")
+    ours.inv("backup").ok()
+    ours.etcdctl("etcd02", "put /cut 'cut here'")
+    ours.inv("stop", "--yes").ok()
+    ours.inv("start").ok()
+    kept.fill(ours, "middle")
+    ours.inv("stop", "etcd03").ok()
+    kept.fill(ours, "late")
+    keys = kept.keys(ours)
+    hosts.sh("etcd02", "sleep 1")  # let etcd commit its batch to the database
+    hosts.lab.off("etcd01")
+    kill(hosts, "etcd02")
+    path = newest_wal(member_dir(hosts, "etcd02"))
+    with path.open("rb") as stream:
+        end = next(end for _, data, _, end in records(stream) if b"cut here" in data)
+    overwrite(path, end, bytes(200_000))
+    crash_with(hosts, "etcd03", truncate_database)
+    ours.inv("recover", "--yes").ok()
+    assert kept.keys(ours, "etcd02") == keys
+
+
+def test_changes_after_the_damage_are_listed_after_a_recovery(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project(members=members("etcd01"))
+    ours.inv("deploy").ok()
+    ours.inv("backup").ok()
+    for key, value in LATE.items():
+        ours.etcdctl("etcd01", f"put {key} '{value}'")
+    hosts.sh("etcd01", "sleep 1")  # let etcd commit its batch to the database
+    crash_with(hosts, "etcd01", change_record)
+    ours.inv("recover", "--yes").ok()
+    done = ours.inv("snapshot.changes", "--prefix=/late/5", "--since=10m").ok()
+    print(done.stdout, done.stderr)
+    assert "/late/5" in done.stdout
 
 
 def test_newest_of_three_damaged_members_is_used(

@@ -148,3 +148,22 @@ def test_undo_reads_a_wal_on_a_separate_disk(project: NewProject) -> None:
     ours.inv("restore", "latest", "--yes").ok()
     assert MAY_BE_LOST not in undo(ours).stderr
     assert kept.keys(ours) == everything
+
+
+@pytest.mark.slow
+def test_last_of_several_restores_is_undone_even_without_the_store(
+    project: NewProject,
+) -> None:
+    ours = project(members=members("etcd01"))
+    ours.inv("deploy").ok()
+    ours.inv("backup").ok()
+    for mark in ("first", "second", "third"):
+        kept.fill(ours, mark)
+        everything = kept.keys(ours)
+        ours.inv("restore", "latest", "--yes").ok()
+    command, _ = printed_undo(ours)
+    ours.config["backup"] = {"sftp": {"host": "127.0.0.1", "port": 1, "path": "/b"}}
+    ours.write()
+    assert printed_undo(ours)[0] == command
+    undo(ours)
+    assert kept.keys(ours) == everything

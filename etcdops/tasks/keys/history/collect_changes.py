@@ -172,11 +172,9 @@ def _collect_from_timeline(
     before = (last.info.compact_revision or 0) if last else timeline.revision
     near = since.time if isinstance(since, AtTime) else timeline.began
     after = since.revision_before(timeline.times_near(near)) if since else before
-    target = ChangesSince(timeline, after, END, END)
-    if last and not timeline.ends_in_wal:
-        target = ChangesSince(timeline, after, before, last.info.revision)
 
-    def collect_from_wal() -> ChangeLog:
+    def collect_from_wal(before: int, until: int) -> ChangeLog:
+        target = ChangesSince(timeline, after, before, until)
         while True:
             with executor.attempt():
                 return _collect_from_wal(
@@ -184,15 +182,18 @@ def _collect_from_timeline(
                 )
 
     if not last:
-        return collect_from_wal()
-    if after < target.before:
-        try:
-            return collect_from_wal()
-        except Refused as refusal:
-            if refusal.kind != "no-earlier-backup" or executor.damage.files:
-                backups.run.ui.warn(
-                    f"{refusal}; showing only the changes in {last.name}"
-                )
+        return collect_from_wal(END, END)
+    try:
+        if timeline.ends_in_wal:
+            change_log = collect_from_wal(END, END)
+            # A recovery may have saved more than a damaged WAL has.
+            if change_log.revision >= last.info.revision:
+                return change_log
+        if after < before:
+            return collect_from_wal(before, last.info.revision)
+    except Refused as refusal:
+        if refusal.kind != "no-earlier-backup" or executor.damage.files:
+            backups.run.ui.warn(f"{refusal}; showing only the changes in {last.name}")
     change_log = _collect_from_snapshot(
         backups, last, _times_since(timeline, after), after, keys
     )

@@ -136,7 +136,7 @@ def test_undo_uses_the_rescue_backup_or_else_the_old_timeline(hours, command):
     rescue = base(45, hours, purpose="rescue")
     store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
     # The set-aside data of an earlier restore is of no use.
-    hint = undo_hint(store, "c2", set_aside={"older": "c0"})
+    hint = undo_hint(store, "c2", set_aside=[("older", "c0")])
     assert hint.endswith(f": `inv restore {command}`")
     assert re.search(r"its writes after revision \d+ .* may be missing", hint)
     assert undo_hint(store, ID) == ""
@@ -145,9 +145,30 @@ def test_undo_uses_the_rescue_backup_or_else_the_old_timeline(hours, command):
 @pytest.mark.parametrize("rescues", [[], [base(45, 5.1, purpose="rescue")]])
 def test_undo_prefers_the_data_that_was_set_aside(rescues):
     store = catalog(ARCHIVE, [*BACKUPS, *rescues, FIRST], [RESTORE])
-    hint = undo_hint(store, "c2", set_aside={"older": "c0", "last": ID})
+    hint = undo_hint(store, "c2", set_aside=[("older", "c0"), ("last", ID)])
     assert hint.endswith(": `inv restore last`")
     assert "missing" not in hint
+
+
+@pytest.mark.parametrize(
+    ("set_aside", "has_rescue", "command"),
+    [
+        ([("1", ID), ("2", "c2")], True, "`inv restore 2`"),
+        ([("1", ID), ("2", "c2")], False, "`inv restore 2`"),
+        ([("1", ID), ("2", "c2"), ("2", "c0")], True, "`inv restore 2`"),
+        ([("1", ID)], True, "-r90-rescue`"),
+    ],
+)
+def test_undo_is_not_misled_by_a_quick_previous_restore(set_aside, has_rescue, command):
+    """That restore ended within a second of its own rescue backup."""
+    first = base(45, 5, purpose="rescue")
+    second = base(90, 1.01, purpose="rescue", cluster_id="c2")
+    records = [
+        record("c2", "restore", first.taken + HOUR / 3600, parent=ID),
+        record("c3", "restore", ago(1), parent=ID),
+    ]
+    store = catalog([], [base(10, 9), first, *[second] * has_rescue], records)
+    assert undo_hint(store, "c3", set_aside=set_aside).endswith(command)
 
 
 def test_restore_under_a_slow_clock_reports_no_omitted_writes():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,12 +11,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdops.errors import HostsFailed
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.recovery.data_dir.comparison import RecordComparison
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.tasks.restore import member_copy, set_aside_source
 from etcdops.tasks.restore.candidates import Candidate, newest
 from etcdops.tasks.restore.member_copy import MemberCopy, choose, unused_data
+from etcdops.tasks.restore.survivors import Survivors
 
 
 def candidate(source, term, index, revision, id_="c1", **known) -> Candidate:
@@ -88,6 +92,16 @@ CASES = {
     "unusable, and its WAL was superseded": (copy(end=(1, 70)), False, ""),
     "unusable, with later entries": (copy(end=(2, 51)), False, "entry 51"),
     "unusable, like the end of its WAL": (copy(tail_problem="x"), False, "unusable"),
+    "level, up to damage at the end of its WAL": (
+        copy(candidate("etcd02", 2, 50, 40), tail_problem="the WAL is torn"),
+        False,
+        "the WAL is torn",
+    ),
+    "behind, up to damage at the end of its WAL": (
+        copy(candidate("etcd02", 2, 45, 35), (2, 45), tail_problem="x"),
+        False,
+        "",
+    ),
     "from before a restore": (
         copy(candidate("etcd02", 9, 900, 800, "c0"), (9, 900), "c0"),
         False,
@@ -116,6 +130,36 @@ def test_database_must_match_the_common_history(comparison, first_different, is_
     assert ["does not match" in reason.message for reason in reasons] == [True] * (
         not is_used
     )
+
+
+@pytest.mark.parametrize(
+    ("term", "first_different", "is_used"),
+    [(3, 36, True), (3, 35, False), (2, 36, False)],
+)
+def test_deposed_leader_may_differ_in_its_uncommitted_writes(
+    comparison, term, first_different, is_used
+):
+    comparison.first_different = first_different
+    deposed = replace(SURVIVOR, position=Position(2, 50, committed=45))
+    newer = candidate("etcd02", term, 60, 50)
+    assert (choose(deposed, [copy(newer)]) is newer) == is_used
+
+
+@pytest.mark.parametrize(
+    ("intact", "chosen", "fails"),
+    [
+        (None, SURVIVOR, True),
+        (candidate("etcd03", 2, 49, 39), SURVIVOR, True),
+        (SURVIVOR, SURVIVOR, False),
+        (None, AHEAD, False),
+    ],
+)
+def test_damaged_last_record_of_the_newest_survivor_stops_the_task(
+    intact, chosen, fails
+):
+    survivors = Survivors(intact, [copy(SURVIVOR, tail_problem="x")])
+    with pytest.raises(HostsFailed) if fails else nullcontext():
+        assert survivors.require_included(chosen) is chosen
 
 
 def test_newest_cluster_wins_if_every_member_is_damaged():

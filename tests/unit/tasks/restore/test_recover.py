@@ -459,7 +459,7 @@ def test_survivor_that_skipped_writes_loses_a_tie(monkeypatch, tmp_path) -> None
         lambda path: SimpleNamespace(revision=revisions[path.stem]),
     )
     backups = SimpleNamespace(work=tmp_path)
-    assert saving.save_newest(run, NAMES[:2], backups).path.stem == "etcd02"
+    assert saving.save_newest(run, NAMES[:2], backups).source == "etcd02"
 
 
 def no_leader(name: str, **known: Any) -> HostFacts:

@@ -30,6 +30,7 @@ USUAL = {
     "archive_end": None,  # the term and index of the last archived entry
     "stored": 50,
     "damaged": {},
+    "is_past_wal": False,
     "end": Position(2, 110),  # where the replay ends
     "replayed": snapshot(60),
 }
@@ -92,6 +93,32 @@ CASES: dict[str, tuple[dict[str, Any], list[Any], bool]] = {
         [None],
         False,
     ),
+    "survivor's database is past its WAL and the archive": (
+        {
+            "is_past_wal": True,
+            "archive_end": (2, 105),
+            "stored": 45,
+            "replayed": snapshot(45),
+        },
+        [SAVED],
+        False,
+    ),
+    "survivor's database is past its WAL and a new leader's entries": (
+        {
+            "is_past_wal": True,
+            "position": UNCOMMITTED,
+            "damaged": {"etcd01": Position(3, 105)},
+            "end": Position(3, 105),
+            "replayed": snapshot(45),
+        },
+        [None],
+        False,
+    ),
+    "survivor's database is past its WAL, but behind the archive": (
+        {"is_past_wal": True, "archive_end": (2, 110), "stored": 60},
+        [SAVED],
+        True,
+    ),
     "replay fails": ({"stored": 51, "replayed": OpsError("damaged")}, [SAVED], False),
 }
 
@@ -117,7 +144,7 @@ def test_replay_wins_only_if_it_has_later_committed_writes(
     monkeypatch.setattr(recover_from_wal, "Executor", executors)
     monkeypatch.setattr(recover_from_wal, "end_of_wal", replay)
     monkeypatch.setattr(recover_from_wal, "users_in", lambda path: path)
-    saved = Candidate("etcd03", SAVED, case.position)
+    saved = Candidate("etcd03", SAVED, case.position, case.is_past_wal)
     chosen = recover_from_wal.recover_later_writes(backups, saved, case.damaged)
     assert chosen.snapshot is (case.replayed if wins else SAVED)
     assert [call.args for call in replay.call_args_list] == [
