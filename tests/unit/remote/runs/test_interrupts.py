@@ -318,7 +318,7 @@ def test_restore_restarts_a_member_that_it_stopped_despite_ctrl_c(
 
     def save(*_):
         ctrl_c()
-        return "snapshot"
+        return Mock()
 
     def restart(*_):
         with suppress(Interrupted):
