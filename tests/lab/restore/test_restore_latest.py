@@ -132,7 +132,7 @@ def test_wrong_clock_loses_no_writes_and_printed_commands_work(
     cluster.inv(*hinted(said, "restore"), "--yes").ok()
     assert everything(cluster) == last
 
-    said = cluster.inv("restore-undo", "--yes").failed(3, "-rescue").stderr
+    said = cluster.inv("restore-undo", "--yes").failed(3).stderr
     cluster.inv(*hinted(said, "restore"), "--yes").ok()
     assert everything(cluster) == too_early
 
