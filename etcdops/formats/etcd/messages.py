@@ -54,6 +54,7 @@ DAMAGE = (
 )
 # Other fatal errors
 WAL_TRUNCATED = r"tocommit\(\d+\) is out of range"
+FORCED_ON_LEARNER = "removed all voters"  # --force-new-cluster on a learner's data
 DATA_INCONSISTENT = "data inconsistency with peers"
 MEMBER_LOST_ITS_DATA = "has already been bootstrapped"
 V2_REQUEST_IN_WAL = "disallowed v2 WAL"

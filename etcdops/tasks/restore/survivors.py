@@ -1,7 +1,7 @@
 """Stop members and save their data as snapshots, including everything in their WALs.
 
 A member's own data is never modified. Instead, etcd is started on a copy. If that is
-impossible because of damage, the data is read as a ``MemberCopy``.
+impossible, because of damage or on a learner, the data is read as a ``MemberCopy``.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Survivors:
 
     Attributes:
         best: The newest data on which etcd could start, if any.
-        damaged: The members that turned out to be damaged.
+        damaged: The members on whose data it could not.
     """
 
     best: Candidate | None
@@ -120,6 +120,9 @@ def save_stopped(
                 saved[-1] = replace(
                     saved[-1], snapshot=store_rescue(backups, saved[-1].snapshot)
                 )
+            continue
+        if messages.FORCED_ON_LEARNER in error.message:
+            damaged.append(name)
             continue
         # Only the first survivor is known to have everything that the others have.
         if messages.is_damage(error.message):

@@ -19,9 +19,10 @@ from tests.support.cluster.crashes import crash_with
 from tests.support.cluster.members import FIVE, address
 from tests.support.cluster.repair import FAULTS, SMALL_DISK, Outage, screen
 from tests.support.cluster.restores import killed
-from tests.support.hosts import BARE, NAMES, VERSION, Project, members
+from tests.support.hosts import BARE, NAMES, OLD, VERSION, Project, members
 from tests.support.local_etcd.damaged_files import damage
 from tests.support.phrases import phrase
+from tests.support.releases import and_newer
 
 LOSSLESS = phrase("no writes are lost")
 SCREEN_LINES = 24
@@ -280,9 +281,11 @@ def test_member_that_was_killed_once_is_only_started(outage, hosts):
 
 
 @pytest.mark.slow
-def test_recover_does_not_count_a_learner(outage, hosts):
+@pytest.mark.parametrize("version", and_newer("3.4.23", OLD, VERSION))
+def test_recover_does_not_count_a_learner(outage, hosts, version):
     project = outage.project
-    deploy(project)
+    release = {"archive": str(hosts.archive(version))}
+    deploy(project, cluster={"version": version}, release=release)
     outage.cause("empty")
     held = hosts.hold("etcd01", "du")  # runs while the learner catches up
     run = project.start("replace-member", "etcd01", "--yes")
