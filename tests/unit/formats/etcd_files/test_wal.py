@@ -5,19 +5,13 @@ from __future__ import annotations
 import hashlib
 import io
 import struct
-from dataclasses import replace
-from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
-from etcdops.errors import HostError
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import read_fields, varint
 from etcdops.formats.etcd_files.wal import Position
-from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
 from tests.unit.wal_files import NAMES, ZEROS, log, of, said
 
 
@@ -194,13 +188,6 @@ def test_wal_may_start_with_a_later_file() -> None:
     second = [at for at, frame in enumerate(records) if frame[8:10] == b"\x08\x04"][1]
     parsed = read(records[second:])
     assert (parsed.is_damaged, parsed.crc) == (False, read(records).crc)
-
-
-def test_member_with_a_damaged_wal_is_not_saved(tmp_path: Path) -> None:
-    damaged = replace(read([]), is_damaged=True)
-    host: Any = SimpleNamespace(name="etcd02")
-    with pytest.raises(HostError, match="etcd02: its WAL is damaged"):
-        save_stopped_member(host, "test", "/opt", tmp_path / "a.db", damaged, 0, print)
 
 
 def test_all_zero_value_is_not_damage() -> None:

@@ -154,7 +154,7 @@ def test_manually_started_etcd_on_a_member_is_not_adopted() -> None:
     member = replace(LIVE, identity=identity("etcd02"), listeners=LIVE.listeners[:1])
     hints = deploy_hints(member)
     assert "foreign-etcd" not in hints
-    assert hints["port-taken"].startswith("stop it")
+    assert hints["port-taken"].endswith("stop it permanently")
 
 
 def test_member_of_another_cluster_is_not_compared_with_the_configuration() -> None:

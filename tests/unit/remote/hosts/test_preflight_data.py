@@ -171,7 +171,7 @@ def test_data_of_a_different_cluster_is_refused(facts, expected: Expected) -> No
         ),
         "different tokens and IDs": (
             three(serving, responding("etcd01", NEWER, cluster_id=0xD2)),
-            [("", "different-clusters", "`systemctl disable --now etcd`")],
+            [("", "different-clusters", "#handle-old-hosts-that-come-back")],
         ),
     }
 )

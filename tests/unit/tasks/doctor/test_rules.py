@@ -677,7 +677,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(host(fresh("etcd02"), write_seconds=(0.020,) * 99 + (0.5,))),
         [
             "warning etcd02: a typical write to its disk takes 20.0 ms, and the"
-            f" slowest of 100 took 500.0 ms; {SSD}: {CHANGE_DISK}"
+            f" slowest of 100 took 500.0 ms; {SSD}: docs/config.md#data-disks"
         ],
     ),
     "disk that is slow at times": (
@@ -685,7 +685,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         hosts(host(fresh("etcd02"), write_seconds=(0.002,) * 98 + (0.030,) * 2)),
         [
             "note etcd02: most writes to its disk are fast enough, but the slowest of"
-            f" 100 took 30.0 ms; {SSD}: {CHANGE_DISK}"
+            f" 100 took 30.0 ms; {SSD}: docs/config.md#data-disks"
         ],
     ),
     "disk that was not measured": (

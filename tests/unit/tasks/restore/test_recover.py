@@ -462,6 +462,25 @@ def test_survivor_that_skipped_writes_loses_a_tie(monkeypatch, tmp_path) -> None
     assert saving.save_newest(run, NAMES[:2], backups).source == "etcd02"
 
 
+def test_etcd_is_not_started_on_a_damaged_wal_or_a_learner(monkeypatch, tmp_path):
+    run = Run(tmp_path / "config.yaml")
+    run.config = config()
+    run._fleet = FakeFleet()
+    log = Wal(Position(), 0, 0, 0, 0, 0, 0)
+    logs = {"etcd01": replace(log, is_damaged=True), "etcd02": log}
+
+    def save(host, *_):
+        assert host.name == "etcd02"
+        raise HostError("panic: removed all voters", host=host.name)
+
+    monkeypatch.setattr(recover.host_steps, "step", lambda *_: None)
+    monkeypatch.setattr(saving, "_read_wal", lambda host, *_: (logs[host.name], 0))
+    monkeypatch.setattr(saving, "save_stopped_member", save)
+    monkeypatch.setattr(saving.member_copy, "read_all", lambda _, names, __: names)
+    saved = saving.save_stopped(run, [*logs], SimpleNamespace(work=tmp_path))
+    assert saved == saving.Survivors(None, [*logs])
+
+
 def no_leader(name: str, **known: Any) -> HostFacts:
     reported = status(name, leader="", **known)
     return serving(name, view=view(name, healthy=False, status=reported))
