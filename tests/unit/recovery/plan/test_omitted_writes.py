@@ -161,7 +161,7 @@ def test_undo_prefers_the_data_that_was_set_aside(rescues):
 )
 def test_undo_is_not_misled_by_a_quick_previous_restore(set_aside, has_rescue, command):
     """That restore ended within a second of its own rescue backup."""
-    first = base(45, 5, purpose="rescue")
+    first = base(45, 1.1, purpose="rescue")
     second = base(90, 1.01, purpose="rescue", cluster_id="c2")
     records = [
         record("c2", "restore", first.taken + HOUR / 3600, parent=ID),
