@@ -36,6 +36,7 @@ KILLED = "9"  # SIGKILL
 ENDED_BY_SIGNAL = {"130", "137", "143"}
 NOT_RESPONDING = "etcd is running but not responding"
 CHANGE_DISK = "docs/members.md#change-a-members-disk"
+MOUNT_POINT_HINT = f"a disk belongs at {paths.STATE_DIR}, not below it: {CHANGE_DISK}"
 FREE_SPACE = "free some space, but delete none of etcd's files"
 REPAIR_DISK = f"it needs a working disk (journalctl -k shows the errors): {CHANGE_DISK}"
 CORRECT_ERROR = "correct that error; see docs/runbook.md#if-a-command-does-not-help"

@@ -11,7 +11,7 @@ from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, OpsError, OtherCluster, cause
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.why_down import CHANGE_DISK
+from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
@@ -66,7 +66,7 @@ def leftovers(fact: HostFacts) -> str:
     if fact.data and fact.mounted:
         raise fact.refused(
             f"{paths.DATA_DIR} is a mount point, so its data cannot be set aside",
-            f"a disk belongs at {paths.STATE_DIR}, not below it: {CHANGE_DISK}",
+            MOUNT_POINT_HINT,
             kind="data-is-mount-point",
         )
     if fact.identity:

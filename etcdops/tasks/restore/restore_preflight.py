@@ -9,7 +9,7 @@ from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.releases import parse_version, unsupported_release_reason
-from etcdops.formats.etcd.why_down import CHANGE_DISK
+from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.host_results import HostResults
 from etcdops.pki.layout import MEMBERS
@@ -185,7 +185,7 @@ def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
             reasons.append(
                 fact.refused(
                     message,
-                    f"a disk belongs at {paths.STATE_DIR}, not below it: {CHANGE_DISK}",
+                    MOUNT_POINT_HINT,
                     kind="data-not-replaceable",
                 )
             )

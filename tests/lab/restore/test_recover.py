@@ -18,6 +18,7 @@ from tests.lab.conftest import LongLived, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.advice import follow
+from tests.support.cluster.crashes import RARE_COMMITS
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import (
     BARE,
@@ -242,12 +243,11 @@ def test_cluster_is_recovered_from_one_survivor_of_three(
 def test_writes_only_in_the_wal_are_recovered(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
     ours = deployed(
         project(
             backup={"dir": str(tmp_path / "store")},
             ssh={"connect_timeout": 1},
-            cluster={"settings": never},
+            cluster={"settings": RARE_COMMITS},
         )
     )
     old = kept.cluster_id(ours)

@@ -13,7 +13,13 @@ from etcdops.formats.etcd_files.wal import records
 from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.advice import expected_route, printed_routes
-from tests.support.cluster.crashes import crash_with, kill, large_hosts, member_dir
+from tests.support.cluster.crashes import (
+    RARE_COMMITS,
+    crash_with,
+    kill,
+    large_hosts,
+    member_dir,
+)
 from tests.support.cluster.repair import Outage
 from tests.support.hosts import OLD, VERSION, Hosts, Project, members
 from tests.support.local_etcd import damaged_files, dead_folder
@@ -139,8 +145,7 @@ def test_survivor_that_has_not_noticed_its_damage_keeps_its_last_writes(
     project: NewProject, hosts: Hosts, task: str
 ) -> None:
     """Its last writes follow the damage in its WAL, and are not in its database."""
-    never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
-    ours = project(ssh={"connect_timeout": 1}, cluster={"settings": never})
+    ours = project(ssh={"connect_timeout": 1}, cluster={"settings": RARE_COMMITS})
     ours.inv("deploy").ok()
     kept.fill(ours, "early")
     ours.inv("restart", "etcd02").ok()
@@ -160,8 +165,7 @@ def test_survivor_that_has_not_noticed_its_damage_keeps_its_last_writes(
 def test_damaged_last_write_is_not_dropped_without_consent(
     project: NewProject, hosts: Hosts
 ) -> None:
-    never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
-    ours = project(ssh={"connect_timeout": 1}, cluster={"settings": never})
+    ours = project(ssh={"connect_timeout": 1}, cluster={"settings": RARE_COMMITS})
     ours.inv("deploy").ok()
     kept.fill(ours, "early")
     ours.inv("restart", "etcd01").ok()
@@ -184,8 +188,7 @@ def test_damaged_last_write_is_not_dropped_without_consent(
 def test_data_with_a_damaged_last_write_is_not_deleted(
     project: NewProject, hosts: Hosts
 ) -> None:
-    never = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
-    ours = project(members=members("etcd01"), cluster={"settings": never})
+    ours = project(members=members("etcd01"), cluster={"settings": RARE_COMMITS})
     ours.inv("deploy").ok()
     ours.etcdctl("etcd01", "put /last 'late value 1'")
     kill(hosts, "etcd01")

@@ -11,6 +11,8 @@ from tests.support.hosts import Hosts
 
 # Go's stack trace after a fatal error grows with the number of processors.
 LARGE_HOST = "systemctl set-environment GOMAXPROCS=64"
+# With these settings, recent writes are only in the WAL.
+RARE_COMMITS = {"backend-batch-interval": "1h", "backend-batch-limit": 1_000_000}
 STATE = "systemctl show etcd -P ActiveState,Result"
 
 
