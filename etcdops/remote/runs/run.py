@@ -534,12 +534,14 @@ class Run:
     def best_effort(self) -> Run:
         """Return a run for optional queries, which never prompts and waits briefly.
 
-        A run that needs the hosts anyway returns itself, to avoid a second login.
+        A run that needs the hosts anyway returns itself, to avoid a second login. The
+        timeout also covers the login, so a value in config.yaml is never lowered.
         """
         if self._fleet or self.operation:
             return self
-        timeout = min(self.config.ssh.connect_timeout, BRIEF_CONNECT_TIMEOUT)
-        ssh = self.config.ssh.model_copy(update={"connect_timeout": timeout})
+        ssh = self.config.ssh
+        if "connect_timeout" not in ssh.model_fields_set:
+            ssh = ssh.model_copy(update={"connect_timeout": BRIEF_CONNECT_TIMEOUT})
         other = replace(self, asks_for_passwords=False, _base=None)
         other.config = self.config.model_copy(update={"ssh": ssh})
         other._cluster_check = self._cluster_check

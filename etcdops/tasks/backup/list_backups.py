@@ -6,7 +6,7 @@ import sys
 from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Reason
 from etcdops.output import format_duration, format_size
 from etcdops.output.markup import plain_document
 from etcdops.output.terminal import TerminalInfo
@@ -136,8 +136,9 @@ def _query_hosts(
     except OpsError as error:  # e.g. a wrong password, which must not fail the listing
         run.ui.line(f"could not list the backups on the hosts: {error}")
         return None, []
-    if views.errors:
-        run.ui.line(f"could not list the backups on {', '.join(views.errors)}")
+    for name, failure in views.errors.items():
+        reason = Reason(failure.message, failure.hint).text
+        run.ui.line(f"could not list the backups on {name}: {reason}")
     stored = {backup.name for backup in catalog.listing.backups}
     on_hosts = [
         (host, backup)

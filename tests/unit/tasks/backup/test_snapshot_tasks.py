@@ -383,7 +383,10 @@ def test_latest_works_without_the_hosts(
     assert "is 7 h old, and etcd01 could not be checked" in capsys.readouterr().err
 
 
-def test_reading_the_store_never_prompts_and_waits_briefly(config, monkeypatch) -> None:
+@pytest.mark.parametrize("setting", [None, 1, 10, 60])
+def test_reading_the_store_never_prompts_and_waits_briefly_by_default(
+    config, monkeypatch, setting: int | None
+) -> None:
     timeouts = []
 
     def connect(fleet: Fleet, member: object) -> None:
@@ -393,7 +396,8 @@ def test_reading_the_store_never_prompts_and_waits_briefly(config, monkeypatch) 
     prompt = Mock(return_value="")
     monkeypatch.setattr("etcdops.remote.runs.run.password_prompt", lambda: prompt)
     monkeypatch.setattr(Fleet, "connect", connect)
-    config.write_text(CONFIG + "auth: {user: root}")
+    ssh = f"ssh: {{connect_timeout: {setting}}}" if setting else "ssh: {user: ops}"
+    config.write_text(CONFIG + "auth: {user: root}\n" + ssh)
     run = Run(config)
     run.config.resolve("store").mkdir()
     with pytest.raises(OpsError, match="there is no backup"):
@@ -402,7 +406,17 @@ def test_reading_the_store_never_prompts_and_waits_briefly(config, monkeypatch) 
     verify(run, "latest")
     list_(run)
     prompt.assert_not_called()
-    assert timeouts == [3, 3, 3]
+    assert timeouts == [setting or 3] * 3
+
+
+def test_list_reports_why_a_host_could_not_be_listed(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run)
+    run._fleet = Answering({"etcd01": HostError("too slow", hint="wait longer")})
+    list_(run)
+    expected = "could not list the backups on etcd01: too slow; wait longer"
+    assert expected in capsys.readouterr().err
 
 
 def test_nothing_expires_while_the_newest_backup_is_disputed(run: Run) -> None:
