@@ -9,7 +9,7 @@ PRODUCT = Path(__file__).parents[2] / "etcdops"
 # A store and an os.DirEntry have methods of the same names, which do raise.
 CHECK = re.compile(r"(?<!store)(?<!entry)\.(exists|is_file|is_dir)\(\)")
 # These look only at the installation itself, or are tests.
-EXEMPT = ("extras.py", "paths.py", "program_name.py", "tasks/doctor/verify/")
+EXEMPT = ("extras.py", "paths.py", "program_name.py", "verify/")
 
 
 def test_unreadable_paths_cannot_pass_for_missing_ones() -> None:

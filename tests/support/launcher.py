@@ -31,7 +31,7 @@ CONFIG = (
 )
 CLOCK = "ETCDOPS_TESTS_CLOCK"  # offset of a run's clock, in seconds
 REFUSALS = "ETCDOPS_TESTS_REFUSALS"  # file that receives a run's refusal kinds
-UNUSED = "etcdops.tasks.doctor.verify."  # loaded only by pytest in `inv verify`
+UNUSED = "etcdops.verify."  # loaded only by pytest in `inv verify`
 
 
 def load() -> None:

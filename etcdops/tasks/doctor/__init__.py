@@ -3,5 +3,5 @@
 ``doctor`` examines a deployed cluster, and ``check`` examines hosts before they are
 deployed. Both collect an ``Inspection`` (inspection.py), apply the rules in rules/ to
 it, and print the findings (findings_table.py). ``verify`` is separate: it runs the
-pytest suite in verify/ against the hosts.
+pytest suite in ``etcdops.verify`` against the hosts.
 """

@@ -1,4 +1,4 @@
-"""The verify task: run the checks in the verify/ directory with pytest."""
+"""The verify task: run the checks in ``etcdops.verify`` with pytest."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import importlib.util
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 from etcdops import local_files, paths
 from etcdops.errors import Refused
@@ -57,7 +56,7 @@ def verify(run: Run) -> int:
         )
     run.close()
     sys.stdout.flush()
-    checks = str(Path(__file__).parent / "verify")
+    checks = str(paths.PACKAGE / "verify")
     # Ignore pytest configuration files, because the working directory may belong to
     # another project.
     arguments = [

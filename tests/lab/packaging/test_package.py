@@ -133,7 +133,7 @@ def test_the_source_archive_works_as_a_checkout(source: Path, tmp_path: Path) ->
 EVERY_MODULE = """
 import importlib, pkgutil, etcdops
 for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
-    if not module.name.startswith("etcdops.tasks.doctor.verify."):
+    if not module.name.startswith("etcdops.verify."):
         importlib.import_module(module.name)
 """
 

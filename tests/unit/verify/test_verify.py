@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from etcdops import verify
 from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
-from etcdops.tasks.doctor import verify
 
 
 def test_checks_need_no_etcd_password(
