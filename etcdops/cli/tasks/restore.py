@@ -197,7 +197,7 @@ def restore_undo(run: Run) -> None:
     Puts the old data back on every host and starts the members. After a restore
     that succeeded, it prints the command that undoes it instead.
     """
-    from etcdops.tasks.restore.restore import undo
+    from etcdops.tasks.restore.interrupted import undo
 
     undo(run)
 

@@ -16,7 +16,7 @@ from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.host_results import HostResults
 from etcdops.remote.runs.interrupts import Interrupted, Interrupts
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore import restore
+from etcdops.tasks.restore import from_member, interrupted, old_cluster, swap_data
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.unit.build import NAMES, cut_short, serving, three, with_restores
 from tests.unit.fleet import Answering
@@ -245,7 +245,7 @@ TEXT = (
 
 @pytest.fixture
 def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """A run for ``restore.undo`` that does not contact any host."""
+    """A run for ``interrupted.undo`` that does not contact any host."""
     run = Run(tmp_path / "config.yaml", yes=True, command="inv restore-undo")
     run.path.write_text(TEXT)
     old = OldCluster(
@@ -253,7 +253,7 @@ def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
             three(cut_short), {NAMES[0]: RestoreState(swapped=(ID,), blocked_by=ID)}
         )
     )
-    monkeypatch.setattr(restore.old_cluster, "read", lambda run: old)
+    monkeypatch.setattr(old_cluster, "read", lambda run: old)
     return run
 
 
@@ -276,19 +276,19 @@ def test_restore_undo_starts_the_members_despite_one_ctrl_c(
         run.operation.stop_if_interrupted()
         done.append("started")
 
-    monkeypatch.setattr(restore.swap_data, "roll_back_data", put_back)
-    monkeypatch.setattr(restore.swap_data, "start_old_members", start)
+    monkeypatch.setattr(swap_data, "roll_back_data", put_back)
+    monkeypatch.setattr(swap_data, "start_old_members", start)
     undo._fleet = Answering(three(cut_short))
     if presses == 1:
         with undo.locked_operation("restore-undo"):
-            restore.undo(undo)
+            interrupted.undo(undo)
         assert done == [f"{ID} back", "started"]
     else:
         with (
             pytest.raises(KeyboardInterrupt) as caught,
             undo.locked_operation("restore-undo"),
         ):
-            restore.undo(undo)
+            interrupted.undo(undo)
         assert "if the data is already back, start the members" in str(
             undo.explain_interrupt(caught.value)
         )
@@ -298,14 +298,14 @@ def test_restore_undo_names_members_that_are_still_stopped(
     undo: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        restore.old_cluster,
+        old_cluster,
         "read",
         lambda run: OldCluster(
             with_restores(three(cut_short), dict.fromkeys(NAMES, RestoreState()))
         ),
     )
     with pytest.raises(Refused) as caught:
-        restore.undo(undo)
+        interrupted.undo(undo)
     assert (
         caught.value.hint == f"etcd is not running on {', '.join(NAMES)}: `inv start`"
     )
@@ -325,11 +325,11 @@ def test_restore_restarts_a_member_that_it_stopped_despite_ctrl_c(
             interrupts.stop_if_interrupted()  # as before every round of commands
             restarted.append("etcd02")
 
-    monkeypatch.setattr(restore, "save_newest", save)
-    monkeypatch.setattr(restore, "store_rescue", Mock())
-    monkeypatch.setattr(restore, "restart_survivors", restart)
+    monkeypatch.setattr(from_member, "save_newest", save)
+    monkeypatch.setattr(from_member, "store_rescue", Mock())
+    monkeypatch.setattr(from_member, "restart_survivors", restart)
     interrupts.planned = True
     backups = Mock(run=build_run(interrupts=interrupts))
     old = Mock(statuses={}, facts=three(serving))
-    restore._snapshot_member(backups, old, "etcd02")
+    from_member.snapshot_member(backups, old, "etcd02")
     assert restarted == ["etcd02"]

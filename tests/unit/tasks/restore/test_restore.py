@@ -26,17 +26,25 @@ from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.host_results import HostResults
 from etcdops.recovery.execution import executor, restored_snapshot
 from etcdops.recovery.execution.restored_snapshot import snapshot_at
-from etcdops.recovery.plan.recovery_target import AtRevision
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.facts import HostFacts, PathFact
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore import restore, swap_data
+from etcdops.tasks.restore import (
+    interrupted,
+    old_cluster,
+    rescue,
+    restore,
+    summary,
+    swap_data,
+)
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.swap_data import DataSwap
 from tests.unit import snapshots
@@ -105,7 +113,7 @@ def restore_again(
             output.append(f"{id_} set aside on {names}")
 
         monkeypatch.setattr(
-            restore.old_cluster,
+            old_cluster,
             "read",
             lambda run: OldCluster(with_restores(facts or three(serving), restores)),
         )
@@ -121,7 +129,7 @@ def restore_again(
         )
         monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
         monkeypatch.setattr(restore, "without_wal", lambda *_: source)
-        monkeypatch.setattr(restore, "start_timeline", lambda *_: None)
+        monkeypatch.setattr(interrupted, "start_timeline", lambda *_: None)
         monkeypatch.setattr(
             restore.post_restore,
             "finish_interrupted",
@@ -261,7 +269,7 @@ def test_relative_time_is_refused_when_resuming(
     """When the command is repeated, the time may fall after the unwanted change."""
     run._fleet = Answering({})
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
-    monkeypatch.setattr(restore.old_cluster, "read", lambda run: old)
+    monkeypatch.setattr(old_cluster, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m now refers to a later time"):
         restore.restore(run, None, **USUAL | {"at": "10m"})
 
@@ -295,7 +303,7 @@ def undo(
         run._fleet = Fleet(*broken)  # type: ignore[assignment]
         restores = dict.fromkeys(NAMES, SWAPPED)
         monkeypatch.setattr(
-            restore.old_cluster,
+            old_cluster,
             "read",
             lambda run: OldCluster(with_restores(three(serving), restores)),
         )
@@ -305,7 +313,7 @@ def undo(
             lambda host, name, id_: output.append(f"{host.name} {name}"),
         )
         monkeypatch.setattr(
-            restore,
+            interrupted,
             "read_facts",
             lambda host: serving(host.name, database_size=8 << 30, running={}),
         )
@@ -315,7 +323,7 @@ def undo(
             "wait_for_quorum",
             lambda run, names: output.append(f"healthy {names}"),
         )
-        restore.undo(run)
+        interrupted.undo(run)
 
     return undo
 
@@ -369,10 +377,10 @@ def test_failure_before_the_stop_reports_that_nothing_changed(
     run._fleet = Fleet()  # type: ignore[assignment]
     monkeypatch.setattr(Run, "reconnect", lambda run: None)
     monkeypatch.setattr(swap_data.host_steps, "step", lambda *_: None)
-    monkeypatch.setattr(restore, "_show_summary", lambda *_: None)
-    monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
+    monkeypatch.setattr(restore, "show_summary", lambda *_: None)
+    monkeypatch.setattr(interrupted, "_undo", lambda run, id_: ([], None))
     monkeypatch.setattr(restore.certificates, "issue", lambda *_, **__: None)
-    monkeypatch.setattr(restore, "_swap_plan_lines", lambda *_: [])
+    monkeypatch.setattr(restore, "swap_plan_lines", lambda *_: [])
     monkeypatch.setattr(restore.DataSwap, "plan", plan)
     with pytest.raises(Started):
         restore_again(dict.fromkeys(NAMES, state), passes_check=True)
@@ -401,10 +409,10 @@ def test_data_that_may_have_been_served_is_saved_before_undo(
         with_restores(three(serving), dict(zip(NAMES, states, strict=True)))
     )
     monkeypatch.setattr(
-        restore, "save_last_snapshot", lambda *_: output.append("saved")
+        interrupted, "save_last_snapshot", lambda *_: output.append("saved")
     )
-    monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
-    restore._undo_before_restore(Backups(Repository(run), Path()), old)
+    monkeypatch.setattr(interrupted, "_undo", lambda run, id_: ([], None))
+    interrupted.undo_before_restore(Backups(Repository(run), Path()), old)
     assert output == (["saved"] if saved else [])
 
 
@@ -418,11 +426,11 @@ def test_pki_directory_is_checked_again_after_the_prompt(
     other = Refused(
         "ca.pem does not contain the CA in pki.dir", kind="pki-of-other-cluster"
     )
-    monkeypatch.setattr(restore, "_show_summary", lambda *_: None)
+    monkeypatch.setattr(restore, "show_summary", lambda *_: None)
     monkeypatch.setattr(
         restore.restore_preflight, "data_cannot_be_replaced", lambda *_: [other]
     )
-    monkeypatch.setattr(restore, "_swap_plan_lines", lambda *_: [])
+    monkeypatch.setattr(restore, "swap_plan_lines", lambda *_: [])
     monkeypatch.setattr(
         restore.certificates, "issue", lambda *_, **__: output.append("issued")
     )
@@ -552,9 +560,9 @@ def test_plan_is_deterministic(run: Run, tmp_path: Path) -> None:
     snapshot = Snapshot("a", path, verify_snapshot(path), None)
     conf = {paths.CONF: PathFact("file", 0o640, "root:etcd")}
     old = OldCluster(three(lambda name: serving(name, paths=conf)))
-    lines = restore._swap_plan_lines(run, old, snapshot)
+    lines = summary.swap_plan_lines(run, old, snapshot)
     assert any("a new one" in line for line in lines), lines
-    assert lines == restore._swap_plan_lines(run, old, snapshot)
+    assert lines == summary.swap_plan_lines(run, old, snapshot)
 
 
 def test_latest_fails_without_a_warning_if_the_store_is_down(
@@ -581,9 +589,9 @@ def test_final_snapshot_is_skipped_only_on_a_permanent_failure(
     run = Run(tmp_path / "config.yaml")
     backups = SimpleNamespace(run=run, work=tmp_path)
     failing = Mock(side_effect=HostsFailed([failure]))
-    monkeypatch.setattr(restore.create, "snapshot_best_effort", failing)
+    monkeypatch.setattr(create, "snapshot_best_effort", failing)
     with pytest.raises(HostsFailed) if stops else nullcontext():
-        restore.save_last_snapshot(backups, OldCluster(HostResults(three(serving))))
+        rescue.save_last_snapshot(backups, OldCluster(HostResults(three(serving))))
     unsaved = [", ".join(NAMES) in todo.message for todo in run.left_to_do]
     assert unsaved == ([] if stops else [True])
 
@@ -622,20 +630,20 @@ def test_final_snapshot_is_saved_for_each_separate_cluster(
         status=status("etcd03", leader="etcd03", cluster_id=0xC2),
         members=view().members[2:],
     )
-    monkeypatch.setattr(restore.create, "snapshot_best_effort", take)
+    monkeypatch.setattr(create, "snapshot_best_effort", take)
     backups = Mock(run=run, work=tmp_path, repository=Mock(add_rescue=add_rescue))
     old = OldCluster(three(serving, serving("etcd03", view=own)))
-    restore.save_last_snapshot(backups, old)
+    rescue.save_last_snapshot(backups, old)
     assert sorted(rescues) == [["etcd01", "etcd02"], ["etcd03"]]
 
 
 def test_undo_before_a_restore_saves_first(monkeypatch: pytest.MonkeyPatch) -> None:
     steps = Mock(**{"undo.return_value": ([], None)})
-    monkeypatch.setattr(restore, "save_last_snapshot", steps.save)
-    monkeypatch.setattr(restore, "_undo", steps.undo)
+    monkeypatch.setattr(interrupted, "save_last_snapshot", steps.save)
+    monkeypatch.setattr(interrupted, "_undo", steps.undo)
     backups = Mock()
     old = OldCluster(with_restores(three(serving), SUCCEEDED["recorded"]))
-    restore._undo_before_restore(backups, old)
+    interrupted.undo_before_restore(backups, old)
     assert steps.mock_calls == [call.save(backups, old), call.undo(backups.run, ID)]
 
 
@@ -653,7 +661,7 @@ def test_one_sealed_host_rules_out_an_undo(
 ) -> None:
     restores = {**SUCCEEDED["recorded"], "etcd02": state}
     old = OldCluster(with_restores(three(serving), restores))
-    assert restore._is_sealed(old) == is_sealed
+    assert interrupted._is_sealed(old) == is_sealed
 
 
 @pytest.mark.parametrize(
@@ -672,10 +680,10 @@ def test_latest_archive_of_the_restored_cluster_counts_as_restored(
     cutover.run.config.backup.continuous = continuous
     cutover.snapshot = Mock(fingerprint="ff", manifest=Mock(cluster_id=cluster_id))
     if is_accepted:
-        restore._require_restored(cutover, source)
+        interrupted._require_restored(cutover, source)
         return
     with pytest.raises(Refused) as caught:
-        restore._require_restored(cutover, source)
+        interrupted._require_restored(cutover, source)
     assert caught.value.kind == "other-snapshot"
 
 
@@ -686,4 +694,4 @@ def test_time_is_accepted_if_its_meaning_has_not_changed(
     state: RestoreState, typed: str
 ) -> None:
     old = OldCluster(with_restores(three(serving), {"etcd01": state}))
-    restore._refuse_relative_time(old, Mock(spec=restore.AtTime, typed=typed))
+    interrupted.refuse_relative_time(old, Mock(spec=AtTime, typed=typed))

@@ -25,7 +25,7 @@ def test_revocations_and_firewall_rules_precede_the_new_cluster(
     stale.with_backup.return_value.revocation.return_value = step("revoke")
     firewall = MagicMock(add=step("add rules"), remove=step("remove old rules"))
     restoration = MagicMock(steps=lambda: [step("swap the data")])
-    for name in ("restore_preflight", "_show_summary", "check_take_over", "patroni"):
+    for name in ("restore_preflight", "show_summary", "check_take_over", "patroni"):
         monkeypatch.setattr(restore, name, MagicMock())
     monkeypatch.setattr(restore.ports, "for_restore", lambda *_: firewall)
     monkeypatch.setattr(restore, "Restoration", lambda *_: restoration)

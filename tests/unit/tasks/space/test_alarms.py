@@ -29,19 +29,11 @@ from etcdops.tasks.backup import backup
 from etcdops.tasks.members import add, member_list, move
 from etcdops.tasks.members.join_state import JoinState
 from etcdops.tasks.members.member_list import ClusterSurvey
-from etcdops.tasks.restore import recover, restore
+from etcdops.tasks.restore import recover, rescue
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.space import defrag
 from tests.unit import snapshots
-from tests.unit.build import (
-    NAMES,
-    member,
-    serving,
-    status,
-    three,
-    view,
-    with_restores,
-)
+from tests.unit.build import NAMES, member, serving, status, three, view, with_restores
 from tests.unit.fleet import Answering
 from tests.unit.probes import asked
 from tests.unit.runs import build_run
@@ -455,7 +447,7 @@ def test_restore_continues_if_the_final_snapshot_fails(
     backups = Backups(Repository(run), tmp_path)
     left: list[tuple[str, Any]] = []
     run.warn_and_continue = lambda *words: left.append(words)
-    restore.save_last_snapshot(backups, state)
+    rescue.save_last_snapshot(backups, state)
     ((warning, to_do),) = left
     assert warning.startswith("could not save a final snapshot: etcd02: no room")
     assert "--set-aside" in to_do.hint

@@ -1,0 +1,149 @@
+"""What a restore shows before it asks: the snapshot, the losses and the plan."""
+
+from __future__ import annotations
+
+from itertools import filterfalse
+
+from etcdops.formats.etcd.releases import BUMP
+from etcdops.formats.etcd_state.snapshots import users_in
+from etcdops.output import count, format_size
+from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.store.manifest import describe_age
+from etcdops.remote.cluster import auth_state
+from etcdops.remote.cluster.query_members import query_members
+from etcdops.remote.hosts import connected_clients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import host_lines
+from etcdops.tasks.restore import restore_preflight, swap_data
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.rescue import SAVE_LAST_SNAPSHOT
+from etcdops.tasks.restore.swap_data import DataSwap
+
+
+def show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
+    """Show what will be restored and lost, before asking for confirmation."""
+    run = repository.run
+    info = snapshot.info
+    manifest = snapshot.manifest
+    summary_line = (
+        f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
+    )
+    if manifest:
+        keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
+        age = describe_age(run.now() - manifest.taken)
+        summary_line += (
+            f"{keys}, {age}, from {manifest.member}, etcd {manifest.etcd_version}"
+        )
+    elif info.raw:
+        summary_line += "; it has no manifest, so its cluster is unknown"
+    else:
+        summary_line += (
+            "; its SHA-256 is valid, but it has no manifest, so its cluster is unknown"
+        )
+    if info.raw:
+        summary_line += (
+            "; it is a raw database without a SHA-256, so some damage cannot be"
+            " detected"
+        )
+    run.ui.line(summary_line)
+    # Only the snapshot of a running member records its entry.
+    if manifest and manifest.purpose == "rescue" and manifest.entry is not None:
+        run.ui.warn(
+            f"writes after revision {info.revision} may be missing, because the cluster"
+            " kept running after this backup; to undo the last restore with all of"
+            " them, use the command that this prints: `inv restore-undo`"
+        )
+    create.warn_about_v2_keys(run)
+    restore_preflight.warn_of_new_settings(run, old)
+    if info.auth_enabled:
+        users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
+        run.ui.line(
+            "authentication is enabled in this snapshot, so these users will be"
+            f" restored with the passwords they had then: {users}"
+        )
+    _show_running_cluster(repository, old, snapshot)
+    if not info.auth_enabled and old.statuses and auth_state.is_known_to_be_on(run):
+        run.ui.warn(
+            "authentication is enabled now but disabled in this snapshot; after the"
+            " restore, every client will have full access until you run"
+            " `inv auth-enable`"
+        )
+
+
+def _show_running_cluster(
+    repository: Repository, old: OldCluster, snapshot: Snapshot
+) -> None:
+    """Show the current cluster's clients, and what it will lose."""
+    run = repository.run
+    manifest = snapshot.manifest
+    if not old.statuses:
+        run.ui.line("no member is responding")
+        return
+    if old.split:
+        run.ui.line(f"{old.split}; the data of each will be saved and then replaced")
+        return
+    members = {
+        address for member in run.config.members for address in member.own_addresses
+    }
+    clients = connected_clients.read(run.fleet) - members
+    # Clients on the members' own hosts, such as API servers, cannot be distinguished
+    # from etcd itself.
+    connected = "no clients on other hosts"
+    if clients:
+        connected = f"{count(len(clients), 'client host')} connected"
+    newer = old.revision - snapshot.info.revision
+    lost = ""
+    if newer > 0:
+        lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"
+    is_other_cluster = (
+        manifest
+        and manifest.cluster_id
+        and int(manifest.cluster_id, 16) not in old.cluster_ids
+    )
+    # After a revision bump or a rollback, or across clusters, the difference in
+    # revisions is not the number of lost writes.
+    if is_other_cluster or newer >= BUMP or _has_rolled_back(repository):
+        lost = "; everything that is not in this snapshot will be lost"
+    run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
+
+
+def _has_rolled_back(repository: Repository) -> bool:
+    """Return whether the cluster has reverted to older data.
+
+    If so, it has reused revisions that refer to different writes in the backups.
+    """
+    views = query_members(repository.run, also=rollback.PROBES)
+    return rollback.find(repository, views) is not None
+
+
+def swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
+    """Return the plan lines for the data swap, host by host."""
+    swap = DataSwap.plan(run, old, snapshot)
+    lines = [
+        f"{member}  not in the new cluster: its old etcd must never start again"
+        for member in old.abandoned_members(run.config)
+    ]
+    if old.split:
+        for part in old.split.parts:
+            names = " and ".join(sorted(part.names))
+            lines.append(f"here  save a final snapshot of {names}")
+    elif old.statuses:
+        lines.append(f"here  {SAVE_LAST_SNAPSHOT}")
+    for name, changes in swap.changes.items():
+        fact = old.facts[name]
+        aside = "set the old data aside and " if fact.data else ""
+        steps = [
+            *filter(swap_data.precedes_stop, changes),
+            "send the snapshot and restore it next to the old data",
+            *([fact.runtime.stop] if fact.is_running else []),
+            f"{aside}put the restored data in its place",
+            *filterfalse(swap_data.precedes_stop, changes),
+            fact.runtime.start,
+        ]
+        lines += host_lines({name: steps})
+    # The changes to etcd.conf include the cluster token. Hide it, because the real run
+    # generates a different token than the dry run.
+    return [line.replace(swap.token, "a new one") for line in lines]
