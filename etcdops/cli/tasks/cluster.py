@@ -179,9 +179,9 @@ def install(run: Run) -> str:
     keeps its current release until it is restarted.
     """
     from etcdops.remote.hosts import desired
-    from etcdops.tasks.deploy import deploy
+    from etcdops.tasks.deploy import guide_steps
 
-    return deploy.change_files(run, desired.install)
+    return guide_steps.change_files(run, desired.install)
 
 
 @task("dry_run", "without", "yes")
@@ -195,9 +195,9 @@ def distribute(run: Run) -> str:
     certificates immediately, without a restart.
     """
     from etcdops.remote.hosts import desired
-    from etcdops.tasks.deploy import deploy
+    from etcdops.tasks.deploy import guide_steps
 
-    return deploy.change_files(run, desired.distribute)
+    return guide_steps.change_files(run, desired.distribute)
 
 
 @task("dry_run", "without", "yes")
@@ -210,9 +210,9 @@ def configure(run: Run) -> str:
     until it is restarted.
     """
     from etcdops.remote.hosts import desired
-    from etcdops.tasks.deploy import deploy
+    from etcdops.tasks.deploy import guide_steps
 
-    return deploy.change_files(run, desired.configure)
+    return guide_steps.change_files(run, desired.configure)
 
 
 @task(

@@ -52,8 +52,9 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from etcdops.tasks.deploy import client_access, deploy
+from etcdops.tasks.deploy import client_access, phases
 from etcdops.tasks.deploy.access_changes import AccessChange, Harm
+from etcdops.tasks.deploy.plan import plan_deploy
 from etcdops.tasks.init.new_config import is_sample_config
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 from etcdops.tolerated import report_tolerated
@@ -636,7 +637,7 @@ def _preview_deploy(
         return {}, _find_access_changes(run, plan), ""
     run = run.with_config(plan.config)
     try:
-        deploy_plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
+        deploy_plan = plan_deploy(run, phases.inspect_and_check(run))
     except OpsError as error:
         return {}, _find_access_changes(run, plan), "; ".join(output.error_lines(error))
     run.announce_stop(deploy_plan.restart)

@@ -52,7 +52,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.certificates import external_ca
 from etcdops.tasks.certificates.rotate_certs import inspect_cluster, send_certificates
-from etcdops.tasks.deploy import client_access, deploy
+from etcdops.tasks.deploy import client_access
+from etcdops.tasks.deploy.plan import require_matching_pki_dir
 
 RENEW_HINT = "for applications added with client.add: `inv client.renew`"
 INTERACTIVE_HINT = (
@@ -189,7 +190,7 @@ class Rotation:
             return  # the remaining checks need valid CAs
         if self.files.stage != "retire":
             preflight.refuse(_rejected_after_reissue(run, facts))
-        deploy.require_matching_pki_dir(host_changes.desired_states(run, facts))
+        require_matching_pki_dir(host_changes.desired_states(run, facts))
         if not any(fact.is_running for fact in facts.values()):
             # A stopped cluster is allowed. A two-member cluster has to be stopped
             # first, because it loses quorum when either member restarts.

@@ -22,7 +22,8 @@ from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import deploy, trust_changes
+from etcdops.tasks.deploy import phases, trust_changes
+from etcdops.tasks.deploy.plan import DeployPlan, plan_deploy
 
 
 def rotate_certs(run: Run) -> None:
@@ -39,8 +40,8 @@ def rotate_certs(run: Run) -> None:
     plan = _plan(run, facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
     run.announce(ClientImpact.INTERRUPTION)
-    deploy.confirm_overwrites(run, plan)
-    deploy.record_plan(run, plan)
+    phases.confirm_overwrites(run, plan)
+    phases.record_plan(run, plan)
     if run.dry_run:
         return
     keystore.start_rotation(now)
@@ -61,9 +62,9 @@ def rotate_certs(run: Run) -> None:
         )
 
 
-def _plan(run: Run, facts: Facts) -> deploy.DeployPlan:
+def _plan(run: Run, facts: Facts) -> DeployPlan:
     """Plan the changes, leaving the trusted CAs alone if pki.dir is stale."""
-    plan = deploy.plan_deploy(run, facts, desired.distribute)
+    plan = plan_deploy(run, facts, desired.distribute)
     hosts = trust_changes.affected_hosts(plan.changes, facts) if run.sync.stale else []
     return replace(
         plan, changes=trust_changes.without_trust_changes(plan.changes, hosts)
@@ -77,7 +78,7 @@ def inspect_cluster(run: Run) -> Facts:
     replaced.
     """
     certificates.require_tls(run)
-    facts = deploy.inspect_and_check(run)
+    facts = phases.inspect_and_check(run)
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
             "there is no cluster here yet",

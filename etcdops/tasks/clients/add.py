@@ -18,7 +18,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.clients import application, certificate, users_and_roles
 from etcdops.tasks.clients.application import Application
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy.plan import require_matching_pki_dir
 
 
 def add(
@@ -130,7 +130,7 @@ def _require_matching_pki_dir(run: Run, member: str) -> None:
     """
     facts = {member: run.fleet.on(member, read_facts)}
     wanted = host_changes.desired_states(run, facts)
-    deploy.require_matching_pki_dir(wanted, restarts=True)
+    require_matching_pki_dir(wanted, restarts=True)
 
 
 def _choose_password(

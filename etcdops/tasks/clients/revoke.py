@@ -24,7 +24,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.remote.ssh import Host
 from etcdops.tasks.clients import application, users_and_roles
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy import deploy, phases
+from etcdops.tasks.deploy.plan import DeployPlan, plan_deploy
 from etcdops.tolerated import tolerate
 
 
@@ -43,7 +44,7 @@ def revoke(run: Run, name: str) -> None:
         keystore.directory
     )
     for_members = keystore.peers_trust_client_ca
-    plan = deploy.plan_deploy(run, deploy.inspect_and_check(run))
+    plan = plan_deploy(run, phases.inspect_and_check(run))
     # An interrupted run may have updated the CRL without sending it to every host.
     resumes = bool(serials) and serials <= revocation.read(keystore.directory)
     preflight.refuse(_refusals(run, plan, resumes=resumes))
@@ -140,7 +141,7 @@ def _serials(keystore: Keystore, name: str) -> frozenset[int]:
     return revocation.serials_in(directory)
 
 
-def _hosts_without_crl(plan: deploy.DeployPlan, *, for_members: bool) -> list[str]:
+def _hosts_without_crl(plan: DeployPlan, *, for_members: bool) -> list[str]:
     """Return the hosts where etcd must restart before it enforces the CRL."""
     needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
     return [
@@ -148,7 +149,7 @@ def _hosts_without_crl(plan: deploy.DeployPlan, *, for_members: bool) -> list[st
     ]
 
 
-def _is_as_configured(run: Run, plan: deploy.DeployPlan) -> bool:
+def _is_as_configured(run: Run, plan: DeployPlan) -> bool:
     """Return whether the hosts match config.yaml, so that only the CRL would change.
 
     Changes that come with a newer etcdops are tolerated, because they restart no
@@ -162,7 +163,7 @@ def _is_as_configured(run: Run, plan: deploy.DeployPlan) -> bool:
     )
 
 
-def _refusals(run: Run, plan: deploy.DeployPlan, *, resumes: bool) -> Iterator[Refused]:
+def _refusals(run: Run, plan: DeployPlan, *, resumes: bool) -> Iterator[Refused]:
     """Yield the reasons not to distribute the CRL.
 
     ``resumes`` means that an interrupted run has already updated the local CRL and may

@@ -36,17 +36,17 @@ from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, within
-from etcdops.tasks.deploy.deploy import (
+from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
+from etcdops.tasks.deploy.phases import (
     change_hosts,
     check_cluster,
     check_ports,
-    plan_deploy,
     record_plan,
     report,
     start_stopped_members,
     warn_of_drop_ins,
 )
-from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
+from etcdops.tasks.deploy.plan import plan_deploy
 
 RESTART = "systemctl restart etcd"
 

@@ -53,7 +53,7 @@ from etcdops.tasks.backup.backup import backup as back_up
 from etcdops.tasks.backup.collect import collect
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy import guide_steps
 from etcdops.tasks.doctor import inspection
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS
@@ -492,7 +492,7 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
     """
     for host in state.hosts.values():
         runtime_support.require("distribute", host.runtime, host.name)
-    deploy.change_files(run, desired.distribute, unattended=True)
+    guide_steps.change_files(run, desired.distribute, unattended=True)
 
 
 def _delete_old_data(run: Run, state: UpkeepState) -> None:

@@ -29,8 +29,8 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import deploy
-from etcdops.tasks.deploy.deploy import _may_precede_restart
+from etcdops.tasks.deploy import phases
+from etcdops.tasks.deploy.plan import _may_precede_restart, members_to_restart
 from tests.unit.build import (
     TOKEN,
     config,
@@ -204,7 +204,7 @@ def test_every_adopted_member_is_restarted_the_leader_last() -> None:
         name: desired.restart_reason(wants[name]) for name in ("etcd01", "etcd03")
     }
     assert reasons == {"etcd01": "adopted", "etcd03": "adopted"}
-    assert list(deploy.members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
+    assert list(members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
     assert host_changes.find_token(config(), three(adopted)) == "old"
 
 
@@ -280,10 +280,10 @@ def test_a_release_that_has_changed_since_adopt_is_refused() -> None:
 
 
 def test_old_binary_tests_the_config_only_for_its_own_release() -> None:
-    assert deploy.etcd_binary_path(adopted(), "3.6.16") == "/usr/bin/etcd"
-    assert deploy.etcd_binary_path(adopted(), "3.6.17") == ""
+    assert phases.etcd_binary_path(adopted(), "3.6.16") == "/usr/bin/etcd"
+    assert phases.etcd_binary_path(adopted(), "3.6.17") == ""
     replaced = adopted(executable="/usr/bin/etcd (deleted)")
-    assert deploy.etcd_binary_path(replaced, "3.6.16") == ""
+    assert phases.etcd_binary_path(replaced, "3.6.16") == ""
 
 
 def guard(

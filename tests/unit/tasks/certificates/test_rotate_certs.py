@@ -11,7 +11,7 @@ from etcdops.config.settings import PkiSection
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.certificates import rotate_certs
-from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy import phases
 from tests.unit.build import config, serving, three
 from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca, make_leaves
@@ -26,10 +26,9 @@ def test_a_dry_run_names_every_certificate(
     run._fleet = Answering(facts)
     make_ca(run.keystore, yesterday)
     make_leaves(run.keystore, run.config.members, yesterday)
-    monkeypatch.setattr(deploy, "inspect_and_check", lambda run: facts)
+    monkeypatch.setattr(phases, "inspect_and_check", lambda run: facts)
     monkeypatch.setattr(
-        deploy,
-        "require_matching_pki_dir",
+        "etcdops.tasks.deploy.plan.require_matching_pki_dir",
         lambda wanted, restarts, sends_certificates: None,
     )
     monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])

@@ -25,8 +25,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients import certificate, revoke, users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import Access
-from etcdops.tasks.deploy import deploy
-from etcdops.tasks.deploy.deploy import DeployPlan
+from etcdops.tasks.deploy import deploy, phases
+from etcdops.tasks.deploy.plan import DeployPlan
 from tests.unit.build import NAMES, config, fresh, serving, three
 from tests.unit.fakes import given_run, two_members
 from tests.unit.keystore import make_ca
@@ -84,9 +84,9 @@ def planned(
         users_and_roles, "read", lambda run, names: ("etcd01", Access())
     )
     monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])
-    monkeypatch.setattr(deploy, "inspect_and_check", lambda run: {})
+    monkeypatch.setattr(phases, "inspect_and_check", lambda run: {})
     monkeypatch.setattr(
-        deploy,
+        revoke,
         "plan_deploy",
         lambda *known: DeployPlan(facts, "", [], changes, {}, start, restarts),
     )
@@ -220,8 +220,8 @@ class Cluster:
         for module, name, fake in (
             (users_and_roles, "read", self.read_access),
             (users_and_roles, "change", self.change_access),
-            (deploy, "inspect_and_check", lambda: self.facts),
-            (deploy, "plan_deploy", lambda facts: replace(self.plan, facts=facts)),
+            (phases, "inspect_and_check", lambda: self.facts),
+            (revoke, "plan_deploy", lambda facts: replace(self.plan, facts=facts)),
             (deploy, "deploy", self.deploy),
             (tls_checks, "hosts_without_forwarding", lambda: self.no_forwarding),
             (tls_checks, "wait_until_correct", self.check_members),

@@ -18,13 +18,19 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.cluster import host_changes
+from etcdops.remote.cluster import (
+    compare_data,
+    health_gate,
+    host_changes,
+    rolling_restart,
+)
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import deploy, start_stop_restart
+from etcdops.tasks.deploy import deploy, guide_steps, phases, start_stop_restart
+from etcdops.tasks.deploy.plan import members_to_restart, members_to_start, plan_deploy
 from tests.unit.build import (
     NAMES,
     VERSION,
@@ -98,26 +104,26 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
         lambda run, changes, etcd={}: done.append(("test", [*changes])),
     )
     monkeypatch.setattr(
-        deploy,
+        phases,
         "start_members",
         lambda run, facts, start, changes: done.append(("start", [*start])),
     )
     monkeypatch.setattr(
-        deploy.health_gate,
+        health_gate,
         "wait_healthy",
         lambda run, **known: HostResults({name: view(name) for name in NAMES}),
     )
     monkeypatch.setattr(
-        deploy.compare_data,
+        compare_data,
         "require_same_data",
         lambda run, views: done.append(("compare", "")),
     )
     monkeypatch.setattr(
-        deploy.rolling_restart,
+        rolling_restart,
         "one_by_one",
         lambda run, order: ((name, ()) for name in order),
     )
-    monkeypatch.setattr(deploy.rolling_restart, "restart_member", restart)
+    monkeypatch.setattr(rolling_restart, "restart_member", restart)
     return done
 
 
@@ -182,10 +188,10 @@ def test_new_release_tests_the_config_before_the_first_restart(
 def test_members_restart_if_the_release_archive_differs(
     monkeypatch: pytest.MonkeyPatch, sha256: str
 ) -> None:
-    monkeypatch.setattr(deploy.desired, "restart_reason", lambda want, sends_cas: "")
+    monkeypatch.setattr(desired, "restart_reason", lambda want, sends_cas: "")
     run = run_with({})
     run.config = config(tls=False, release={"sha256": sha256})
-    plan = deploy.plan_deploy(run, three(plain))
+    plan = plan_deploy(run, three(plain))
     reason = "its release was installed from a different archive"
     assert [*plan.restart.values()] == [reason] * (3 if sha256 else 0)
 
@@ -193,7 +199,7 @@ def test_members_restart_if_the_release_archive_differs(
 def test_single_step_only_warns_about_needed_restarts(
     log: Log, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    deploy.change_files(run_with(three(plain)), deploy.desired.configure)
+    guide_steps.change_files(run_with(three(plain)), desired.configure)
     assert [what for what, _ in log] == ["test", "push", "test"]
     assert paths.CONF in files(log[1][1]["etcd01"])
     warnings = [
@@ -211,11 +217,11 @@ def test_configure_applies_the_version_only_if_it_is_installed(
     log: Log, monkeypatch: pytest.MonkeyPatch, is_installed: bool
 ) -> None:
     if is_installed:
-        monkeypatch.setattr(deploy.desired, "install", lambda target: [])
+        monkeypatch.setattr(desired, "install", lambda target: [])
     run = run_with(three(plain))
-    deploy.change_files(run, deploy.desired.install)
+    guide_steps.change_files(run, desired.install)
     assert not run.sync.applied
-    deploy.change_files(run, deploy.desired.configure)
+    guide_steps.change_files(run, desired.configure)
     applied = run.sync.applied
     assert applied & {"cluster", "cluster.settings"}
     assert bool(applied & {"cluster", "cluster.version", "release"}) is is_installed
@@ -224,14 +230,14 @@ def test_configure_applies_the_version_only_if_it_is_installed(
 def test_unattended_change_skips_a_host_that_is_down(log: Log) -> None:
     run = run_with({**three(plain), "etcd02": Unreachable("no answer")})
     with pytest.raises(HostsFailed):
-        deploy.change_files(run, deploy.desired.configure)
+        guide_steps.change_files(run, desired.configure)
     assert log == []
-    deploy.change_files(run, deploy.desired.configure, unattended=True)
+    guide_steps.change_files(run, desired.configure, unattended=True)
     assert [*log[1][1]] == ["etcd01", "etcd03"]
     with pytest.raises(HostsFailed):
-        deploy.change_files(
+        guide_steps.change_files(
             run_with(dict.fromkeys(NAMES, Unreachable("no answer"))),
-            deploy.desired.configure,
+            desired.configure,
             unattended=True,
         )
 
@@ -251,7 +257,7 @@ def test_hosts_without_data_are_handled_last(
     )
     run = run_with({"etcd01": alone, "etcd02": fresh("etcd02"), "etcd03": down})
     monkeypatch.setattr(
-        deploy, "start_members", lambda *known: setattr(run, "_fleet", Answering(views))
+        phases, "start_members", lambda *known: setattr(run, "_fleet", Answering(views))
     )
     with pytest.raises(
         Unhealthy,
@@ -302,9 +308,9 @@ def test_only_sending_certificates_needs_a_current_pki_dir(tmp_path: Path) -> No
     ca = (cas.directory / "ca.pem").read_text()
     facts = three(lambda name: serving(name, ca_files={paths.CLIENT_CA: ca}))
     for step in (desired.start, desired.configure, desired.install):
-        assert deploy.plan_deploy(run, facts, step)
+        assert plan_deploy(run, facts, step)
     with pytest.raises(Refused, match="nothing was changed"):
-        deploy.plan_deploy(run, facts, desired.distribute)
+        plan_deploy(run, facts, desired.distribute)
 
 
 def test_start_is_refused_on_a_host_without_etcd(log: Log) -> None:
@@ -318,7 +324,7 @@ def test_the_leader_is_restarted_last(leader: str) -> None:
     facts = three(
         lambda name: serving(name, view=view(name, status=status(name, leader=leader)))
     )
-    order = list(deploy.members_to_restart(facts, dict.fromkeys(NAMES, "unit")))
+    order = list(members_to_restart(facts, dict.fromkeys(NAMES, "unit")))
     assert order == [*(name for name in NAMES if name != leader), leader]
 
 
@@ -327,18 +333,18 @@ def test_only_members_with_a_reason_are_restarted() -> None:
         three(serving),
         {"etcd01": "log-level", "etcd02": "", "etcd03": "etcd 3.6.15 -> 3.6.16"},
     )
-    restart = deploy.members_to_restart(facts, reasons)
+    restart = members_to_restart(facts, reasons)
     assert list(restart.items()) == [
         ("etcd03", "etcd 3.6.15 -> 3.6.16"),
         ("etcd01", "log-level"),
     ]
-    assert deploy.members_to_start(facts, reasons) == {}
+    assert members_to_start(facts, reasons) == {}
 
 
 def test_a_member_that_serves_is_not_restarted_without_a_reason() -> None:
     assert (
-        deploy.members_to_start(three(serving), {}),
-        deploy.members_to_restart(three(serving), {}),
+        members_to_start(three(serving), {}),
+        members_to_restart(three(serving), {}),
     ) == ({}, {})
 
 
@@ -371,10 +377,10 @@ START: dict[str, tuple[HostFacts, str, str]] = {
 def test_member_that_is_not_serving_is_started_or_restarted(
     facts: HostFacts, reason: str, command: str
 ) -> None:
-    assert deploy.members_to_start(three(serving, facts), {"etcd02": reason}) == (
+    assert members_to_start(three(serving, facts), {"etcd02": reason}) == (
         {"etcd02": command} if command else {}
     )
-    assert deploy.members_to_restart(three(serving, facts), {"etcd02": reason}) == {}
+    assert members_to_restart(three(serving, facts), {"etcd02": reason}) == {}
 
 
 @pytest.mark.parametrize(
@@ -385,12 +391,12 @@ def test_member_that_systemd_retries_cannot_keep_its_old_settings(
 ) -> None:
     down = serving("etcd02", unit=UnitFact(state), view=silent(), paths={})
     facts = three(serving, down)
-    assert deploy.plan_deploy(run_with(facts), facts).start == {"etcd02": command}
+    assert plan_deploy(run_with(facts), facts).start == {"etcd02": command}
 
 
 def test_members_of_an_overloaded_cluster_keep_running() -> None:
     busy = three(lambda name: serving(name, view=hanging()))
-    assert deploy.members_to_start(busy, {}) == {}
+    assert members_to_start(busy, {}) == {}
 
 
 def test_members_that_hang_are_restarted_one_after_the_other(
@@ -398,7 +404,7 @@ def test_members_that_hang_are_restarted_one_after_the_other(
 ) -> None:
     """They may still be voting, and the quorum may depend on them."""
     monkeypatch.setattr(
-        "etcdops.remote.cluster.start.start_members", deploy.start_members
+        "etcdops.remote.cluster.start.start_members", phases.start_members
     )
     facts = three(
         serving,
@@ -406,7 +412,7 @@ def test_members_that_hang_are_restarted_one_after_the_other(
         serving("etcd02", view=hanging()),
     )
     run = run_with(facts)
-    deploy.start_stopped_members(run, deploy.plan_deploy(run, facts))
+    phases.start_stopped_members(run, plan_deploy(run, facts))
     assert log == [("start", ["etcd01"]), ("start", ["etcd02"])]
 
 
@@ -416,30 +422,30 @@ def test_only_a_member_that_has_failed_before_is_watched_for_a_while(
 ) -> None:
     waits = []
     monkeypatch.setattr(
-        deploy.health_gate,
+        health_gate,
         "wait_healthy",
         lambda run, settle: waits.append(settle) or HostResults({}),
     )
     stopped = serving("etcd02", unit=UnitFact(), view=silent(result=result))
     run = run_with(three(serving, stopped))
-    deploy.check_cluster(run, deploy.plan_deploy(run, three(serving, stopped)))
+    phases.check_cluster(run, plan_deploy(run, three(serving, stopped)))
     assert waits == [seconds]
 
 
 def test_all_members_of_a_new_cluster_are_started_together() -> None:
-    assert deploy.members_to_start(three(fresh), {}) == dict.fromkeys(NAMES, "start")
-    assert deploy.members_to_restart(three(fresh), {}) == {}
+    assert members_to_start(three(fresh), {}) == dict.fromkeys(NAMES, "start")
+    assert members_to_restart(three(fresh), {}) == {}
 
 
 def test_no_member_is_both_started_and_restarted() -> None:
     facts, reasons = three(serving, with_unit(WAITING)), dict.fromkeys(NAMES, "unit")
-    assert deploy.members_to_start(facts, reasons) == {"etcd02": "restart"}
-    assert list(deploy.members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
+    assert members_to_start(facts, reasons) == {"etcd02": "restart"}
+    assert list(members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
 
 
 def test_unresponsive_member_does_not_count_as_leader() -> None:
     facts = three(serving, serving("etcd01", view=view(status=None)))
-    assert list(deploy.members_to_restart(facts, dict.fromkeys(NAMES, "unit"))) == [
+    assert list(members_to_restart(facts, dict.fromkeys(NAMES, "unit"))) == [
         "etcd01",
         "etcd02",
         "etcd03",

@@ -21,17 +21,18 @@ from etcdops.remote.hosts.resources import (
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.sync_state import SyncState
 from etcdops.tasks.certificates import rotate_certs
-from etcdops.tasks.deploy import deploy, trust_changes
+from etcdops.tasks.deploy import trust_changes
+from etcdops.tasks.deploy.plan import DeployPlan
 from tests.unit.build import NAMES, path, serving, three
 
 FILES = (paths.CLIENT_CA, paths.REVOKED, paths.SERVER)
 FACTS = three(lambda name: serving(name, paths=dict.fromkeys(FILES, path())))
 
 
-def plan_for(hosts, *files: str) -> deploy.DeployPlan:
+def plan_for(hosts, *files: str) -> DeployPlan:
     changed = diff([File(file, b"new") for file in files], FACTS["etcd01"])
     changes = {name: changed if name in hosts else [] for name in NAMES}
-    return deploy.DeployPlan(FACTS, "", [], changes, {}, {}, {})
+    return DeployPlan(FACTS, "", [], changes, {}, {}, {})
 
 
 def run_with(sync: SyncState, *, yes: bool = False) -> Run:
@@ -63,7 +64,7 @@ def test_cas_of_a_majority_are_a_new_decision(hosts, file, is_new) -> None:
     ],
 )
 def test_rotate_certs_changes_trust_only_if_current(monkeypatch, sync, yes, sent):
-    monkeypatch.setattr(deploy, "plan_deploy", lambda *_: plan_for(NAMES, *FILES))
+    monkeypatch.setattr(rotate_certs, "plan_deploy", lambda *_: plan_for(NAMES, *FILES))
     changes = rotate_certs._plan(run_with(sync, yes=yes), FACTS).changes
     assert tuple(change.resource.path for change in changes["etcd01"]) == sent
 
@@ -136,7 +137,7 @@ def test_certificates_wait_for_the_restart_if_any_ca_changes(
             runtime=SimpleNamespace(is_adopted=is_adopted), paths={}
         )
     }
-    plan = deploy.DeployPlan(facts, "", [], changes, {}, {}, restart={"etcd01": "CA"})
+    plan = DeployPlan(facts, "", [], changes, {}, {}, restart={"etcd01": "CA"})
     assert [change.resource for change in plan.deferred_changes["etcd01"]] == [
         resource for resource in resources if resource not in early
     ]
