@@ -2,51 +2,22 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.process import run
 from tests.arm64 import debian
+from tests.arm64.slow_project import SlowProject
 from tests.support import emulator
-from tests.support.emulator import SECONDS
-from tests.support.hosts import Hosts, Project, install
-from tests.support.process import Done
+from tests.support.hosts import Hosts, install
 
-ARM = {"name": "arm", "address": debian.ADDRESS}
 QEMU = ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72")
 # Without address randomization, QEMU can reuse the code that it has translated.
 KERNEL_FLAGS = "console=ttyAMA0 norandmaps"
 PLUG_IN = f"ip tuntap add tap0 mode tap && ip link set tap0 master {network.BRIDGE} up"
-
-
-class SlowProject(Project):
-    """A project whose tasks get a timeout long enough for the emulator."""
-
-    def inv(self, *words: str, stdin: bytes = b"") -> Done:
-        done = self.start(*words, stdin=stdin).end(SECONDS)
-        print(
-            f"inv {' '.join(words)[:80]}: {done.seconds:.0f} s\n{done.stderr}",
-            flush=True,
-        )
-        return done
-
-    def set_members(self, *members: dict[str, Any]) -> None:
-        self.config["members"] = members
-        self.write()
-
-    def on_arm(self, script: str) -> str:
-        """Run a script as root on the emulated machine, and return its output."""
-        login = [
-            *("ssh", "-F", "none", "-i", self.config["ssh"]["key"]),
-            *("-o", f"UserKnownHostsFile={self.directory}/known_hosts"),
-            *("-o", "BatchMode=yes", f"ops@{debian.ADDRESS}"),
-        ]
-        return run([*login, shlex.join(["sudo", "sh", "-c", script])], seconds=SECONDS)
 
 
 @pytest.fixture

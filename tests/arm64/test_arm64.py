@@ -8,8 +8,8 @@ import json
 import pytest
 
 from etcdops import paths
-from tests.arm64.conftest import ARM, SlowProject
 from tests.arm64.debian import ETCD
+from tests.arm64.slow_project import ARM, SlowProject
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import everything
 from tests.support.cluster.releases import unpack

@@ -1,4 +1,4 @@
-"""Fixtures for the fault tests, including those of the lab tier."""
+"""Fixtures for the fault tests, some of them shared with the lab tier."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from collections.abc import Callable
 import pytest
 
 from tests.chaos.crash_tasks import state
-from tests.lab.conftest import five, ours, project
+from tests.stores.faulty_s3 import faulty
+from tests.support.projects import five, ours, project
+from tests.support.services.s3 import credentials, s3
 
-__all__ = ["five", "ours", "project", "state"]
+__all__ = ["credentials", "faulty", "five", "ours", "project", "s3", "state"]
 
 
 @pytest.fixture

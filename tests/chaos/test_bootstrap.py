@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.deployment import settled
 from tests.support.hosts import NAMES, Hosts
+from tests.support.projects import NewProject
 
 UNSURE = (
     "systemctl show -P ActiveState etcd; ls /etc/etcd/identity.json 2>/dev/null; true"

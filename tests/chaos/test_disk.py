@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.members import is_whole
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 DATA = "/var/lib/etcd/default.etcd"
 OTHERS = ("etcd01", "etcd03")

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import itertools
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.certificates import end, old_authorities
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.restarts import PROCESS
 from tests.support.hosts import NAMES, Hosts
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 X509_ERROR = "certificate has expired"  # from Go's TLS library, via etcdctl
 

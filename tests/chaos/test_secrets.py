@@ -8,10 +8,6 @@ from typing import Any
 import pyrage
 
 from etcdops.tasks.lab.image import SUDO_PASSWORD
-from tests.lab.conftest import NewProject
-from tests.ssh.conftest import free_port
-from tests.stores.conftest import BUCKET, KEY, S3Server
-from tests.stores.conftest import SECRET as OF_STORE
 from tests.support.cluster.authentication import (
     SECRET,
     WORD,
@@ -20,6 +16,10 @@ from tests.support.cluster.authentication import (
 )
 from tests.support.cluster.leaks import SLIP, unseen
 from tests.support.hosts import NAMES, Done, Hosts
+from tests.support.ports import free_port
+from tests.support.projects import NewProject
+from tests.support.services.s3 import BUCKET, KEY, S3Server
+from tests.support.services.s3 import SECRET as OF_STORE
 from tests.support.watch import Watch
 
 # Secrets may be only in the environment of ./inv, where the operator puts them, and in

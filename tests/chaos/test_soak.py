@@ -22,23 +22,15 @@ from statistics import median_low
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.stores import faulty_s3
-from tests.stores.conftest import (  # noqa: F401
-    BUCKET,
-    KEY,
-    SECRET,
-    S3Server,
-    age,
-    credentials,
-    faulty,
-    s3,
-)
 from tests.stores.faulty_s3 import Answer, Fault, FaultyS3, Request
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import address
 from tests.support.hosts import BARE, Hosts, Project
+from tests.support.projects import NewProject
+from tests.support.services.s3 import BUCKET, KEY, SECRET, S3Server
 
 SECONDS = int(os.environ.get("ETCDOPS_SOAK_SECONDS", "0"))
 EVERY = 10 if SECONDS else 1  # seconds
@@ -155,8 +147,8 @@ class Soak:
 def soak(
     project: NewProject,
     hosts: Hosts,
-    s3: S3Server,  # noqa: F811
-    faulty: FaultyS3,  # noqa: F811
+    s3: S3Server,
+    faulty: FaultyS3,
     tmp_path: Path,
 ) -> Iterator[Soak]:
     """A one-member cluster and a bucket that rejects overwrites and deletions."""

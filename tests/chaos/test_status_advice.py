@@ -7,9 +7,9 @@ import re
 import pytest
 
 from tests.chaos.after_faults import STATES, AfterFault
-from tests.lab.conftest import NewProject
 from tests.support.cluster.advice import MOST, advice, answered
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 
 @pytest.mark.parametrize("state", STATES.values(), ids=STATES)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts
+from tests.support.projects import NewProject
 from tests.support.services import coredns
 
 

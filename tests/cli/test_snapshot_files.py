@@ -17,7 +17,8 @@ import pytest
 from ruamel.yaml import YAML
 
 from etcdops.paths import ROOT
-from tests.unit import made_up, registry, snapshots
+from tests.support.builders import synthetic_snapshots
+from tests.support.recordings import kubernetes_registry, snapshots
 
 (ENCRYPTION,) = ROOT.glob(
     "tests/support/kubernetes/kubernetes_files/etc/kubernetes/encryption/*"
@@ -49,7 +50,7 @@ def widget(spec: bytes = b"{}", more: bytes = b"") -> bytes:
 @pytest.fixture
 def read(inv, tmp_path: Path, nowhere: Path):
     """A function that runs a task on the Kubernetes snapshot a.db, with no config."""
-    snapshots.put(tmp_path / "a.db", registry.content())
+    snapshots.put(tmp_path / "a.db", kubernetes_registry.content())
     return lambda words: inv(*shlex.split(words), "--snapshot=a.db", config=nowhere)
 
 
@@ -115,7 +116,7 @@ def test_backup_is_selected_by_name_or_as_latest(inv, config: Path) -> None:
 
 
 def test_keys_and_values_at_a_revision(read) -> None:
-    expected = registry.keys_at(600)
+    expected = kubernetes_registry.keys_at(600)
     names = sorted(map(bytes.decode, expected))
     page = read(f"keys --revision=600 --json --limit=2 --after={names[0]}")
     assert json.loads(page.stdout) == {"keys": names[1:3], "count": len(names) - 1}
@@ -187,7 +188,10 @@ def test_undecodable_kind_gets_a_command_for_auger(read, start, nowhere) -> None
     said = read("get --namespace=blog --object=deployment.apps/web").stderr
     (command,) = re.findall(r"inv (get .*) \| auger decode", said)
     stored, _ = start(*command.split(), config=nowhere, text=False).communicate(b"", 60)
-    assert stored == registry.keys_at(10_000)[b"/registry/deployments/blog/web"].value
+    assert (
+        stored
+        == kubernetes_registry.keys_at(10_000)[b"/registry/deployments/blog/web"].value
+    )
 
 
 @pytest.mark.parametrize(
@@ -226,7 +230,7 @@ def test_each_task_takes_a_file_without_a_configuration(read, tmp_path, task) ->
 
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 def test_corrupt_value_leaves_the_other_keys_readable(read, tmp_path, pack) -> None:
-    whole = made_up.snapshot({b"/price": b"100 EUR", b"/wanted": b"intact"})
+    whole = synthetic_snapshots.snapshot({b"/price": b"100 EUR", b"/wanted": b"intact"})
     snapshots.put(tmp_path / "a.db", pack(whole.replace(b"100", b"900")))
     (flag,) = re.findall(r"--[a-z-]+", read("get /wanted").stderr)
     done = read(f"get /wanted {flag}")
@@ -252,14 +256,14 @@ def test_allow_damage_reports_the_lost_revisions(
     read, tmp_path, damage, lost, said
 ) -> None:
     keys = {b"/%d" % revision: b"x" for revision in range(2, 7)}
-    snapshots.put(tmp_path / "a.db", damage(made_up.snapshot(keys)))
+    snapshots.put(tmp_path / "a.db", damage(synthetic_snapshots.snapshot(keys)))
     done = read("keys --allow-damage")
     assert done.stdout.split() == [f"/{n}" for n in range(2, 7) if n != lost]
     assert f"is missing changes between revisions {said};" in done.stderr
 
 
 def test_keys_are_found_despite_a_damaged_branch_page(read, tmp_path) -> None:
-    whole = made_up.snapshot({b"/2": b"x", b"/3": b"x"})
+    whole = synthetic_snapshots.snapshot({b"/2": b"x", b"/3": b"x"})
     snapshots.put(tmp_path / "a.db", whole[:16384] + bytes(4096) + whole[20480:])
     done = read("keys --allow-damage")
     assert (done.returncode, done.stdout.split()) == (0, ["/2", "/3"])
@@ -326,7 +330,7 @@ OWNER = rb',"ownerReferences":[{"kind":"A","name":"b\nerror: c","uid":"2"}]'
 def test_unusual_kubernetes_data_is_handled(
     read, tmp_path, keys, words, code, said
 ) -> None:
-    snapshots.put(tmp_path / "a.db", made_up.snapshot(keys))
+    snapshots.put(tmp_path / "a.db", synthetic_snapshots.snapshot(keys))
     done = read(words.format(encryption=f"--encryption-config={ENCRYPTION}"))
     assert said in done.stdout + done.stderr
     assert done.returncode == code

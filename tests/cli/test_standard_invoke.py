@@ -13,8 +13,8 @@ from invoke import Collection, task
 
 import tasks
 from etcdops.cli.program import Inv
+from tests.support.fakes.parse_only_cli import ParseOnlyInv
 from tests.support.standard_invoke import ROOT, documented_tasks_file, invoke
-from tests.unit.only_parses import OnlyParses
 
 NAMES = sorted(tasks.ns.task_names)
 # Use one process for all tasks. Starting Python for each would take half a minute.
@@ -231,7 +231,7 @@ def test_dry_is_not_taken_for_a_missing_value(standard):
 
 
 def test_dry_flag_can_be_an_explicit_value():
-    program = OnlyParses()
+    program = ParseOnlyInv()
     program.run(["inv", "client.add", "shop", "--prefix=-R"])
     assert program.tasks[0].as_kwargs["prefix"] == "-R"
     assert not program.config.run.dry

@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.paths import ROOT
 from etcdops.pki.read_certificate import to_pem
-from tests.unit.certificates import IS_CA, certificate
+from tests.support.builders.certificates import IS_CA, certificate
 
 # Root ignores file modes, except in a user namespace in which it is someone else.
 NOT_ROOT = ["unshare", "--map-user=65534"] if os.geteuid() == 0 else []

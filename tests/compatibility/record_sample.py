@@ -34,13 +34,13 @@ from tests.support.cluster import kept
 from tests.support.cluster.alarms import FLIP, UNLIKE
 from tests.support.cluster.archiver import ArchiverProcess
 from tests.support.cluster.members import address
+from tests.support.fakes.control_machines import git
 from tests.support.hosts import VERSION, Project
 from tests.support.launcher import CLOCK
 from tests.support.process import Launcher
 from tests.support.scenarios.installations import files_in
 from tests.support.scenarios.layouts import OWN_NAMES, PLAIN
 from tests.support.services import podman
-from tests.unit.machines import git
 
 HOST = "etcd01"
 DATA = "/var/lib/etcd/default.etcd"

@@ -5,23 +5,36 @@ from __future__ import annotations
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests.stores.faulty_s3 import faulty
 from tests.support.cluster import kept
-from tests.support.hosts import BARE, NAMES, VERSION, Hosts, Project, install, members
+from tests.support.cluster.sftp_store import sftp_folder
+from tests.support.hosts import NAMES, VERSION, Hosts, Project, install, members
 from tests.support.local_etcd.random_requests import Etcd
 from tests.support.local_etcd.recorded import Recorded, programs_of, sites_in
+from tests.support.machines.control_machine import reader
 from tests.support.parts_plugin import is_slow
-from tests.support.scenarios.long_lived import LongLivedCluster, SavedCluster
+from tests.support.projects import five, ours, project
+from tests.support.scenarios import guide, installations
+from tests.support.scenarios.long_lived import LongLived, SavedCluster
 from tests.support.services.notifications import Listener
+from tests.support.services.s3 import credentials, s3
 
-NewProject = Callable[..., Project]
-LongLived = Callable[..., LongLivedCluster]
+__all__ = [
+    "credentials",
+    "faulty",
+    "five",
+    "ours",
+    "project",
+    "reader",
+    "s3",
+    "sftp_folder",
+]
 
-SFTP_FOLDER = "/var/tmp/store"
+
 # A host is a container, so its loop device nodes must be created by hand. Other
 # workers take devices at any time, so the next free one cannot be predicted.
 MOUNT = r"""
@@ -34,16 +47,6 @@ for disk in data log; do
     mount -o loop /disks/$disk.img /disks/$disk
 done
 """
-
-
-@pytest.fixture
-def project(hosts: Hosts, tmp_path: Path) -> NewProject:
-    """Reset the hosts, and return a factory for the test's own project.
-
-    For example, ``project(version=..., tls=..., ssh={...})``.
-    """
-    hosts.bare()
-    return partial(Project, hosts, tmp_path)
 
 
 @pytest.fixture(scope="session")
@@ -78,33 +81,6 @@ def long_lived(
 def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a directory for the store and the key, outside the project."""
     return tmp_path_factory.mktemp("safe")
-
-
-@pytest.fixture
-def sftp_folder(hosts: Hosts) -> Iterator[Path]:
-    """Serve SFTP on etcd03, and yield the local path of the store's directory."""
-    config = "/etc/ssh/sshd_config"
-    internal = "-e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp'"
-    hosts.sh("etcd03", f"sed -i.old {internal} {config}; systemctl restart ssh")
-    yield Path(f"/proc/{hosts.pid('etcd03')}/root{SFTP_FOLDER}")
-    hosts.sh("etcd03", f"rm -rf {SFTP_FOLDER}; mv {config}.old {config}")
-    hosts.sh("etcd03", "systemctl restart ssh")
-
-
-@pytest.fixture(scope="module")
-def five(hosts: Hosts) -> Iterator[Hosts]:
-    """The hosts, with etcd04 and etcd05 added."""
-    with hosts.more(5):
-        yield hosts
-
-
-@pytest.fixture
-def ours(project: NewProject, five: Hosts) -> Project:
-    """A newly deployed cluster on three of five hosts."""
-    five.each(BARE, ("etcd04", "etcd05"))
-    new = project(ssh={"connect_timeout": 1})
-    new.inv("deploy").ok()
-    return new
 
 
 @pytest.fixture
@@ -175,3 +151,11 @@ def listener(hosts: Hosts) -> Iterator[Listener]:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
         server.shutdown()
+
+
+@pytest.fixture
+def bare(hosts: Hosts) -> Iterator[Hosts]:
+    """The hosts, from which an etcd that another tool installed is later removed."""
+    yield hosts
+    hosts.each(installations.CLEAN + guide.CLEAN)
+    hosts.bare()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from etcdops import paths
-from tests.selinux.conftest import NEW, Machine
+from tests.selinux.machine import NEW, Machine
 from tests.support.phrases import phrase
 
 # /var/lib/etcd is omitted: it is another path to /data/etcd, for which the policy

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 
 from etcdops.remote.ssh import Fleet
-from tests.ssh.conftest import Ground, Sshd
+from tests.support.services.sshd import Sshd, SshSandbox
 
 PASSWORD = "s3cret pass'word"
 SUDO = r"""#!/bin/sh
@@ -53,14 +53,14 @@ exec "$@"
 class Sudo:
     """An sshd with the fake sudo on its PATH. ``mode`` selects how sudo behaves."""
 
-    def __init__(self, ground: Ground, **login: str) -> None:
-        self.ground = ground
-        self.bin = ground.directory / "bin"
+    def __init__(self, sandbox: SshSandbox, **login: str) -> None:
+        self.sandbox = sandbox
+        self.bin = sandbox.directory / "bin"
         self.bin.mkdir()
         self.bin.chmod(0o777)
         (self.bin / "sudo").write_text(SUDO)
         (self.bin / "sudo").chmod(0o755)
-        self.sshd: Sshd = ground.sshd(
+        self.sshd: Sshd = sandbox.sshd(
             f"SetEnv PATH={self.bin}:/usr/bin:/bin LC_ALL=de_DE.UTF-8", **login
         )  # type: ignore[arg-type]
 
@@ -69,7 +69,7 @@ class Sudo:
         return self.fleet()
 
     def fleet(self, ask: object = None, user: str = "operator") -> Fleet:
-        return self.ground.fleet(*[self.sshd.port] * 3, ask=ask, user=user)  # type: ignore[arg-type]
+        return self.sandbox.fleet(*[self.sshd.port] * 3, ask=ask, user=user)  # type: ignore[arg-type]
 
     @property
     def calls(self) -> str:

@@ -14,7 +14,7 @@ from etcdops.errors import HostError
 
 
 @pytest.fixture
-def configure(ground, monkeypatch):
+def configure(sandbox, monkeypatch):
     def write(port, **ssh):
         member = {
             "name": "m1",
@@ -28,33 +28,33 @@ def configure(ground, monkeypatch):
             "members": [member],
             "ssh": {**login, **ssh},
         }
-        (ground.directory / "config.yaml").write_text(json.dumps(config))
-        monkeypatch.setenv("ETCDOPS_CONFIG", str(ground.directory / "config.yaml"))
+        (sandbox.directory / "config.yaml").write_text(json.dumps(config))
+        monkeypatch.setenv("ETCDOPS_CONFIG", str(sandbox.directory / "config.yaml"))
 
     return write
 
 
-def test_connection_uses_the_configured_user_key_and_jump_host(ground, configure):
-    target, gateway = ground.sshd(), ground.sshd()
+def test_connection_uses_the_configured_user_key_and_jump_host(sandbox, configure):
+    target, gateway = sandbox.sshd(), sandbox.sshd()
     configure(target.port, gateway=f"127.0.0.1:{gateway.port}")
     with connections(Context())["m1"] as host:
         assert isinstance(host, fabric.Connection)
         assert host.run("echo hello", hide=True, in_stream=False).stdout == "hello\n"
     assert "Accepted publickey for toor" in target.log
     assert "direct-tcpip" in gateway.log
-    assert ground.known_hosts.read_text().count("ssh-ed25519") == 2
+    assert sandbox.known_hosts.read_text().count("ssh-ed25519") == 2
 
 
-def test_connection_rejects_an_unknown_host_key(ground, configure):
-    target = ground.sshd()
+def test_connection_rejects_an_unknown_host_key(sandbox, configure):
+    target = sandbox.sshd()
     configure(target.port, host_keys="strict")
     with connections(Context())["m1"] as host, pytest.raises(HostError):
         host.run("true", in_stream=False)
     assert "Accepted publickey" not in target.log
 
 
-def test_dry_applies_to_run(ground, configure, capsys):
-    configure(ground.sshd().port)
+def test_dry_applies_to_run(sandbox, configure, capsys):
+    configure(sandbox.sshd().port)
     context = Context(Config(overrides={"run": {"dry": True}}))
     with connections(context)["m1"] as host:
         assert host.run("exit 7", in_stream=False).ok

@@ -25,7 +25,7 @@ from etcdops.remote.ssh.proxy_command import ProxyProcess, proxy_command
 from tests.support.macos import remove_what_is_missing
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground, Sshd
+    from tests.support.services.sshd import Sshd, SshSandbox
 
 pytestmark = pytest.mark.sshd
 
@@ -42,30 +42,30 @@ def refused(fleet: Fleet, name: str = "m1") -> HostError:
 # Unreachable hosts and incompatible servers.
 
 
-def test_refused_connection_is_reported(ground: Ground) -> None:
+def test_refused_connection_is_reported(sandbox: SshSandbox) -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         port = sock.getsockname()[1]
-        error = refused(ground.fleet(port))
+        error = refused(sandbox.fleet(port))
     assert error.message == f"127.0.0.1:{port}: connection refused"
     assert error.hint.endswith("that the port is correct")
 
 
-def test_parallel_connections_share_no_settings(ground: Ground) -> None:
+def test_parallel_connections_share_no_settings(sandbox: SshSandbox) -> None:
     interval = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)  # seconds; switch threads as often as possible
     try:
         for _ in range(25):
-            with ground.fleet(*[1] * 9) as fleet:  # nothing listens on port 1
+            with sandbox.fleet(*[1] * 9) as fleet:  # nothing listens on port 1
                 errors = fleet.try_all(lambda host: host.run("true")).errors
                 assert [type(error) for error in errors.values()] == [Unreachable] * 9
     finally:
         sys.setswitchinterval(interval)
 
 
-def test_connection_timeout_is_reported(ground: Ground, silent_port: int) -> None:
+def test_connection_timeout_is_reported(sandbox: SshSandbox, silent_port: int) -> None:
     start = time.monotonic()
-    error = refused(ground.fleet(silent_port, connect_timeout=0.4))
+    error = refused(sandbox.fleet(silent_port, connect_timeout=0.4))
     assert error.message == f"127.0.0.1:{silent_port}: no answer within 0.4 s"
     assert time.monotonic() - start < 2
 
@@ -86,7 +86,7 @@ def test_connection_timeout_is_reported(ground: Ground, silent_port: int) -> Non
     ],
 )
 def test_failed_handshake_is_explained(
-    ground: Ground,
+    sandbox: SshSandbox,
     speak: Callable[[bytes, bool], int],
     words: bytes,
     hang_up: bool,
@@ -95,100 +95,100 @@ def test_failed_handshake_is_explained(
     port = speak(words, hang_up)
     start = time.monotonic()
     assert (
-        refused(ground.fleet(port, connect_timeout=0.4)).message
+        refused(sandbox.fleet(port, connect_timeout=0.4)).message
         == f"127.0.0.1:{port}: {message}"
     )
     assert time.monotonic() - start < 2
 
 
-def test_host_with_too_many_logins_is_retried(ground: Ground) -> None:
-    server = ground.sshd("MaxStartups 1")
+def test_host_with_too_many_logins_is_retried(sandbox: SshSandbox) -> None:
+    server = sandbox.sshd("MaxStartups 1")
     time.sleep(0.2)  # let sshd release the fixture's connection
     with socket.create_connection(("127.0.0.1", server.port)) as other:
         assert other.recv(4) == b"SSH-"
-        error = refused(ground.fleet(server.port, connect_timeout=0.5))
+        error = refused(sandbox.fleet(server.port, connect_timeout=0.5))
         assert (
             error.message
             == f"127.0.0.1:{server.port}: its sshd has too many concurrent logins"
         )
         assert "MaxStartups" in error.hint
         threading.Timer(0.5, lambda: other.shutdown(socket.SHUT_RDWR)).start()
-        with ground.fleet(server.port) as fleet:
+        with sandbox.fleet(server.port) as fleet:
             assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
-def test_unresolvable_name_is_reported(ground: Ground) -> None:
+def test_unresolvable_name_is_reported(sandbox: SshSandbox) -> None:
     members = [Member(name="m1", address="192.0.2.1", ssh="no-such-host.invalid")]
-    error = refused(Fleet(members, ground.ssh(), Path, ask=None))
+    error = refused(Fleet(members, sandbox.ssh(), Path, ask=None))
     assert error.message.startswith(
         "no-such-host.invalid:22: could not resolve the name"
     )
 
 
-def test_incompatible_key_exchange_is_reported(ground: Ground) -> None:
-    server = ground.sshd("KexAlgorithms sntrup761x25519-sha512@openssh.com")
-    assert "Incompatible ssh peer" in refused(ground.fleet(server.port)).message
+def test_incompatible_key_exchange_is_reported(sandbox: SshSandbox) -> None:
+    server = sandbox.sshd("KexAlgorithms sntrup761x25519-sha512@openssh.com")
+    assert "Incompatible ssh peer" in refused(sandbox.fleet(server.port)).message
 
 
 # Logging in.
 
 
-def test_missing_key_file_is_reported(ground: Ground, sshd: Sshd) -> None:
-    error = refused(ground.fleet(sshd.port, key="/nowhere/key"))
+def test_missing_key_file_is_reported(sandbox: SshSandbox, sshd: Sshd) -> None:
+    error = refused(sandbox.fleet(sshd.port, key="/nowhere/key"))
     tried = "tried /nowhere/key (does not exist); there is no SSH agent"
     assert error.message == f"login as root refused, {tried}"
     assert "ssh.key" in error.hint
 
 
-def test_invalid_key_file_is_reported(ground: Ground, sshd: Sshd) -> None:
-    (ground.directory / "junk").write_text("junk")
-    error = refused(ground.fleet(sshd.port, key=str(ground.directory / "junk")))
-    tried = f"{ground.directory}/junk (is not a valid private key)"
+def test_invalid_key_file_is_reported(sandbox: SshSandbox, sshd: Sshd) -> None:
+    (sandbox.directory / "junk").write_text("junk")
+    error = refused(sandbox.fleet(sshd.port, key=str(sandbox.directory / "junk")))
+    tried = f"{sandbox.directory}/junk (is not a valid private key)"
     assert (
         error.message == f"login as root refused, tried {tried}; there is no SSH agent"
     )
 
 
-def test_rejected_key_is_reported(ground: Ground, sshd: Sshd) -> None:
-    key = ground.keygen("home/other")
-    error = refused(ground.fleet(sshd.port, key=str(key), user="nobody"))
+def test_rejected_key_is_reported(sandbox: SshSandbox, sshd: Sshd) -> None:
+    key = sandbox.keygen("home/other")
+    error = refused(sandbox.fleet(sshd.port, key=str(key), user="nobody"))
     assert (
         error.message == "login as nobody refused, tried ~/other; there is no SSH agent"
     )
     assert "ssh-copy-id" in error.hint
 
 
-def test_fips_host_gets_a_hint_about_ed25519(ground: Ground) -> None:
-    host_key = ground.directory / "ecdsa_host_key"
+def test_fips_host_gets_a_hint_about_ed25519(sandbox: SshSandbox) -> None:
+    host_key = sandbox.directory / "ecdsa_host_key"
     argv = ["ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", host_key]
     subprocess.run(argv, check=True, timeout=60)
-    sshd = ground.sshd(
+    sshd = sandbox.sshd(
         "KexAlgorithms ecdh-sha2-nistp256",
         "PubkeyAcceptedAlgorithms ecdsa-sha2-nistp256,rsa-sha2-256",
         host_keys=(host_key,),
     )
-    assert "does not offer Ed25519" in refused(ground.fleet(sshd.port)).hint
+    assert "does not offer Ed25519" in refused(sandbox.fleet(sshd.port)).hint
 
 
-def test_absence_of_any_key_is_reported(ground: Ground, sshd: Sshd) -> None:
-    error = refused(Fleet(one(sshd), no_key(ground), Path, ask=None))
+def test_absence_of_any_key_is_reported(sandbox: SshSandbox, sshd: Sshd) -> None:
+    error = refused(Fleet(one(sshd), no_key(sandbox), Path, ask=None))
     reason = "tried no key, because there is none in ~/.ssh; there is no SSH agent"
     assert error.message == f"login as root refused, {reason}"
 
 
-def test_public_key_in_place_of_the_private_key_is_named(ground, sshd):
-    ssh = no_key(ground, key=f"{ground.key}.pub")
+def test_public_key_in_place_of_the_private_key_is_named(sandbox, sshd):
+    ssh = no_key(sandbox, key=f"{sandbox.key}.pub")
     error = refused(Fleet(one(sshd), ssh, Path, ask=None))
-    assert f"tried {ground.key}.pub (is a public key);" in error.message
+    assert f"tried {sandbox.key}.pub (is a public key);" in error.message
 
 
 def test_too_many_agent_keys_get_a_max_auth_tries_hint(
-    ground: Ground, agent: Callable[[Path], None]
+    sandbox: SshSandbox, agent: Callable[[Path], None]
 ) -> None:
-    server = ground.sshd("MaxAuthTries 2")
+    server = sandbox.sshd("MaxAuthTries 2")
     for name in ("a", "b", "c"):
-        agent(ground.keygen(name))
-    error = refused(Fleet(one(server), no_key(ground), Path, ask=None))
+        agent(sandbox.keygen(name))
+    error = refused(Fleet(one(server), no_key(sandbox), Path, ask=None))
     tried = "the agent's a, the agent's b"
     assert (
         error.message
@@ -197,55 +197,55 @@ def test_too_many_agent_keys_get_a_max_auth_tries_hint(
     assert "MaxAuthTries" in error.hint
 
 
-def test_hanging_login_times_out(ground: Ground) -> None:
-    banner = ground.directory / "banner"
+def test_hanging_login_times_out(sandbox: SshSandbox) -> None:
+    banner = sandbox.directory / "banner"
     os.mkfifo(banner)  # sshd blocks on it until LoginGraceTime expires
-    server = ground.sshd(f"Banner {banner}", "LoginGraceTime 20")
-    error = refused(ground.fleet(server.port, connect_timeout=0.8))
-    assert error.message == f"login as root with {ground.key}: no answer within 0.8 s"
+    server = sandbox.sshd(f"Banner {banner}", "LoginGraceTime 20")
+    error = refused(sandbox.fleet(server.port, connect_timeout=0.8))
+    assert error.message == f"login as root with {sandbox.key}: no answer within 0.8 s"
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
 def test_key_with_a_passphrase_requires_the_agent(
-    ground: Ground, agent: Callable[[Path], None], kind: str
+    sandbox: SshSandbox, agent: Callable[[Path], None], kind: str
 ) -> None:
-    ground.key = ground.keygen("locked", kind, passphrase="secret")
-    server = ground.sshd()
-    error = refused(ground.fleet(server.port))
-    empty = f"the agent at {ground.directory}/agent has no keys"
+    sandbox.key = sandbox.keygen("locked", kind, passphrase="secret")
+    server = sandbox.sshd()
+    error = refused(sandbox.fleet(server.port))
+    empty = f"the agent at {sandbox.directory}/agent has no keys"
     assert (
         error.message
-        == f"login as root refused, tried {ground.key} (has a passphrase); {empty}"
+        == f"login as root refused, tried {sandbox.key} (has a passphrase); {empty}"
     )
-    assert error.hint == f"unlock the key for this session: `ssh-add {ground.key}`"
-    agent(ground.key)
-    with ground.fleet(server.port) as fleet:
+    assert error.hint == f"unlock the key for this session: `ssh-add {sandbox.key}`"
+    agent(sandbox.key)
+    with sandbox.fleet(server.port) as fleet:
         assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
 def test_every_key_type_works_explicitly_and_by_default(
-    ground: Ground, kind: str
+    sandbox: SshSandbox, kind: str
 ) -> None:
-    ground.key = ground.keygen("home/mine", kind)
-    server = ground.sshd()
-    with ground.fleet(server.port) as fleet:
+    sandbox.key = sandbox.keygen("home/mine", kind)
+    server = sandbox.sshd()
+    with sandbox.fleet(server.port) as fleet:
         assert fleet["m1"].run("echo in").stdout == "in\n"
-    (ground.directory / "home/.ssh").mkdir()
+    (sandbox.directory / "home/.ssh").mkdir()
     for name in ("mine", "mine.pub"):
-        (ground.directory / "home" / name).rename(
-            ground.directory / "home/.ssh" / name.replace("mine", f"id_{kind}")
+        (sandbox.directory / "home" / name).rename(
+            sandbox.directory / "home/.ssh" / name.replace("mine", f"id_{kind}")
         )
-    with Fleet(one(server), no_key(ground), Path, ask=None) as fleet:
+    with Fleet(one(server), no_key(sandbox), Path, ask=None) as fleet:
         assert fleet["m1"].run("echo in by default").stdout == "in by default\n"
 
 
 @pytest.mark.parametrize("trusted", [True, False])
 @pytest.mark.parametrize("held", [True, False])
 def test_a_certificate_does_not_hide_its_key(
-    ground: Ground, agent: Callable[[Path], None], trusted: bool, held: bool
+    sandbox: SshSandbox, agent: Callable[[Path], None], trusted: bool, held: bool
 ) -> None:
-    authority = ground.keygen("authority")
+    authority = sandbox.keygen("authority")
     sign = [
         "ssh-keygen",
         "-q",
@@ -255,18 +255,18 @@ def test_a_certificate_does_not_hide_its_key(
         "me",
         "-n",
         "root",
-        f"{ground.key}.pub",
+        f"{sandbox.key}.pub",
     ]
     subprocess.run(sign, check=True)
-    server = ground.sshd(*[f"TrustedUserCAKeys {authority}.pub"] * trusted)
+    server = sandbox.sshd(*[f"TrustedUserCAKeys {authority}.pub"] * trusted)
     if trusted:
         (server.directory / "authorized_keys").write_text("")
     if held:
-        agent(ground.key)
-        ground.key.rename(ground.directory / "moved")
+        agent(sandbox.key)
+        sandbox.key.rename(sandbox.directory / "moved")
     with Fleet(
         one(server),
-        no_key(ground, **({} if held else {"key": str(ground.key)})),
+        no_key(sandbox, **({} if held else {"key": str(sandbox.key)})),
         Path,
         ask=None,
     ) as fleet:
@@ -275,103 +275,107 @@ def test_a_certificate_does_not_hide_its_key(
 
 @pytest.mark.parametrize("held", [True, False])
 def test_certificate_file_from_ssh_config_is_used(
-    ground: Ground,
+    sandbox: SshSandbox,
     agent: Callable[[Path], None],
     user_config: Callable[[str], None],
     held: bool,
 ) -> None:
-    authority = ground.keygen("authority")
+    authority = sandbox.keygen("authority")
     # Enough for two keys and the certificate, which is offered only with its own key.
-    server = ground.sshd(f"TrustedUserCAKeys {authority}.pub", "MaxAuthTries 3")
+    server = sandbox.sshd(f"TrustedUserCAKeys {authority}.pub", "MaxAuthTries 3")
     (server.directory / "authorized_keys").write_text("")
-    sign = ["ssh-keygen", "-q", "-s", authority, "-I", "me", "-n", "root", ground.key]
+    sign = ["ssh-keygen", "-q", "-s", authority, "-I", "me", "-n", "root", sandbox.key]
     subprocess.run(sign, check=True)
-    signed = ground.directory / "signed.pub"
-    Path(f"{ground.key}-cert.pub").rename(signed)
-    keys = (ground.keygen("other"), ground.key)
+    signed = sandbox.directory / "signed.pub"
+    Path(f"{sandbox.key}-cert.pub").rename(signed)
+    keys = (sandbox.keygen("other"), sandbox.key)
     if held:
         for key in keys:
             agent(key)
     files = "" if held else "".join(f"IdentityFile {key}\n" for key in keys)
     user_config(f"CertificateFile {signed}\n{files}")
-    with Fleet(one(server), no_key(ground), Path, ask=None) as fleet:
+    with Fleet(one(server), no_key(sandbox), Path, ask=None) as fleet:
         assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
 @pytest.mark.parametrize("suffix", ["", ".pub"])
 def test_identities_only_withholds_other_agent_keys(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     agent: Callable[[Path], None],
     user_config: Callable[[str], None],
     suffix: str,
 ) -> None:
-    agent(ground.keygen("stranger"))
-    agent(ground.key)
+    agent(sandbox.keygen("stranger"))
+    agent(sandbox.key)
     user_config(f"IdentitiesOnly yes\nIdentityFile KEY{suffix}\n")
     # KEY.pub remains, and identifies which of the agent's keys to use.
-    ground.key.rename(ground.directory / "moved")
-    with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
+    sandbox.key.rename(sandbox.directory / "moved")
+    with Fleet(one(sshd), no_key(sandbox), Path, ask=None) as fleet:
         fleet["m1"].run("true")
     assert sshd.log.count("publickey test") == 1
 
 
 def test_identity_agent_from_ssh_config_is_used(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     agent: Callable[..., None],
     user_config: Callable[[str], None],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    agent(ground.key)
+    agent(sandbox.key)
     monkeypatch.delenv("SSH_AUTH_SOCK")
-    (ground.directory / "agent").rename(ground.directory / "home/1Password agent.sock")
+    (sandbox.directory / "agent").rename(
+        sandbox.directory / "home/1Password agent.sock"
+    )
     user_config('IdentityAgent "~/1Password agent.sock"')
-    with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
+    with Fleet(one(sshd), no_key(sandbox), Path, ask=None) as fleet:
         fleet["m1"].run("true")
     user_config("IdentityAgent ~/gone")
-    message = refused(Fleet(one(sshd), no_key(ground), Path, ask=None)).message
+    message = refused(Fleet(one(sshd), no_key(sandbox), Path, ask=None)).message
     assert message.endswith(
-        f"the agent at {ground.directory}/home/gone does not respond (No such file or"
+        f"the agent at {sandbox.directory}/home/gone does not respond (No such file or"
         " directory)"
     )
     user_config("IdentityAgent none")
-    assert refused(Fleet(one(sshd), no_key(ground), Path, ask=None)).message.endswith(
+    assert refused(Fleet(one(sshd), no_key(sandbox), Path, ask=None)).message.endswith(
         "; there is no SSH agent"
     )
 
 
 def test_agent_may_confirm_slowly_and_only_the_accepted_key(
-    ground: Ground, sshd: Sshd, agent: Callable[..., None]
+    sandbox: SshSandbox, sshd: Sshd, agent: Callable[..., None]
 ) -> None:
-    agent(ground.keygen("stranger"), "-c")
-    agent(ground.key, "-c")
-    (ground.directory / "confirm").write_text("sleep 1.5")
-    with Fleet(one(sshd), no_key(ground, connect_timeout=0.8), Path, ask=None) as fleet:
+    agent(sandbox.keygen("stranger"), "-c")
+    agent(sandbox.key, "-c")
+    (sandbox.directory / "confirm").write_text("sleep 1.5")
+    with Fleet(
+        one(sshd), no_key(sandbox, connect_timeout=0.8), Path, ask=None
+    ) as fleet:
         fleet["m1"].run("true")
-    assert (ground.directory / "asked").read_text().count("Allow use of key") == 1
+    assert (sandbox.directory / "asked").read_text().count("Allow use of key") == 1
 
 
 def test_agent_that_does_not_sign_is_reported(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     agent: Callable[..., None],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    agent(ground.key, "-c")
-    (ground.directory / "confirm").write_text("exit 1")
-    message = refused(Fleet(one(sshd), no_key(ground), Path, ask=None)).message
+    agent(sandbox.key, "-c")
+    (sandbox.directory / "confirm").write_text("exit 1")
+    message = refused(Fleet(one(sshd), no_key(sandbox), Path, ask=None)).message
     assert (
         message
         == "login as root refused, tried the agent's key (the agent refused to sign)"
     )
-    (ground.directory / "confirm").write_text("sleep 3")
+    (sandbox.directory / "confirm").write_text("sleep 3")
     monkeypatch.setattr("etcdops.remote.ssh.login.AGENT_SIGN_TIMEOUT", 0.5)
     message = refused(
-        Fleet(one(sshd), no_key(ground, connect_timeout=0.5), Path, ask=None)
+        Fleet(one(sshd), no_key(sandbox, connect_timeout=0.5), Path, ask=None)
     ).message
     assert message.startswith(
-        f"login as root with the agent's key: the agent at {ground.directory}/agent did"
+        f"login as root with the agent's key: the agent at {sandbox.directory}/agent did"
         " not sign"
     )
 
@@ -393,9 +397,9 @@ def one(server: Sshd, **settings: Any) -> list[Member]:
     ]
 
 
-def no_key(ground: Ground, **settings: Any) -> SshSection:
+def no_key(sandbox: SshSandbox, **settings: Any) -> SshSection:
     return SshSection(
-        **{"known_hosts": str(ground.known_hosts), "connect_timeout": 5.0, **settings}
+        **{"known_hosts": str(sandbox.known_hosts), "connect_timeout": 5.0, **settings}
     )
 
 
@@ -433,7 +437,7 @@ ALIAS = "Host box\n  HostName 127.0.0.1\n  Port PORT\n  User toor\n  IdentityFil
     ],
 )
 def test_config_yaml_overrides_ssh_config_where_set(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     user_config: Callable[[str], None],
     member: dict[str, Any],
@@ -445,9 +449,9 @@ def test_config_yaml_overrides_ssh_config_where_set(
     user_config(config.replace("PORT", port).replace("# Host", "Host off\nHost"))
     if "Include" in config:
         user_config("Include conf.d/*\n")
-        (ground.directory / "home/.ssh/conf.d").mkdir()
-        text = ALIAS.replace("PORT", port).replace("KEY", str(ground.key))
-        (ground.directory / "home/.ssh/conf.d/lab").write_text(text)
+        (sandbox.directory / "home/.ssh/conf.d").mkdir()
+        text = ALIAS.replace("PORT", port).replace("KEY", str(sandbox.key))
+        (sandbox.directory / "home/.ssh/conf.d/lab").write_text(text)
     member = {
         key: value.replace("PORT", port) if isinstance(value, str) else value
         for key, value in member.items()
@@ -455,59 +459,61 @@ def test_config_yaml_overrides_ssh_config_where_set(
     section = {
         key: sshd.port if value == "PORT" else value for key, value in section.items()
     }
-    with Fleet(one(sshd, **member), no_key(ground, **section), Path, ask=None) as fleet:
+    with Fleet(
+        one(sshd, **member), no_key(sandbox, **section), Path, ask=None
+    ) as fleet:
         fleet["m1"].run("true")
     assert f"Accepted publickey for {user} " in sshd.log
 
 
 @pytest.mark.parametrize("alias", ["cluster-host", "Cluster-Host"])
 def test_host_key_alias_is_used_in_known_hosts(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None], alias: str
+    sandbox: SshSandbox, sshd: Sshd, user_config: Callable[[str], None], alias: str
 ) -> None:
     user_config(f"HostKeyAlias {alias}")
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         fleet["m1"].run("true")
-    assert ground.known_hosts.read_text().startswith("cluster-host ssh-ed25519 ")
-    other = Path(f"{ground.keygen('other')}.pub").read_text()
-    ground.known_hosts.write_text(f"{alias} {other}")
-    assert refused(ground.fleet(sshd.port)).message.startswith(
+    assert sandbox.known_hosts.read_text().startswith("cluster-host ssh-ed25519 ")
+    other = Path(f"{sandbox.keygen('other')}.pub").read_text()
+    sandbox.known_hosts.write_text(f"{alias} {other}")
+    assert refused(sandbox.fleet(sshd.port)).message.startswith(
         "the host key of cluster-host has changed"
     )
 
 
 def test_four_identity_files_are_not_mistaken_for_defaults(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     names = ("id_home", "id_github", "id_work", "id_prod")
     user_config("".join(f"IdentityFile ~/.ssh/{name}\n" for name in names))
-    ground.key.rename(ground.directory / "home/.ssh/id_prod")
-    with Fleet(one(sshd), no_key(ground), Path, ask=None) as fleet:
+    sandbox.key.rename(sandbox.directory / "home/.ssh/id_prod")
+    with Fleet(one(sshd), no_key(sandbox), Path, ask=None) as fleet:
         fleet["m1"].run("true")
 
 
 def test_tokens_in_identity_file_are_expanded(
-    ground: Ground, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(
         f"Host 127.0.0.1\n Port {gateway.port}\n IdentityFile KEY\n"
         "Host localhost\n HostKeyAlias db\n ProxyJump 127.0.0.1\n"
         " IdentityFile ~/.ssh/%k-on-%p\n"
     )
-    shutil.copy(ground.key, ground.directory / f"home/.ssh/db-on-{sshd.port}")
-    with Fleet(one(sshd, ssh="localhost"), no_key(ground), Path, ask=None) as fleet:
+    shutil.copy(sandbox.key, sandbox.directory / f"home/.ssh/db-on-{sshd.port}")
+    with Fleet(one(sshd, ssh="localhost"), no_key(sandbox), Path, ask=None) as fleet:
         fleet["m1"].run("true")
 
 
 def test_settings_that_fabric_cannot_read_are_ignored(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config("ForwardAgent $SSH_AUTH_SOCK\nConnectTimeout none\n")
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         fleet["m1"].run("true")
 
 
-def test_invalid_address_is_refused(ground: Ground, sshd: Sshd) -> None:
-    fleet = Fleet(one(sshd, ssh="127.0.0.1:first"), ground.ssh(), Path, ask=None)
+def test_invalid_address_is_refused(sandbox: SshSandbox, sshd: Sshd) -> None:
+    fleet = Fleet(one(sshd, ssh="127.0.0.1:first"), sandbox.ssh(), Path, ask=None)
     with (
         fleet,
         pytest.raises(UsageError, match=r"^127.0.0.1:first: not a valid SSH address"),
@@ -516,18 +522,18 @@ def test_invalid_address_is_refused(ground: Ground, sshd: Sshd) -> None:
 
 
 def test_invalid_ssh_config_is_refused(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config("nonsense\n")
     with (
-        ground.fleet(sshd.port) as fleet,
+        sandbox.fleet(sshd.port) as fleet,
         pytest.raises(UsageError, match=r"/.ssh/config.*: .*nonsense"),
     ):
         fleet["m1"].run("true")
 
 
-def test_connection_has_the_socket_options(ground: Ground, sshd: Sshd) -> None:
-    with ground.fleet(sshd.port) as fleet:
+def test_connection_has_the_socket_options(sandbox: SshSandbox, sshd: Sshd) -> None:
+    with sandbox.fleet(sshd.port) as fleet:
         fleet["m1"].run("true")
         opened = fleet["m1"]._open
         assert opened is not None
@@ -542,22 +548,22 @@ def test_connection_has_the_socket_options(ground: Ground, sshd: Sshd) -> None:
 
 
 def test_connection_works_without_linux_only_features(
-    ground: Ground, sshd: Sshd, monkeypatch: pytest.MonkeyPatch
+    sandbox: SshSandbox, sshd: Sshd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     remove_what_is_missing(monkeypatch)
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         assert fleet["m1"].run("cat", stdin=b"data" * 99_999).stdout == "data" * 99_999
 
 
 def test_paramiko_does_not_write_to_stderr(
-    ground: Ground,
+    sandbox: SshSandbox,
     speak: Callable[[bytes, bool], int],
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     logger = logging.getLogger("paramiko")
     logger.propagate = False  # pytest's own handlers would hide the missing one
     try:
-        refused(ground.fleet(speak(b"nonsense\r\n", True), connect_timeout=0.4))
+        refused(sandbox.fleet(speak(b"nonsense\r\n", True), connect_timeout=0.4))
     finally:
         logger.propagate = True
     assert capfd.readouterr().err == ""
@@ -567,14 +573,14 @@ def test_paramiko_does_not_write_to_stderr(
 
 
 @pytest.fixture
-def gateway(ground: Ground) -> Sshd:
-    return ground.sshd()
+def gateway(sandbox: SshSandbox) -> Sshd:
+    return sandbox.sshd()
 
 
 def test_a_jump_host_is_opened_once_and_checked(
-    ground: Ground, sshd: Sshd, gateway: Sshd
+    sandbox: SshSandbox, sshd: Sshd, gateway: Sshd
 ) -> None:
-    with ground.fleet(
+    with sandbox.fleet(
         sshd.port, sshd.port, sshd.port, gateway=f"127.0.0.1:{gateway.port}"
     ) as fleet:
         assert fleet.all(lambda host: host.run("echo in").stdout) == {
@@ -590,37 +596,37 @@ def test_a_jump_host_is_opened_once_and_checked(
     )
     assert sshd.log.count("Accepted publickey") == 3
     names = sorted(
-        line.split()[0] for line in ground.known_hosts.read_text().splitlines()
+        line.split()[0] for line in sandbox.known_hosts.read_text().splitlines()
     )
     assert names == sorted(f"[127.0.0.1]:{server.port}" for server in (sshd, gateway))
 
 
 @pytest.mark.parametrize("hops", [1, 2])
 def test_proxy_jump_from_ssh_config_is_used(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     gateway: Sshd,
     user_config: Callable[[str], None],
     hops: int,
 ) -> None:
-    second = ground.sshd()
+    second = sandbox.sshd()
     jump = {1: "gw1", 2: "gw1,gw2"}[hops]
     user_config(
         f"Host gw1\n HostName 127.0.0.1\n Port {gateway.port}\nHost gw2\n HostName"
         f" 127.0.0.1\n Port {second.port}\nHost 127.0.0.1\n ProxyJump {jump}\n"
     )
-    with ground.fleet(sshd.port, sshd.port) as fleet:
+    with sandbox.fleet(sshd.port, sshd.port) as fleet:
         fleet.all(lambda host: host.run("true"))
     assert gateway.log.count("Accepted publickey") == 1
     assert second.log.count("Accepted publickey") == hops - 1
-    assert len(ground.known_hosts.read_text().splitlines()) == hops + 1
+    assert len(sandbox.known_hosts.read_text().splitlines()) == hops + 1
 
 
 @pytest.mark.parametrize(
     "jump", ["127.0.0.1", "%r@127.0.0.1", "%r@127.0.0.1:PORT", "%r@[127.0.0.1]"]
 )
 def test_a_jump_host_may_be_an_address_and_have_tokens(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     gateway: Sshd,
     user_config: Callable[[str], None],
@@ -631,9 +637,9 @@ def test_a_jump_host_may_be_an_address_and_have_tokens(
         f"Host 127.0.0.1\n Port {gateway.port}\n"
         f"Host localhost\n User toor\n ProxyJump {jump}\n"
     )
-    key = str(ground.key)
+    key = str(sandbox.key)
     with Fleet(
-        one(sshd, ssh="localhost"), no_key(ground, key=key), Path, ask=None
+        one(sshd, ssh="localhost"), no_key(sandbox, key=key), Path, ask=None
     ) as fleet:
         fleet["m1"].run("true")
     user = "toor" if "%r" in jump else "root"
@@ -641,46 +647,46 @@ def test_a_jump_host_may_be_an_address_and_have_tokens(
 
 
 def test_wildcard_jump_host_does_not_jump_through_itself(
-    ground: Ground, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(
         f"Host gw\n HostName 127.0.0.1\n Port {gateway.port}\nHost *\n ProxyJump gw\n"
     )
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         fleet["m1"].run("true")
     assert "Accepted publickey" in gateway.log
 
 
 def test_jump_hosts_are_traversed_in_openssh_order(
-    ground: Ground, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, gateway: Sshd, user_config: Callable[[str], None]
 ) -> None:
-    second = ground.sshd(f"PermitOpen 127.0.0.1:{sshd.port}")
+    second = sandbox.sshd(f"PermitOpen 127.0.0.1:{sshd.port}")
     user_config(
         f"Host gw1\n HostName 127.0.0.1\n Port {gateway.port}\nHost gw2\n HostName"
         f" 127.0.0.1\n Port {second.port}\nHost 127.0.0.1\n ProxyJump gw1,gw2\n"
     )
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         fleet["m1"].run("true")
 
 
 def test_jump_host_loop_is_rejected(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config(
         "Host a\n ProxyJump b\nHost b\n ProxyJump a\nHost 127.0.0.1\n ProxyJump a"
     )
     with (
-        ground.fleet(sshd.port) as fleet,
+        sandbox.fleet(sshd.port) as fleet,
         pytest.raises(UsageError, match="its jump hosts form a loop"),
     ):
         fleet["m1"].run("true")
 
 
 def test_gateway_none_overrides_ssh_config(
-    ground: Ground, sshd: Sshd, user_config: Callable[[str], None]
+    sandbox: SshSandbox, sshd: Sshd, user_config: Callable[[str], None]
 ) -> None:
     user_config("Host *\n ProxyJump nowhere.invalid\n")
-    with ground.fleet(sshd.port, gateway="none") as fleet:
+    with sandbox.fleet(sshd.port, gateway="none") as fleet:
         assert fleet["m1"].run("echo in").stdout == "in\n"
 
 
@@ -702,14 +708,14 @@ def pipe(tmp_path: Path) -> str:
 
 
 def test_proxy_command_is_used_and_survives_terminal_signals(
-    ground: Ground,
+    sandbox: SshSandbox,
     sshd: Sshd,
     user_config: Callable[[str], None],
     tmp_path: Path,
     pipe: str,
 ) -> None:
     user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {pipe} 2>{tmp_path}/log\n")
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         assert fleet["m1"].run("wc -c", stdin=b"x" * 100_000).stdout == "100000\n"
         assert (tmp_path / "log").exists()  # it runs in a shell, as with ssh
         # The terminal also sends these signals to the proxy command.
@@ -719,10 +725,10 @@ def test_proxy_command_is_used_and_survives_terminal_signals(
 
 
 def test_proxy_command_that_dies_ends_the_running_command(
-    ground, sshd, user_config, tmp_path, pipe
+    sandbox, sshd, user_config, tmp_path, pipe
 ):
     user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {pipe}\n")
-    with ground.fleet(sshd.port) as fleet:
+    with sandbox.fleet(sshd.port) as fleet:
         fleet["m1"].run("true")
         proxy = int((tmp_path / "pid").read_text())
         threading.Timer(0.2, os.kill, (proxy, signal.SIGKILL)).start()
@@ -748,9 +754,9 @@ def test_shell_metacharacters_in_proxy_tokens_are_rejected() -> None:
     ],
     ids=["missing", "silent", "after-the-banner", "late-reason"],
 )
-def test_failed_proxy_command_is_reported(ground, sshd, user_config, command, ending):
+def test_failed_proxy_command_is_reported(sandbox, sshd, user_config, command, ending):
     user_config(f"Host *\n Port {sshd.port}\n ProxyCommand {command}\n")
-    assert re.search(f"{ending}$", refused(ground.fleet(sshd.port)).message)
+    assert re.search(f"{ending}$", refused(sandbox.fleet(sshd.port)).message)
 
 
 def test_closed_proxy_command_keeps_no_files_open():
@@ -766,10 +772,10 @@ def test_closed_proxy_command_keeps_no_files_open():
 
 
 def test_a_jump_host_that_fails_is_named_and_tried_once(
-    ground: Ground, sshd: Sshd, silent_port: int
+    sandbox: SshSandbox, sshd: Sshd, silent_port: int
 ) -> None:
     start = time.monotonic()
-    fleet = ground.fleet(
+    fleet = sandbox.fleet(
         sshd.port,
         sshd.port,
         sshd.port,
@@ -787,11 +793,11 @@ def test_a_jump_host_that_fails_is_named_and_tried_once(
 
 
 def test_host_key_of_a_jump_host_is_verified(
-    ground: Ground, sshd: Sshd, gateway: Sshd
+    sandbox: SshSandbox, sshd: Sshd, gateway: Sshd
 ) -> None:
-    other = Path(f"{ground.keygen('other')}.pub").read_text()
-    ground.known_hosts.write_text(f"[127.0.0.1]:{gateway.port} {other}")
-    error = refused(ground.fleet(sshd.port, gateway=f"127.0.0.1:{gateway.port}"))
+    other = Path(f"{sandbox.keygen('other')}.pub").read_text()
+    sandbox.known_hosts.write_text(f"[127.0.0.1]:{gateway.port} {other}")
+    error = refused(sandbox.fleet(sshd.port, gateway=f"127.0.0.1:{gateway.port}"))
     assert error.message.startswith(
         f"jump host 127.0.0.1: the host key of [127.0.0.1]:{gateway.port} has changed"
     )
@@ -799,12 +805,12 @@ def test_host_key_of_a_jump_host_is_verified(
 
 
 def test_refused_connection_behind_a_jump_host_is_reported(
-    ground: Ground, gateway: Sshd
+    sandbox: SshSandbox, gateway: Sshd
 ) -> None:
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
         port = sock.getsockname()[1]
-        error = refused(ground.fleet(port, gateway=f"127.0.0.1:{gateway.port}"))
+        error = refused(sandbox.fleet(port, gateway=f"127.0.0.1:{gateway.port}"))
     assert (
         error.message
         == f"127.0.0.1:{port}: the jump host cannot reach it (Connect failed)"
@@ -812,11 +818,11 @@ def test_refused_connection_behind_a_jump_host_is_reported(
 
 
 def test_timeout_behind_a_jump_host_is_reported(
-    ground: Ground, gateway: Sshd, silent_port: int
+    sandbox: SshSandbox, gateway: Sshd, silent_port: int
 ) -> None:
     start = time.monotonic()
     error = refused(
-        ground.fleet(
+        sandbox.fleet(
             silent_port, gateway=f"127.0.0.1:{gateway.port}", connect_timeout=1.0
         )
     )
@@ -828,9 +834,9 @@ def test_timeout_behind_a_jump_host_is_reported(
 
 
 def test_a_jump_host_that_was_lost_is_opened_again(
-    ground: Ground, sshd: Sshd, gateway: Sshd
+    sandbox: SshSandbox, sshd: Sshd, gateway: Sshd
 ) -> None:
-    with ground.fleet(sshd.port, gateway=f"127.0.0.1:{gateway.port}") as fleet:
+    with sandbox.fleet(sshd.port, gateway=f"127.0.0.1:{gateway.port}") as fleet:
         fleet["m1"].run("true")
         host_transport: Any = fleet["m1"]._open.link._transports[0]  # type: ignore[union-attr]
         host_transport.sock.transport.close()

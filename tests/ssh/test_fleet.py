@@ -19,15 +19,15 @@ from etcdops.errors import HostError, HostsFailed, Refused
 from etcdops.remote.ssh import Fleet, Host
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground, Sshd
+    from tests.support.services.sshd import Sshd, SshSandbox
 
 pytestmark = pytest.mark.sshd
 
 
 @pytest.fixture
-def idle(ground: Ground) -> Fleet:
+def idle(sandbox: SshSandbox) -> Fleet:
     """A fleet of five members that are not connected."""
-    return ground.fleet(1, 2, 3, 4, 5)
+    return sandbox.fleet(1, 2, 3, 4, 5)
 
 
 def test_work_runs_in_parallel_and_results_are_ordered(idle: Fleet) -> None:
@@ -120,9 +120,9 @@ def test_unexpected_exception_is_raised_with_its_host(idle: Fleet) -> None:
     assert len(ended) == 5
 
 
-def test_hosts_connect_lazily(ground: Ground, sshd: Sshd) -> None:
+def test_hosts_connect_lazily(sandbox: SshSandbox, sshd: Sshd) -> None:
     before = sshd.log.count("Connection from")
-    with ground.fleet(sshd.port, 1) as fleet:
+    with sandbox.fleet(sshd.port, 1) as fleet:
         fleet.try_all(lambda host: host.name)
         assert sshd.log.count("Connection from") == before
         fleet["m1"].run("true")
@@ -131,12 +131,14 @@ def test_hosts_connect_lazily(ground: Ground, sshd: Sshd) -> None:
         fleet["m1"].run("true")
 
 
-def test_a_shared_host_must_resolve_the_name_of_a_new_member(ground: Ground) -> None:
+def test_a_shared_host_must_resolve_the_name_of_a_new_member(
+    sandbox: SshSandbox,
+) -> None:
     old = Member(name="m1", address="one.example")
-    with Fleet([old], ground.ssh(), Path, ask=None) as shared:
+    with Fleet([old], sandbox.ssh(), Path, ask=None) as shared:
         new = Fleet(
             [old, Member(name="m2", address="two.example")],
-            ground.ssh(),
+            sandbox.ssh(),
             Path,
             ask=None,
             shared=shared,
@@ -148,21 +150,21 @@ def test_a_shared_host_must_resolve_the_name_of_a_new_member(ground: Ground) -> 
 
 
 def test_three_hosts_connect_in_parallel_even_if_one_fails(
-    ground: Ground, sshd: Sshd, silent_port: int
+    sandbox: SshSandbox, sshd: Sshd, silent_port: int
 ) -> None:
     def work(host: Host) -> float:
         host.run("true")
         return time.monotonic()
 
     start = time.monotonic()
-    with ground.fleet(sshd.port, silent_port, sshd.port, connect_timeout=3.0) as fleet:
+    with sandbox.fleet(sshd.port, silent_port, sshd.port, connect_timeout=3.0) as fleet:
         results = fleet.try_all(work)
     assert list(results.errors) == ["m2"]
     assert all(results[name] - start < 2 for name in ("m1", "m3"))
 
 
 def test_connection_that_opens_after_close_is_not_used(
-    ground: Ground, monkeypatch: pytest.MonkeyPatch
+    sandbox: SshSandbox, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listener = socket.socket()
     listener.bind(("127.0.0.1", 0))
@@ -179,7 +181,7 @@ def test_connection_that_opens_after_close_is_not_used(
         except HostError as error:
             errors.append(str(error))
 
-    fleet = ground.fleet(listener.getsockname()[1], connect_timeout=10.0)
+    fleet = sandbox.fleet(listener.getsockname()[1], connect_timeout=10.0)
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
     deadline = time.monotonic() + 5
@@ -231,7 +233,10 @@ except KeyboardInterrupt:
 
 
 def test_ctrl_c_stops_all_hosts_promptly(
-    ground: Ground, sshd: Sshd, silent_port: int, speak: Callable[[bytes, bool], int]
+    sandbox: SshSandbox,
+    sshd: Sshd,
+    silent_port: int,
+    speak: Callable[[bytes, bool], int],
 ) -> None:
     """Interrupt hosts in different states.
 
@@ -245,13 +250,13 @@ def test_ctrl_c_stops_all_hosts_promptly(
         speak(b"", False),
         speak(b"SSH-2.0-mute\r\n", False),
     ]
-    started = ground.directory / "started"
+    started = sandbox.directory / "started"
     command = [
         sys.executable,
         "-c",
         CTRL_C,
-        str(ground.key),
-        str(ground.known_hosts),
+        str(sandbox.key),
+        str(sandbox.known_hosts),
         str(started),
         *map(str, ports),
     ]

@@ -15,7 +15,7 @@ from etcdops.errors import HostError
 from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, parse
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground, Sshd
+    from tests.support.services.sshd import Sshd, SshSandbox
 
 pytestmark = pytest.mark.sshd
 
@@ -123,62 +123,70 @@ def test_writer_waits_for_the_lock_and_rereads_the_file(tmp_path: Path) -> None:
 # Through a real sshd.
 
 
-def test_a_new_host_is_accepted_once_and_then_known(ground: Ground, sshd: Sshd) -> None:
+def test_a_new_host_is_accepted_once_and_then_known(
+    sandbox: SshSandbox, sshd: Sshd
+) -> None:
     for mode in ("accept-new", "strict"):
-        with ground.fleet(sshd.port, sshd.port, sshd.port, host_keys=mode) as fleet:
+        with sandbox.fleet(sshd.port, sshd.port, sshd.port, host_keys=mode) as fleet:
             fleet.all(lambda host: host.run("true"))
         assert (
-            ground.known_hosts.read_text() == f"[127.0.0.1]:{sshd.port} {sshd.public}\n"
+            sandbox.known_hosts.read_text()
+            == f"[127.0.0.1]:{sshd.port} {sshd.public}\n"
         )
 
 
-def test_strict_refuses_a_new_host(ground: Ground, sshd: Sshd) -> None:
+def test_strict_refuses_a_new_host(sandbox: SshSandbox, sshd: Sshd) -> None:
     with (
-        ground.fleet(sshd.port, host_keys="strict") as fleet,
+        sandbox.fleet(sshd.port, host_keys="strict") as fleet,
         pytest.raises(HostError) as caught,
     ):
         fleet["m1"].run("true")
     assert (
-        f"of [127.0.0.1]:{sshd.port} is not in {ground.known_hosts}"
+        f"of [127.0.0.1]:{sshd.port} is not in {sandbox.known_hosts}"
         in caught.value.message
     )
     assert (
-        f"ssh-keyscan -p {sshd.port} 127.0.0.1 >> {ground.known_hosts}"
+        f"ssh-keyscan -p {sshd.port} 127.0.0.1 >> {sandbox.known_hosts}"
         in caught.value.hint
     )
     assert caught.value.host == "m1"
-    assert not ground.known_hosts.exists()
+    assert not sandbox.known_hosts.exists()
     assert "userauth" not in sshd.log  # refused before anything of ours was said
 
 
 @pytest.mark.parametrize("mode", ["accept-new", "strict"])
-def test_a_changed_key_is_refused(ground: Ground, sshd: Sshd, mode: str) -> None:
-    other = Path(f"{ground.keygen('other')}.pub").read_text()
-    ground.known_hosts.write_text(f"# mine\n[127.0.0.1]:{sshd.port} {other}")
+def test_a_changed_key_is_refused(sandbox: SshSandbox, sshd: Sshd, mode: str) -> None:
+    other = Path(f"{sandbox.keygen('other')}.pub").read_text()
+    sandbox.known_hosts.write_text(f"# mine\n[127.0.0.1]:{sshd.port} {other}")
     with (
-        ground.fleet(sshd.port, host_keys=mode) as fleet,
+        sandbox.fleet(sshd.port, host_keys=mode) as fleet,
         pytest.raises(HostError, match="has changed") as caught,
     ):
         fleet["m1"].run("true")
-    assert f"{ground.known_hosts}:2 has a different key" in caught.value.message
+    assert f"{sandbox.known_hosts}:2 has a different key" in caught.value.message
     assert f"-R '[127.0.0.1]:{sshd.port}'" in caught.value.hint
-    assert ground.known_hosts.read_text() == f"# mine\n[127.0.0.1]:{sshd.port} {other}"
+    assert sandbox.known_hosts.read_text() == f"# mine\n[127.0.0.1]:{sshd.port} {other}"
 
 
-def test_a_revoked_key_is_refused(ground: Ground, sshd: Sshd) -> None:
-    ground.known_hosts.write_text(f"@revoked * {sshd.public}\n")
-    with ground.fleet(sshd.port) as fleet, pytest.raises(HostError, match="is revoked"):
+def test_a_revoked_key_is_refused(sandbox: SshSandbox, sshd: Sshd) -> None:
+    sandbox.known_hosts.write_text(f"@revoked * {sshd.public}\n")
+    with (
+        sandbox.fleet(sshd.port) as fleet,
+        pytest.raises(HostError, match="is revoked"),
+    ):
         fleet["m1"].run("true")
 
 
 @pytest.mark.parametrize("kind", ["rsa", "ecdsa", "ed25519"])
-def test_known_key_type_is_requested_from_the_host(ground: Ground, kind: str) -> None:
+def test_known_key_type_is_requested_from_the_host(
+    sandbox: SshSandbox, kind: str
+) -> None:
     keys = {
-        kind: ground.keygen(f"host_{kind}", kind)
+        kind: sandbox.keygen(f"host_{kind}", kind)
         for kind in ("rsa", "ecdsa", "ed25519")
     }
-    server = ground.sshd(host_keys=tuple(keys.values()))
+    server = sandbox.sshd(host_keys=tuple(keys.values()))
     public = Path(f"{keys[kind]}.pub").read_text()
-    ground.known_hosts.write_text(f"[127.0.0.1]:{server.port} {public}")
-    with ground.fleet(server.port, host_keys="strict") as fleet:
+    sandbox.known_hosts.write_text(f"[127.0.0.1]:{server.port} {public}")
+    with sandbox.fleet(server.port, host_keys="strict") as fleet:
         assert fleet["m1"].run("echo ok").stdout == "ok\n"

@@ -16,7 +16,7 @@ from tests.support.hosts import install
 from tests.support.programs import marks_for
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground
+    from tests.support.services.sshd import SshSandbox
 
 pytestmark = pytest.mark.sshd
 
@@ -61,12 +61,12 @@ def path_of(shell: str) -> str:
 
 
 @pytest.mark.parametrize("shell", cases(SHELLS[:3]))
-def test_startup_file_output_is_discarded(ground: Ground, shell: str) -> None:
+def test_startup_file_output_is_discarded(sandbox: SshSandbox, shell: str) -> None:
     rc = NOISY if shell == "fish" else f"{NOISY}set -x\n"
-    server = ground.sshd(shell=path_of(shell), rc=rc)
+    server = sandbox.sshd(shell=path_of(shell), rc=rc)
     payload = random.Random(0).randbytes(3_000_000)
     heard: tuple[list[bytes], list[bytes]] = ([], [])
-    with ground.fleet(server.port) as fleet:
+    with sandbox.fleet(server.port) as fleet:
         host = fleet["m1"]
         done = host.run("echo out; echo err >&2")
         assert (done.stdout, done.stderr) == ("out\n", "err\n")
@@ -85,10 +85,10 @@ def test_startup_file_output_is_discarded(ground: Ground, shell: str) -> None:
 @pytest.mark.parametrize("shell", cases(SHELLS))
 @pytest.mark.parametrize("mode", ["free", "asks"])
 def test_sudo_works_with_a_noisy_login_shell(
-    ground: Ground, shell: str, mode: str
+    sandbox: SshSandbox, shell: str, mode: str
 ) -> None:
     sudo = Sudo(
-        ground,
+        sandbox,
         shell=path_of(shell),
         rc=NOISY.replace(">&2", "") if shell == "tcsh" else NOISY,
     )
@@ -102,8 +102,8 @@ def test_sudo_works_with_a_noisy_login_shell(
     assert (done.stdout, done.stderr) == ("\0".join([*ODD, "payload"]), "err\n")
 
 
-def test_sudo_error_omits_startup_file_output(ground: Ground) -> None:
-    sudo = Sudo(ground, shell=path_of("bash"), rc=NOISY)
+def test_sudo_error_omits_startup_file_output(sandbox: SshSandbox) -> None:
+    sudo = Sudo(sandbox, shell=path_of("bash"), rc=NOISY)
     with (
         sudo.mode("asks") as fleet,
         pytest.raises(HostError, match=r"m1: sudo requires a password for operator$"),
@@ -112,10 +112,10 @@ def test_sudo_error_omits_startup_file_output(ground: Ground) -> None:
 
 
 @pytest.mark.parametrize("user", ["root", "operator"])
-def test_nologin_shell_is_reported(ground: Ground, user: str) -> None:
-    server = ground.sshd(shell="/usr/sbin/nologin")
+def test_nologin_shell_is_reported(sandbox: SshSandbox, user: str) -> None:
+    server = sandbox.sshd(shell="/usr/sbin/nologin")
     with (
-        ground.fleet(server.port, user=user) as fleet,
+        sandbox.fleet(server.port, user=user) as fleet,
         pytest.raises(HostError) as caught,
     ):
         fleet["m1"].run("true", check=False)
@@ -135,11 +135,11 @@ def test_command_line_quoting_is_portable_across_shells() -> None:
 
 
 @pytest.mark.parametrize("shell", cases(["tcsh"]))
-def test_csh_does_not_run_lines_of_a_script(ground: Ground, shell: str) -> None:
-    server = ground.sshd(shell=path_of(shell))
-    with ground.fleet(server.port) as fleet, pytest.raises(HostError) as caught:
-        fleet["m1"].run(f"true\ntouch {ground.directory}/ran\ntrue")
+def test_csh_does_not_run_lines_of_a_script(sandbox: SshSandbox, shell: str) -> None:
+    server = sandbox.sshd(shell=path_of(shell))
+    with sandbox.fleet(server.port) as fleet, pytest.raises(HostError) as caught:
+        fleet["m1"].run(f"true\ntouch {sandbox.directory}/ran\ntrue")
     assert (
         str(caught.value) == "m1: root cannot run commands here: its login shell is csh"
     )
-    assert not (ground.directory / "ran").exists()
+    assert not (sandbox.directory / "ran").exists()

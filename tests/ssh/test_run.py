@@ -22,7 +22,7 @@ from etcdops.errors import HostError
 from etcdops.remote.ssh import Fleet, Host, TimeoutPolicy, connection, sudo
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground, Sshd
+    from tests.support.services.sshd import Sshd, SshSandbox
 
 pytestmark = pytest.mark.sshd
 
@@ -83,12 +83,12 @@ def test_arguments_arrive_intact(host: Host, args: list[str]) -> None:
 
 
 def test_a_script_of_many_lines_runs_as_root_in_a_clean_environment(
-    ground: Ground,
+    sandbox: SshSandbox,
 ) -> None:
-    server = ground.sshd(
+    server = sandbox.sshd(
         "SetEnv https_proxy=http://proxy ETCD_NAME=x LC_ALL=de_DE.UTF-8"
     )
-    with ground.fleet(server.port) as fleet:
+    with sandbox.fleet(server.port) as fleet:
         done = fleet["m1"].run("# a comment, it's here\nenv; echo $0\nid -u")
     *environment, name, uid = done.stdout.splitlines()
     path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -184,9 +184,9 @@ def test_paramiko_does_not_initiate_rekeying(
     assert sshd.log.count("SSH2_MSG_KEXINIT received") == 1
 
 
-def test_rekeying_by_the_server_works(ground: Ground) -> None:
-    server = ground.sshd("RekeyLimit 3M")
-    with ground.fleet(server.port) as fleet:
+def test_rekeying_by_the_server_works(sandbox: SshSandbox) -> None:
+    server = sandbox.sshd("RekeyLimit 3M")
+    with sandbox.fleet(server.port) as fleet:
         for _ in range(4):
             done = fleet["m1"].run(
                 "head -c 5000000 /dev/zero; wc -c >&2", stdin=b"x" * 5 * MB
@@ -280,11 +280,11 @@ def test_hung_host_times_out_and_is_reconnected(
 
 
 @pytest.fixture
-def impatient(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
+def impatient(sandbox: SshSandbox, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
     """A host whose ssh.command_timeout is a second."""
     monkeypatch.setattr(sudo, "GRACE", 0)
     monkeypatch.setattr(connection, "STALL_POLL_INTERVAL", 0.1)
-    with ground.fleet(ground.sshd().port, command_timeout=1.0) as fleet:
+    with sandbox.fleet(sandbox.sshd().port, command_timeout=1.0) as fleet:
         yield fleet["m1"]
 
 
@@ -359,10 +359,10 @@ def test_read_error_is_raised_instead_of_truncating_output() -> None:
 
 @pytest.mark.parametrize("sessions", [1, 2])
 def test_exceeding_max_sessions_opens_more_connections(
-    ground: Ground, sessions: int
+    sandbox: SshSandbox, sessions: int
 ) -> None:
-    server = ground.sshd(f"MaxSessions {sessions}")
-    with ground.fleet(server.port) as fleet:
+    server = sandbox.sshd(f"MaxSessions {sessions}")
+    with sandbox.fleet(server.port) as fleet:
         host = fleet["m1"]
 
         def nested(depth: int) -> Iterator[bytes]:
@@ -384,9 +384,9 @@ def test_exceeding_max_sessions_opens_more_connections(
         assert not any(transport.is_active() for transport in transports)
 
 
-def test_refused_session_is_reported(ground: Ground) -> None:
+def test_refused_session_is_reported(sandbox: SshSandbox) -> None:
     with (
-        ground.fleet(ground.sshd("MaxSessions 0").port) as fleet,
+        sandbox.fleet(sandbox.sshd("MaxSessions 0").port) as fleet,
         pytest.raises(HostError, match="refused to open a session"),
     ):
         fleet["m1"].run("true")

@@ -20,14 +20,14 @@ from etcdops.remote.ssh import Fleet
 from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground, Sshd
+    from tests.support.services.sshd import Sshd, SshSandbox
 
 pytestmark = pytest.mark.sshd
 
 
 @pytest.fixture
-def sudo(ground: Ground) -> Sudo:
-    return Sudo(ground)
+def sudo(sandbox: SshSandbox) -> Sudo:
+    return Sudo(sandbox)
 
 
 def failures(fleet: Fleet) -> list[OpsError]:
@@ -195,13 +195,13 @@ def test_sudo_refusal_is_explained(
     assert len(ask.prompts) == (mode in {"asks-in-vain", "sudo-rs-never"})
 
 
-def test_missing_sudo_is_reported(ground: Ground) -> None:
-    (ground.directory / "bin").mkdir()
+def test_missing_sudo_is_reported(sandbox: SshSandbox) -> None:
+    (sandbox.directory / "bin").mkdir()
     for name in ("id", "sh", "env"):
-        (ground.directory / "bin" / name).symlink_to(Path("/usr/bin") / name)
-    server = ground.sshd(f"SetEnv PATH={ground.directory}/bin")
+        (sandbox.directory / "bin" / name).symlink_to(Path("/usr/bin") / name)
+    server = sandbox.sshd(f"SetEnv PATH={sandbox.directory}/bin")
     with (
-        ground.fleet(server.port, user="operator") as fleet,
+        sandbox.fleet(server.port, user="operator") as fleet,
         pytest.raises(HostError) as caught,
     ):
         fleet["m1"].run("true")
@@ -209,9 +209,9 @@ def test_missing_sudo_is_reported(ground: Ground) -> None:
     assert "install sudo" in caught.value.hint
 
 
-def test_user_without_a_shell_is_reported(ground: Ground, sshd: Sshd) -> None:
+def test_user_without_a_shell_is_reported(sandbox: SshSandbox, sshd: Sshd) -> None:
     with (
-        ground.fleet(sshd.port, user="ghost") as fleet,
+        sandbox.fleet(sshd.port, user="ghost") as fleet,
         pytest.raises(HostError) as caught,
     ):
         fleet["m1"].run("true")

@@ -17,7 +17,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from math import inf
 from urllib.parse import unquote
 
+import pytest
+from botocore.retries.standard import ExponentialBackoff
+
 from etcdops.config.settings import S3Section
+from tests.support.services.s3 import S3Server
 
 
 @dataclass(frozen=True)
@@ -216,3 +220,11 @@ def faulty_s3(real_port: int) -> Iterator[FaultyS3]:
         finally:
             server.shutdown()
             thread.join(20)
+
+
+@pytest.fixture
+def faulty(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyS3]:
+    """A fault-injecting proxy for ``s3``, with boto3's retry delay disabled."""
+    monkeypatch.setattr(ExponentialBackoff, "delay_amount", lambda *_: 0)
+    with faulty_s3(s3.port) as server:
+        yield server

@@ -19,8 +19,8 @@ from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.maintenance import maintain_archive
-from tests.unit.snapshots import NOW, config, no_progress
-from tests.unit.stored_log import ID, base, piece
+from tests.support.builders.wal_archives import ID, base, piece
+from tests.support.recordings.snapshots import NOW, config, no_progress
 
 
 @dataclass

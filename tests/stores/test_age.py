@@ -18,8 +18,8 @@ from etcdops.recovery.store.age_keys import AgeKeys, NoMatchingKey
 from etcdops.recovery.store.encrypted import EncryptedStore
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.local import LocalStore
-from tests.stores.conftest import age
-from tests.unit.snapshots import make, no_progress
+from tests.support.builders.age_keys import age
+from tests.support.recordings.snapshots import make, no_progress
 
 
 def refused(work: Callable[[], object], kind: type[OpsError] = UsageError) -> OpsError:

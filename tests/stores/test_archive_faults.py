@@ -20,7 +20,6 @@ from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.tasks.backup.archiver.archiver import Archiver
-from tests.stores.conftest import BUCKET, S3Server, age
 from tests.stores.faulty_s3 import (
     DENIED,
     PASSING,
@@ -36,7 +35,9 @@ from tests.stores.faulty_s3 import (
     slow,
 )
 from tests.stores.made_up_archive import Archive
-from tests.unit.stored_log import piece
+from tests.support.builders.age_keys import age
+from tests.support.builders.wal_archives import piece
+from tests.support.services.s3 import BUCKET, S3Server
 
 SEEDS = range(int(os.environ.get("ETCDOPS_ARCHIVE_SEEDS", "6")))
 

@@ -17,10 +17,10 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.tasks.backup.prune import prune
-from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import ID
+from tests.support.builders.age_keys import age
+from tests.support.builders.wal_archives import ID
+from tests.support.recordings.snapshots import NOW
 
 
 @pytest.fixture

@@ -15,10 +15,10 @@ import pytest
 
 from etcdops.errors import HostError, OpsError
 from etcdops.recovery.store.encrypted import EncryptedStore
-from tests.unit.snapshots import NOW, make, no_progress
+from tests.support.recordings.snapshots import NOW, make, no_progress
 
 if TYPE_CHECKING:
-    from tests.stores.conftest import Place
+    from tests.stores.store_location import StoreLocation
 
 STRANGERS = (
     "README",
@@ -30,7 +30,7 @@ STRANGERS = (
 OTHERS = {"taken": NOW + timedelta(hours=1), "revision": 9}
 
 
-def names(place: Place) -> set[str]:
+def names(place: StoreLocation) -> set[str]:
     """Return the file names in the store's directory, except .gitignore.
 
     The directory may be missing, because rclone deletes it with its last object.
@@ -42,7 +42,7 @@ def names(place: Place) -> set[str]:
     )
 
 
-def large_size(place: Place) -> int:
+def large_size(place: StoreLocation) -> int:
     """Return a snapshot size that takes several chunks to process, in bytes.
 
     A plain store needs enough for a multipart upload and several SFTP read-ahead
@@ -51,7 +51,7 @@ def large_size(place: Place) -> int:
     return 2_500_003 if isinstance(place.store, EncryptedStore) else 20_000_003
 
 
-def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
+def test_add_list_and_fetch(place: StoreLocation, tmp_path: Path) -> None:
     assert place.store.manifests() == []
     source, target = tmp_path / "source", tmp_path / "target"
     manifest, seen = make(source, large_size(place)), []
@@ -80,14 +80,16 @@ def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
     assert not [path.name for path in tmp_path.iterdir() if path.name.startswith(".")]
 
 
-def test_store_reports_its_size(place: Place, tmp_path: Path) -> None:
+def test_store_reports_its_size(place: StoreLocation, tmp_path: Path) -> None:
     place.store.add(tmp_path / "one", make(tmp_path / "one", 100), no_progress)
     assert place.store.exists()
     on_disk = [(place.directory / name).stat().st_size for name in place.store.files()]
     assert place.store.size_of("") == sum(on_disk) > 0
 
 
-def test_a_second_listing_downloads_nothing(place: Place, tmp_path: Path) -> None:
+def test_a_second_listing_downloads_nothing(
+    place: StoreLocation, tmp_path: Path
+) -> None:
     store = place.store
     added = store.add(tmp_path / "one", make(tmp_path / "one", 100), no_progress)
     store.manifests()
@@ -100,7 +102,7 @@ def test_a_second_listing_downloads_nothing(place: Place, tmp_path: Path) -> Non
 
 
 def test_listing_is_newest_first_and_remove_deletes_one_backup(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     first, second = make(tmp_path / "one", 100), make(tmp_path / "two", 200, **OTHERS)
     place.store.add(tmp_path / "one", first, no_progress)
@@ -114,7 +116,7 @@ def test_listing_is_newest_first_and_remove_deletes_one_backup(
 
 
 def test_other_files_are_neither_listed_nor_deleted(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     place.directory.mkdir(exist_ok=True, mode=0o700)
     for name in STRANGERS:
@@ -131,7 +133,9 @@ def test_other_files_are_neither_listed_nor_deleted(
     assert all((place.directory / name).read_bytes() == b"theirs" for name in STRANGERS)
 
 
-def test_fetch_of_a_damaged_file_leaves_nothing(place: Place, tmp_path: Path) -> None:
+def test_fetch_of_a_damaged_file_leaves_nothing(
+    place: StoreLocation, tmp_path: Path
+) -> None:
     place.store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     (listed,) = place.store.manifests()
     file = place.directory / listed.file
@@ -156,7 +160,7 @@ def test_fetch_of_a_damaged_file_leaves_nothing(place: Place, tmp_path: Path) ->
 
 @pytest.mark.parametrize("place", ["folder", "s3", "sftp"], indirect=True)
 def test_a_file_that_differs_from_its_manifest_is_not_stored(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     manifest = make(tmp_path / "source")
     for wrong in ({"stored_sha256": "0" * 64}, {"stored_size": manifest.size + 1}):
@@ -169,7 +173,7 @@ def test_a_file_that_differs_from_its_manifest_is_not_stored(
 
 
 def test_backups_taken_in_the_same_second_are_both_kept(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     """The names differ only in their random digits."""
     mine, theirs = (
@@ -190,7 +194,7 @@ def test_backups_taken_in_the_same_second_are_both_kept(
 
 
 @pytest.mark.exhaustive
-def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
+def test_ctrl_c_leaves_no_incomplete_file(place: StoreLocation, tmp_path: Path) -> None:
     def interrupt(name: str, done: int, total: int) -> None:
         # boto3 reports progress from another thread.
         signal.raise_signal(signal.SIGINT)
@@ -210,7 +214,7 @@ def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
 
 
 def test_plain_files_can_be_managed_in_a_subdirectory(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     """The WAL archive uses these operations. Its files are not listed as backups."""
     store = place.store
@@ -231,7 +235,7 @@ def test_plain_files_can_be_managed_in_a_subdirectory(
 
 @pytest.mark.parametrize("place", ["folder"], indirect=True)
 def test_network_share_failure_is_not_treated_as_damage(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     place.store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     stale = OSError(errno.ESTALE, "Stale file handle")
@@ -239,7 +243,9 @@ def test_network_share_failure_is_not_treated_as_damage(
         place.store.manifests()
 
 
-def test_upload_never_replaces_an_intact_backup(place: Place, tmp_path: Path) -> None:
+def test_upload_never_replaces_an_intact_backup(
+    place: StoreLocation, tmp_path: Path
+) -> None:
     """A repeated upload could fail halfway, and age is not deterministic."""
     store = place.store
     manifest = make(tmp_path / "one", 100)
@@ -255,7 +261,7 @@ def test_upload_never_replaces_an_intact_backup(place: Place, tmp_path: Path) ->
 
 @pytest.mark.parametrize("part", ["file", "document"])
 def test_upload_replaces_a_damaged_backup_of_the_same_name(
-    place: Place, tmp_path: Path, part: str
+    place: StoreLocation, tmp_path: Path, part: str
 ) -> None:
     store = place.store
     source = tmp_path / "one"

@@ -11,10 +11,11 @@ from etcdops.recovery.store.address import store_address
 from etcdops.recovery.store.factory import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.fetch import fetch_directory
-from tests.stores.conftest import SFTP_ONLY, age
-from tests.unit import keystore
-from tests.unit.machines import push
-from tests.unit.snapshots import make, no_progress
+from tests.support.builders import keystore
+from tests.support.builders.age_keys import age
+from tests.support.fakes.control_machines import push
+from tests.support.recordings.snapshots import make, no_progress
+from tests.support.services.sshd import SFTP_ONLY
 
 
 @pytest.mark.parametrize("kind", ["s3", pytest.param("sftp", marks=pytest.mark.sshd)])
@@ -29,14 +30,14 @@ def test_project_directory_is_fetched_from_the_store(
     if kind == "s3":
         place = request.getfixturevalue("s3").section(prefix="etcd/prod").model_dump()
     else:
-        ground = request.getfixturevalue("ground")
-        port = ground.sshd(*SFTP_ONLY).port
+        sandbox = request.getfixturevalue("sandbox")
+        port = sandbox.sshd(*SFTP_ONLY).port
         place = {
             "host": "127.0.0.1",
             "port": port,
-            "path": f"{ground.directory}/backups",
+            "path": f"{sandbox.directory}/backups",
         }
-        settings["ssh"] = ground.ssh().model_dump(exclude_unset=True)
+        settings["ssh"] = sandbox.ssh().model_dump(exclude_unset=True)
     backup = {kind: place, "age": keys.model_dump(), "include_folder": True}
     first, second = (Run(tmp_path / name / "config.yaml") for name in "ab")
     for run in (first, second):

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdops.config.settings import AgeSection, S3Section, SftpSection, SshSection
-from tests.stores.conftest import SFTP_ONLY, age
-from tests.unit.snapshots import manifest
+from tests.support.builders.age_keys import age
+from tests.support.recordings.snapshots import manifest
+from tests.support.services.sshd import SFTP_ONLY
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground
+    from tests.support.services.sshd import SshSandbox
 
 pytestmark = pytest.mark.linux
 
@@ -69,13 +70,13 @@ def test_a_large_snapshot_needs_little_memory(
         section: S3Section | SftpSection = request.getfixturevalue("s3").section()
         store = f"S3Store({section!r})"
     else:
-        ground: Ground = request.getfixturevalue("ground")
+        sandbox: SshSandbox = request.getfixturevalue("sandbox")
         section = SftpSection(
             host="127.0.0.1",
-            port=ground.sshd(*SFTP_ONLY).port,
-            path=str(ground.directory / "backups"),
+            port=sandbox.sshd(*SFTP_ONLY).port,
+            path=str(sandbox.directory / "backups"),
         )
-        ssh: SshSection = ground.ssh()
+        ssh: SshSection = sandbox.ssh()
         store = f"SftpStore({section!r}, {ssh!r}, Path)"
     keys: dict[str, AgeSection] = {"age": age(tmp_path)} if "age" in kind else {}
     backup = {"compress": "gzip" in kind, **keys}

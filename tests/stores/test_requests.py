@@ -33,11 +33,12 @@ from etcdops.recovery.store.factory import store_of, wait_for_store
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.store import ReadAhead
 from etcdops.remote.runs.run import Run
-from tests.stores.conftest import SFTP_ONLY, age
 from tests.stores.faulty_s3 import only
 from tests.stores.made_up_archive import Archive
-from tests.unit.snapshots import NOW, config, make, no_progress
-from tests.unit.stored_log import base, piece, record
+from tests.support.builders.age_keys import age
+from tests.support.builders.wal_archives import base, piece, record
+from tests.support.recordings.snapshots import NOW, config, make, no_progress
+from tests.support.services.sshd import SFTP_ONLY
 
 FILES = 200  # of each kind
 MAX_ROUND_TRIPS = 25
@@ -55,9 +56,9 @@ class Link:
 
 
 @pytest.fixture
-def link(ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Link]:
+def link(sandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Link]:
     """A run whose SFTP store has ``FILES`` files of each kind."""
-    directory = ground.directory / "store"
+    directory = sandbox.directory / "store"
     archive = Archive(tmp_path, {"dir": str(directory)})
     archive.back_up(3)
     archive.write(*[2.9] * FILES, 0)
@@ -70,10 +71,10 @@ def link(ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Li
         old = record(f"{number:x}0", "deploy", NOW - timedelta(days=100 + number))
         (directory / "timelines" / old.name).write_text(old.model_dump_json())
         (directory / f"folder/prod-{number:06}-00000000.jsonl").write_text("{}")
-    sshd = ground.sshd(*SFTP_ONLY)
+    sshd = sandbox.sshd(*SFTP_ONLY)
     section = {"host": "127.0.0.1", "port": sshd.port, "path": str(directory)}
     run = Archive(tmp_path, {"sftp": section}).run
-    run.config = run.config.model_copy(update={"ssh": ground.ssh()})
+    run.config = run.config.model_copy(update={"ssh": sandbox.ssh()})
     link = Link(run, [])
     send, receive = SFTPClient._send_packet, SFTPClient._read_packet
 

@@ -20,8 +20,6 @@ from etcdops.output.markup import plain
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.s3_errors import error_from_response
 from etcdops.recovery.store.store import NoAccess
-from tests.ssh.conftest import free_port
-from tests.stores.conftest import KEY, SECRET
 from tests.stores.faulty_s3 import faulty_s3
 from tests.stores.without_checksums import (
     BACKBLAZE,
@@ -29,10 +27,12 @@ from tests.stores.without_checksums import (
     Refusal,
     only_md5,
 )
-from tests.unit.snapshots import make, no_progress
+from tests.support.ports import free_port
+from tests.support.recordings.snapshots import make, no_progress
+from tests.support.services.s3 import KEY, SECRET
 
 if TYPE_CHECKING:
-    from tests.stores.conftest import S3Server
+    from tests.support.services.s3 import S3Server
 
 
 def refused(work: Callable[[], object], kind: type[OpsError]) -> OpsError:

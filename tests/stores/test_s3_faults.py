@@ -22,7 +22,6 @@ from etcdops.recovery.store.store import (
     InColdStorage,
     Store,
 )
-from tests.stores.conftest import KEY, SECRET, S3Server
 from tests.stores.faulty_s3 import (
     DENIED,
     LOCKED,
@@ -36,7 +35,8 @@ from tests.stores.faulty_s3 import (
     lost_answer,
     only,
 )
-from tests.unit.snapshots import make, no_progress
+from tests.support.recordings.snapshots import make, no_progress
+from tests.support.services.s3 import KEY, SECRET, S3Server
 
 
 def open_bucket(faulty: FaultyS3) -> Store:

@@ -18,11 +18,11 @@ from paramiko import SFTPFile
 from etcdops.config.settings import SftpSection
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.recovery.store.sftp import SftpStore
-from tests.stores.conftest import SFTP_ONLY, descendants
-from tests.unit.snapshots import make, no_progress
+from tests.support.recordings.snapshots import make, no_progress
+from tests.support.services.sshd import SFTP_ONLY, descendants
 
 if TYPE_CHECKING:
-    from tests.ssh.conftest import Ground, Sshd
+    from tests.support.services.sshd import Sshd, SshSandbox
 
 pytestmark = pytest.mark.sshd
 
@@ -30,10 +30,10 @@ SUBSYSTEM = SFTP_ONLY[0]
 
 
 def store_on(
-    ground: Ground, sshd: Sshd, path: str = "backups", user: str = "", **ssh: Any
+    sandbox: SshSandbox, sshd: Sshd, path: str = "backups", user: str = "", **ssh: Any
 ) -> SftpStore:
     section = SftpSection(host="127.0.0.1", port=sshd.port, path=path, user=user)
-    return SftpStore(section, ground.ssh(**ssh), Path)
+    return SftpStore(section, sandbox.ssh(**ssh), Path)
 
 
 def refused(work: Callable[[], object], kind: type[OpsError] = HostError) -> OpsError:
@@ -58,10 +58,10 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 def test_only_the_owner_can_read_directories_and_files(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    directory = ground.directory / "a" / "b"
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(directory))
+    directory = sandbox.directory / "a" / "b"
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(directory))
     store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
     store.close()
     assert [
@@ -74,10 +74,10 @@ def test_only_the_owner_can_read_directories_and_files(
 
 
 def test_relative_path_starts_in_the_home_directory(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    sshd = ground.sshd(SUBSYSTEM)
-    store = store_on(ground, sshd)
+    sshd = sandbox.sshd(SUBSYSTEM)
+    store = store_on(sandbox, sshd)
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     assert (sshd.directory / "backups" / manifest.file).exists()
@@ -86,12 +86,12 @@ def test_relative_path_starts_in_the_home_directory(
 
 
 @pytest.mark.root
-def test_store_works_in_a_chroot(ground: Ground, tmp_path: Path) -> None:
+def test_store_works_in_a_chroot(sandbox: SshSandbox, tmp_path: Path) -> None:
     """The chroot is in /run, because sshd requires root to own it and its parents."""
     jail = Path("/run") / f"etcdops-{os.getpid()}"
     (jail / "in").mkdir(parents=True)
     store = store_on(
-        ground, ground.sshd(*SFTP_ONLY, f"ChrootDirectory {jail}"), "/in/backups"
+        sandbox, sandbox.sshd(*SFTP_ONLY, f"ChrootDirectory {jail}"), "/in/backups"
     )
     try:
         manifest = make(tmp_path / "source", 3_000_000)
@@ -107,8 +107,8 @@ def test_store_works_in_a_chroot(ground: Ground, tmp_path: Path) -> None:
             path.unlink() if path.is_file() else path.rmdir()
 
 
-def test_store_needs_only_one_session(ground: Ground, tmp_path: Path) -> None:
-    store = store_on(ground, ground.sshd(SUBSYSTEM, "MaxSessions 1"))
+def test_store_needs_only_one_session(sandbox: SshSandbox, tmp_path: Path) -> None:
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM, "MaxSessions 1"))
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     assert store.manifests() == [manifest]
@@ -123,34 +123,34 @@ def test_store_needs_only_one_session(ground: Ground, tmp_path: Path) -> None:
     ],
 )
 def test_server_without_sftp_is_reported(
-    ground: Ground, options: tuple[str, ...], words: str
+    sandbox: SshSandbox, options: tuple[str, ...], words: str
 ) -> None:
-    error = refused(store_on(ground, ground.sshd(*options)).manifests)
+    error = refused(store_on(sandbox, sandbox.sshd(*options)).manifests)
     assert words in error.message
     assert error.host == "127.0.0.1"
     assert "Subsystem" in error.hint
 
 
-def test_changed_host_key_is_refused(ground: Ground, tmp_path: Path) -> None:
-    sshd = ground.sshd(SUBSYSTEM)
-    store_on(ground, sshd).manifests()
+def test_changed_host_key_is_refused(sandbox: SshSandbox, tmp_path: Path) -> None:
+    sshd = sandbox.sshd(SUBSYSTEM)
+    store_on(sandbox, sshd).manifests()
     sshd.stop()
-    ground.sshd(SUBSYSTEM, port=sshd.port)
-    assert "host key" in refused(store_on(ground, sshd).manifests).message
+    sandbox.sshd(SUBSYSTEM, port=sshd.port)
+    assert "host key" in refused(store_on(sandbox, sshd).manifests).message
 
 
 def test_ssh_config_overrides_user_and_port_of_the_members(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    sshd = ground.sshd(SUBSYSTEM)
-    directory = ground.directory / "home" / ".ssh"
+    sshd = sandbox.sshd(SUBSYSTEM)
+    directory = sandbox.directory / "home" / ".ssh"
     directory.mkdir()
     (directory / "config").write_text(
         f"Host vault\n  HostName 127.0.0.1\n  Port {sshd.port}\n  User toor\n"
     )
     store = SftpStore(
         SftpSection(host="vault", path="backups"),
-        ground.ssh(user="operator", port=1),
+        sandbox.ssh(user="operator", port=1),
         Path,
     )
     assert store.manifests() == []
@@ -158,14 +158,14 @@ def test_ssh_config_overrides_user_and_port_of_the_members(
     assert "for toor" in sshd.log
 
 
-def test_connection_through_a_jump_host(ground: Ground, tmp_path: Path) -> None:
-    jump, sshd = ground.sshd(), ground.sshd(*SFTP_ONLY)
-    directory = ground.directory / "home" / ".ssh"
+def test_connection_through_a_jump_host(sandbox: SshSandbox, tmp_path: Path) -> None:
+    jump, sshd = sandbox.sshd(), sandbox.sshd(*SFTP_ONLY)
+    directory = sandbox.directory / "home" / ".ssh"
     directory.mkdir()
     (directory / "config").write_text(
         f"Host 127.0.0.1\n  ProxyJump root@localhost:{jump.port}\n"
     )
-    store = store_on(ground, sshd)
+    store = store_on(sandbox, sshd)
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     assert store.manifests() == [manifest]
@@ -173,20 +173,22 @@ def test_connection_through_a_jump_host(ground: Ground, tmp_path: Path) -> None:
     assert "direct-tcpip" in jump.log
 
 
-def test_unreachable_server_hint_names_the_config_section(ground: Ground) -> None:
-    sshd = ground.sshd(SUBSYSTEM)
+def test_unreachable_server_hint_names_the_config_section(sandbox: SshSandbox) -> None:
+    sshd = sandbox.sshd(SUBSYSTEM)
     sshd.stop()
-    error = refused(store_on(ground, sshd).manifests)
+    error = refused(store_on(sandbox, sshd).manifests)
     assert str(error) == f"127.0.0.1: port {sshd.port}: connection refused"
     assert error.hint.count("backup.sftp") == 1
 
 
-def test_inaccessible_directory_is_reported(ground: Ground, tmp_path: Path) -> None:
-    (ground.directory / "locked").mkdir(mode=0o600)
+def test_inaccessible_directory_is_reported(
+    sandbox: SshSandbox, tmp_path: Path
+) -> None:
+    (sandbox.directory / "locked").mkdir(mode=0o600)
     store = store_on(
-        ground,
-        ground.sshd(SUBSYSTEM),
-        str(ground.directory / "locked" / "backups"),
+        sandbox,
+        sandbox.sshd(SUBSYSTEM),
+        str(sandbox.directory / "locked" / "backups"),
         user="operator",
     )
     assert "permission denied for operator" in refused(store.manifests).message
@@ -200,9 +202,9 @@ def test_inaccessible_directory_is_reported(ground: Ground, tmp_path: Path) -> N
     "size", [9_000_000, 3_000_000], ids=["while it is sent", "among the last requests"]
 )
 def test_full_disk_on_the_server_leaves_no_partial_file(
-    ground: Ground, small_disk: Path, tmp_path: Path, size: int
+    sandbox: SshSandbox, small_disk: Path, tmp_path: Path, size: int
 ) -> None:
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(small_disk))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(small_disk))
     large, small = (
         make(tmp_path / "large", size),
         make(tmp_path / "small-one", 1_000_000),
@@ -217,10 +219,10 @@ def test_full_disk_on_the_server_leaves_no_partial_file(
 
 @pytest.mark.exhaustive
 def test_broken_connection_leaves_no_partial_backup(
-    ground: Ground, tmp_path: Path, hang_up: Callable[[Sshd], None]
+    sandbox: SshSandbox, tmp_path: Path, hang_up: Callable[[Sshd], None]
 ) -> None:
-    sshd = ground.sshd(SUBSYSTEM)
-    store = store_on(ground, sshd, str(ground.directory / "backups"))
+    sshd = sandbox.sshd(SUBSYSTEM)
+    store = store_on(sandbox, sshd, str(sandbox.directory / "backups"))
     manifest = make(tmp_path / "source", 60_000_000)
 
     def cut(name: str, done: int, total: int) -> None:
@@ -239,10 +241,10 @@ def test_broken_connection_leaves_no_partial_backup(
     store.close()
 
 
-def test_hanging_server_times_out(ground: Ground, tmp_path: Path) -> None:
-    sshd = ground.sshd(SUBSYSTEM)
+def test_hanging_server_times_out(sandbox: SshSandbox, tmp_path: Path) -> None:
+    sshd = sandbox.sshd(SUBSYSTEM)
     store = store_on(
-        ground, sshd, str(ground.directory / "backups"), command_timeout=1.0
+        sandbox, sshd, str(sandbox.directory / "backups"), command_timeout=1.0
     )
     stopped: list[int] = []
 
@@ -262,11 +264,11 @@ def test_hanging_server_times_out(ground: Ground, tmp_path: Path) -> None:
 
 
 def test_upload_replaces_the_leftovers_of_a_killed_run(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    directory = ground.directory / "sent"
+    directory = sandbox.directory / "sent"
     store, manifest = (
-        store_on(ground, ground.sshd(SUBSYSTEM), str(directory)),
+        store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(directory)),
         make(tmp_path / "source"),
     )
     directory.mkdir()
@@ -281,9 +283,9 @@ def test_upload_replaces_the_leftovers_of_a_killed_run(
 
 
 def test_repeated_upload_keeps_the_stored_backup(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(ground.directory / "sent"))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(sandbox.directory / "sent"))
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     with pytest.raises(OpsError):
@@ -294,9 +296,9 @@ def test_repeated_upload_keeps_the_stored_backup(
 
 
 def test_unfinished_files_are_deleted_after_a_day(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    directory = ground.directory / "backups"
+    directory = sandbox.directory / "backups"
     directory.mkdir()
     day = 25 * 3600
     ages = {
@@ -307,7 +309,7 @@ def test_unfinished_files_are_deleted_after_a_day(
     for name, seconds in ages.items():
         (directory / name).touch()
         os.utime(directory / name, (time.time() - seconds,) * 2)
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(directory))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(directory))
     manifest = make(tmp_path / "source")
     store.add(tmp_path / "source", manifest, no_progress)
     store.close()
@@ -324,14 +326,14 @@ def test_unfinished_files_are_deleted_after_a_day(
     "options", [(SUBSYSTEM,), SFTP_ONLY], ids=["shell", "sftp only"]
 )
 def test_corrupted_upload_is_detected(
-    ground: Ground,
+    sandbox: SshSandbox,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     options: tuple[str, ...],
 ) -> None:
     from etcdops.remote.ssh.sftp import Sftp
 
-    directory = ground.directory / "backups"
+    directory = sandbox.directory / "backups"
     write = Sftp.write
 
     def harm(self: Sftp, path: str, chunks: Any) -> None:
@@ -340,7 +342,7 @@ def test_corrupted_upload_is_detected(
             stream.write(b"x")
 
     monkeypatch.setattr(Sftp, "write", harm)
-    store = store_on(ground, ground.sshd(*options), str(directory))
+    store = store_on(sandbox, sandbox.sshd(*options), str(directory))
     manifest = make(tmp_path / "source")
     error = refused(lambda: store.add(tmp_path / "source", manifest, no_progress))
     assert "the data read back differs" in error.message
@@ -348,16 +350,16 @@ def test_corrupted_upload_is_detected(
     store.close()
 
 
-def test_invalid_address_is_a_usage_error(ground: Ground) -> None:
-    store = SftpStore(SftpSection(host="a@b@c:d", path="x"), ground.ssh(), Path)
+def test_invalid_address_is_a_usage_error(sandbox: SshSandbox) -> None:
+    store = SftpStore(SftpSection(host="a@b@c:d", path="x"), sandbox.ssh(), Path)
     assert "not a valid SSH address" in refused(store.manifests, UsageError).message
 
 
 def test_put_works_if_the_server_cannot_stat_open_files(
-    ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    sandbox: SshSandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SFTPGo with a bucket backend cannot stat a file until it is closed."""
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(tmp_path / "store"))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(tmp_path / "store"))
     (tmp_path / "store/log").mkdir(parents=True)
     monkeypatch.setattr(SFTPFile, "stat", Mock(side_effect=FileNotFoundError))
     store.put("log/a.gz", b"abc")
@@ -365,9 +367,9 @@ def test_put_works_if_the_server_cannot_stat_open_files(
 
 
 def test_manifests_are_read_in_one_batch(
-    ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    sandbox: SshSandbox, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = store_on(ground, ground.sshd(SUBSYSTEM))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM))
     source = tmp_path / "source"
     times = ("2026-12-20T14:31:02Z 81240",) * 4000  # too large for one read request
     backups = [
@@ -380,9 +382,9 @@ def test_manifests_are_read_in_one_batch(
 
 
 def test_no_segment_is_written_below_an_empty_mount_point(
-    ground: Ground, tmp_path: Path
+    sandbox: SshSandbox, tmp_path: Path
 ) -> None:
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(tmp_path / "mount/store"))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(tmp_path / "mount/store"))
     assert not store.exists()
     error = refused(lambda: store.put("log/a.gz", b"abc"), OpsError)
     assert error.hint == "mount its disk"
@@ -390,11 +392,13 @@ def test_no_segment_is_written_below_an_empty_mount_point(
 
 
 @pytest.mark.root
-def test_briefly_full_disk_fails_the_upload(small_disk: Path, ground: Ground) -> None:
+def test_briefly_full_disk_fails_the_upload(
+    small_disk: Path, sandbox: SshSandbox
+) -> None:
     """The last write succeeds, so the file has the right size and a hole."""
     filler = small_disk / "filler"
     filler.write_bytes(bytes(2 << 20))
-    store = store_on(ground, ground.sshd(SUBSYSTEM), str(small_disk))
+    store = store_on(sandbox, sandbox.sshd(SUBSYSTEM), str(small_disk))
 
     def chunks() -> Iterator[bytes]:
         yield b"a" * 100_000

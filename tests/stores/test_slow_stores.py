@@ -17,9 +17,9 @@ from etcdops.config.settings import SftpSection
 from etcdops.recovery.store import s3 as s3_store
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.recovery.store.store import Store
-from tests.ssh.conftest import Ground
-from tests.stores.conftest import SFTP_ONLY, S3Server
-from tests.unit.snapshots import make, no_progress
+from tests.support.recordings.snapshots import make, no_progress
+from tests.support.services.s3 import S3Server
+from tests.support.services.sshd import SFTP_ONLY, SshSandbox
 
 pytestmark = pytest.mark.slow
 
@@ -77,9 +77,11 @@ def test_s3_transfer_may_outlast_the_timeouts(
 
 
 @pytest.mark.sshd
-def test_sftp_transfer_may_outlast_the_timeout(ground: Ground, tmp_path: Path) -> None:
-    with slow_link(ground.sshd(*SFTP_ONLY).port) as port:
-        directory = str(ground.directory / "backups")
+def test_sftp_transfer_may_outlast_the_timeout(
+    sandbox: SshSandbox, tmp_path: Path
+) -> None:
+    with slow_link(sandbox.sshd(*SFTP_ONLY).port) as port:
+        directory = str(sandbox.directory / "backups")
         section = SftpSection(host="127.0.0.1", port=port, path=directory)
-        store = SftpStore(section, ground.ssh(command_timeout=LIMIT), Path)
+        store = SftpStore(section, sandbox.ssh(command_timeout=LIMIT), Path)
         there_and_back(store, tmp_path)

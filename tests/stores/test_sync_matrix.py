@@ -22,8 +22,8 @@ from etcdops.pki.ca_rollover import CaRollover
 from etcdops.recovery.project_dir import settings
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.remote.runs.run import Run
-from tests.unit.keystore import NOW
-from tests.unit.machines import Machines, push
+from tests.support.builders.keystore import NOW
+from tests.support.fakes.control_machines import Machines, push
 
 TASKS = {name: ns[name] for name in ns.task_names}
 POLICIES = sorted({task.sync for task in TASKS.values()} - {None}, key=str)

@@ -15,9 +15,10 @@ from etcdops.recovery.store.archive.wal_archive import (
     add_segment,
     archive_files,
 )
-from tests.stores.conftest import Place, age
-from tests.unit.snapshots import NOW, config
-from tests.unit.stored_log import HOUR, base, piece
+from tests.stores.store_location import StoreLocation
+from tests.support.builders.age_keys import age
+from tests.support.builders.wal_archives import HOUR, base, piece
+from tests.support.recordings.snapshots import NOW, config
 
 # The first entry, last entry and age in hours of each segment.
 PIECES = [(1, 2, 2.9), (3, 4, 2.5), (4, 5, 2.4), (6, 5, 1.5), (6, 7, 1.4), (8, 9, 0)]
@@ -25,7 +26,7 @@ PIECES = [(1, 2, 2.9), (3, 4, 2.5), (4, 5, 2.4), (6, 5, 1.5), (6, 7, 1.4), (8, 9
 
 @dataclass
 class Log:
-    place: Place
+    place: StoreLocation
     config: Config
 
     @property
@@ -41,7 +42,7 @@ class Log:
 
 
 @pytest.fixture
-def log(place: Place, tmp_path: Path, request: pytest.FixtureRequest) -> Log:
+def log(place: StoreLocation, tmp_path: Path, request: pytest.FixtureRequest) -> Log:
     backup = {"continuous": {"keep": "7d"}}
     if "age" in request.node.callspec.id:
         backup["age"] = age(tmp_path).model_dump()

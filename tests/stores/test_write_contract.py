@@ -13,20 +13,20 @@ from etcdops.errors import OpsError
 from etcdops.recovery.store import store as store_module
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import ReadAhead
-from tests.stores.conftest import Place
-from tests.unit.snapshots import make, no_progress
+from tests.stores.store_location import StoreLocation
+from tests.support.recordings.snapshots import make, no_progress
 
 SFTP = pytest.param("sftp", marks=pytest.mark.sshd)
 each_backend = pytest.mark.parametrize("place", ["folder", "s3", SFTP], indirect=True)
 
 
-def add(place: Place, directory: Path, revision: int = 1) -> Manifest:
+def add(place: StoreLocation, directory: Path, revision: int = 1) -> Manifest:
     source = directory / "source"
     return place.store.add(source, make(source, 100, revision=revision), no_progress)
 
 
 def test_upload_that_was_killed_before_its_manifest_can_be_repeated(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     """The snapshot that it left has the right name and size, but proves nothing."""
     first = add(place, tmp_path)
@@ -40,7 +40,7 @@ def test_upload_that_was_killed_before_its_manifest_can_be_repeated(
 
 @each_backend
 def test_operations_cover_every_batch(
-    place: Place, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    place: StoreLocation, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = place.store
     store.batch_size = 2
@@ -63,7 +63,7 @@ def test_operations_cover_every_batch(
 
 @each_backend
 def test_listing_covers_every_page(
-    place: Place, monkeypatch: pytest.MonkeyPatch
+    place: StoreLocation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A page has 1,000 names in S3, and 100 in OpenSSH."""
     monkeypatch.setattr("etcdops.remote.ssh.sftp.LISTING_PAGES", 2)
@@ -75,7 +75,7 @@ def test_listing_covers_every_page(
 
 
 def test_fetch_detects_one_flipped_bit_at_either_end(
-    place: Place, tmp_path: Path
+    place: StoreLocation, tmp_path: Path
 ) -> None:
     source = tmp_path / "source"
     backup = place.store.add(source, make(source, CHUNK_SIZE + 1), no_progress)
@@ -91,7 +91,7 @@ def test_fetch_detects_one_flipped_bit_at_either_end(
 
 @pytest.mark.parametrize("place", [SFTP], indirect=True)
 def test_sftp_syncs_each_change_before_it_makes_the_next(
-    place: Place, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    place: StoreLocation, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """tests/unit/contracts checks the same rule for a local store."""
     names = {

@@ -11,4 +11,6 @@ import pytest
 # tests.support is already imported, so its contents must be registered one by one.
 SUPPORT = [f"tests.support.{path.stem}" for path in Path(__file__).parent.iterdir()]
 
-pytest.register_assert_rewrite("tests.chaos", "tests.ssh", "tests.unit", *SUPPORT)
+TIERS = ["tests.chaos", "tests.ssh", "tests.unit", "tests.vagrant"]
+
+pytest.register_assert_rewrite(*TIERS, *SUPPORT)

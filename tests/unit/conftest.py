@@ -16,8 +16,8 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.remote.firewall import ports
 from etcdops.remote.ssh import Fleet
-from tests.unit.clock import FakeClock
-from tests.unit.fake_host import FakeHosts
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.hosts import FakeHosts
 
 
 @pytest.fixture(autouse=True)
@@ -63,7 +63,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
 
 @pytest.fixture
 def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
-    """Connect every ``Fleet`` to directories that simulate hosts; see fake_host.py."""
+    """Connect every ``Fleet`` to directories that simulate hosts (fakes/hosts.py)."""
     # Avoid tmp_path: under root, commands run as the user nobody, who cannot enter it.
     with tempfile.TemporaryDirectory(prefix="etcdops-hosts-", dir="/tmp") as name:
         directory = Path(name).resolve()

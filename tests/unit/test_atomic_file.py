@@ -26,7 +26,7 @@ from etcdops.remote.ssh import CommandResult
 from etcdops.remote.ssh.clock import boot_time_seconds
 from etcdops.tasks.status.history import past_run
 from tests.support.macos import remove_what_is_missing
-from tests.unit.snapshots import manifest, no_progress, put
+from tests.support.recordings.snapshots import manifest, no_progress, put
 
 FULL_SYNC = 51  # F_FULLFSYNC on macOS
 

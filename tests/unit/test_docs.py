@@ -31,13 +31,13 @@ from etcdops.tasks.status.health import health
 from etcdops.tasks.status.members import members
 from etcdops.tasks.status.status import status
 from tests.support import tutorial
+from tests.support.builders.cluster_state import config, view
+from tests.support.builders.probes import asked
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.fakes.parse_only_cli import ParseOnlyInv
+from tests.support.json_manual import ROOT, documented
 from tests.support.phrases import python_text
-from tests.unit.build import config, view
-from tests.unit.fleet import Answering
-from tests.unit.json_manual import ROOT, documented
-from tests.unit.only_parses import OnlyParses
-from tests.unit.probes import asked
-from tests.unit.runs import build_run
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 MANUAL = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -267,7 +267,7 @@ def test_parser_accepts_every_documented_command(
     for words in typed_commands(page):
         monkeypatch.setattr(sys, "argv", ["inv", *words])
         with suppress(SystemExit):
-            OnlyParses(name="inv", binary="inv").run(["inv", *words])
+            ParseOnlyInv(name="inv", binary="inv").run(["inv", *words])
     assert capsys.readouterr().err == "", "correct the command in the manual"
 
 
@@ -383,7 +383,7 @@ def test_every_json_field_is_documented(step: Any) -> None:
         "etcd03": OpsError("away"),
     }
     run = build_run(
-        fleet=Answering(views),
+        fleet=PresetFleet(views),
         keystore=Keystore(Path("/nonexistent"), config().pki),
         emit=lambda value, show: seen.append(value),
     )

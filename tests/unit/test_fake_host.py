@@ -9,7 +9,7 @@ from etcdops.errors import HostsFailed
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.tasks.members.clean_host import remove_member
 from etcdops.tasks.restore import set_aside
-from tests.unit.fake_host import FakeHosts
+from tests.support.fakes.hosts import FakeHosts
 
 pytestmark = pytest.mark.linux
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
+from tests.support.host_script_sources import ALL, SCRIPTS
 from tests.support.hosts import install
 from tests.support.programs import marks_for
-from tests.unit.shell import ALL, SCRIPTS
 
 PACKAGES = {"sh": "dash", "dash": "dash", "bash": "bash", "busybox": "busybox-static"}
 SHELLS = [pytest.param(shell, marks=marks_for(shell)) for shell in PACKAGES]

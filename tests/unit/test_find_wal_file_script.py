@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import host_scripts
-from tests.unit.shell import functions_of
+from tests.support.host_script_sources import functions_of
 
 pytestmark = pytest.mark.linux
 

@@ -8,7 +8,7 @@ import pytest
 
 from etcdops import host_scripts
 from etcdops.host_scripts import HostScript
-from tests.unit.shell import ALL, SCRIPTS
+from tests.support.host_script_sources import ALL, SCRIPTS
 
 
 def test_every_script_file_is_used_by_a_host_script() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.paths import ROOT
-from tests.unit.manual_advice import find_advice
+from tests.support.manual_advice import find_advice
 
 LIST = "tests/unit/manual_advice.txt"
 SEPARATOR = " => "

@@ -10,7 +10,7 @@ from dev.testing import IS_SLOW
 from etcdops.paths import ROOT
 from tests.chaos.after_faults import STATES
 from tests.chaos.matrix import MATRIX
-from tests.unit.collection import collect
+from tests.support.collected_tests import collect
 
 TESTS = ROOT / "tests"
 NAMED = {test for scenario in MATRIX.values() for test in scenario.tests}

@@ -19,8 +19,8 @@ from etcdops.errors import HostError
 from etcdops.remote.ssh import Host
 from etcdops.tasks.members.clean_host import MEMBER_FILES, remove_member
 from etcdops.tasks.restore.host_steps import step
-from tests.unit.fake_host import FIRST_PID, FakeHost, FakeHosts
-from tests.unit.shell import SCRIPTS
+from tests.support.fakes.hosts import FIRST_PID, FakeHost, FakeHosts
+from tests.support.host_script_sources import SCRIPTS
 
 pytestmark = pytest.mark.linux
 

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.vagrant.conftest import Machines
+from tests.vagrant.machines import Machines
 
 
 @pytest.fixture(scope="session")

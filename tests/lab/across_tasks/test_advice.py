@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.advice import follow
 from tests.support.cluster.certificates import end, old_authorities
 from tests.support.cluster.members import FIVE, address
 from tests.support.hosts import BARE, NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 DATA = "/var/lib/etcd/default.etcd"
 DAMAGE = f"dd if=/dev/zero of={DATA}/member/snap/db bs=4096 count=4 conv=notrunc"

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, Project
+from tests.support.projects import NewProject
 
 SYN_SENT = "02"
 

@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 
 from etcdops.cli.tasks import ns
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.members import reread
 from tests.support.hosts import BARE, NAMES, Hosts, Project, members
 from tests.support.kubernetes import kubeadm
 from tests.support.machines.operators_host import HOME, OPERATOR
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios.life import LIFE, ON_OPERATORS_HOST, inv, new_project
 
 MEMBERS = (*NAMES, "etcd05")

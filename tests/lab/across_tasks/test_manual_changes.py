@@ -8,12 +8,12 @@ import pytest
 
 from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
 from etcdops.paths import CONF, DATA_DIR, STATE_DIR
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.releases import archives, on
 from tests.support.hosts import NAMES, OLD, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.procedures import code_blocks, filled_in, run_tasks
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -8,12 +8,12 @@ import pytest
 
 from etcdops.output.terminal import width_of
 from etcdops.remote.runs.time_args import show
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import ArchiverProcess, deployed, stored_files
 from tests.support.cluster.repair import Outage
 from tests.support.hosts import NAMES, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.terminal import visible_lines
 
 WIDTH = 80

@@ -18,7 +18,6 @@ import pytest
 
 from etcdops import paths
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
 from tests.support.cluster.directories import (
     HOST,
     elsewhere,
@@ -27,10 +26,11 @@ from tests.support.cluster.directories import (
     way_back,
 )
 from tests.support.cluster.releases import archives
+from tests.support.fakes.control_machines import commit
 from tests.support.hosts import PATCH, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.process import Launcher, Process
-from tests.unit.machines import commit
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 REFUSED = (
     "del /app/ --prefix --yes",

@@ -30,7 +30,6 @@ from tests.support.machines.control_machine import (
     STORE,
     Reader,
     prepare_control_machine,
-    reader,  # noqa: F401
     replace_members_hosts,
 )
 from tests.support.machines.operators_host import OPERATOR
@@ -152,7 +151,7 @@ def lose_everything_but_the_store(hosts: Hosts) -> None:
 
 
 def test_two_commands_recover_every_key_after_a_store_outage(
-    reader: Reader,  # noqa: F811
+    reader: Reader,
     hosts: Hosts,
     listener: Listener,
     tmp_path: Path,

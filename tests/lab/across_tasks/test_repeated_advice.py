@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, Project
+from tests.support.projects import NewProject
 from tests.support.terminal import visible_lines
 
 SCREEN_LINES = 24

@@ -20,12 +20,12 @@ from tests.compatibility.stored import (
     put_hosts,
     put_project,
 )
-from tests.lab.conftest import NewProject
 from tests.support.clients.application import DENIED, shop
 from tests.support.clients.gateway import Gateway
 from tests.support.cluster import kept
 from tests.support.hosts import Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.services import podman
 
 pytestmark = pytest.mark.slow

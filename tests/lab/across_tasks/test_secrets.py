@@ -17,9 +17,9 @@ from pathlib import Path
 import pyrage
 
 from etcdops.tasks.lab.image import SUDO_PASSWORD
-from tests.lab.conftest import NewProject
 from tests.support.cluster.leaks import SLIP, unseen
 from tests.support.hosts import NAMES, PLACE, Hosts
+from tests.support.projects import NewProject
 from tests.support.watch import Watch
 
 MEMORY = ("run", "tmp", "dev/shm")  # a host's in-memory file systems

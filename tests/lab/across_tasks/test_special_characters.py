@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.deployment import settled
 from tests.support.hosts import VERSION, Hosts
+from tests.support.projects import NewProject
 
 WORST = (
     '-x it\'s "a" $(touch pwned) `touch pwned`; touch pwned & $HOME \\ ~ * ? # = {0}'

@@ -13,8 +13,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import age
+from tests.support.builders.age_keys import age
 from tests.support.chat import chat
 from tests.support.examples import example_with
 from tests.support.hosts import VERSION, Hosts, Project, install, members
@@ -25,8 +24,9 @@ from tests.support.machines.operators_host import (
     install_on_operators_host,
 )
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
+from tests.support.recordings import kubernetes_registry
 from tests.support.releases import NEWEST
-from tests.unit import registry
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -69,7 +69,7 @@ def test_printed_commands_work_in_a_shell(
 
     # Decode a Kubernetes object.
     key = b"/registry/configmaps/shop/kube-root-ca.crt"
-    value = registry.keys_at(522)[key].value
+    value = kubernetes_registry.keys_at(522)[key].value
     cluster.inv("put", key.decode(), "-", stdin=value).ok()
     said = cluster.terminal("get", key.decode(), answers={}).ok().stdout
     commands = re.findall(r"inv (?:backup|get)[^;\n\x1b]*", said)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.terminal import visible_lines
 
 WIDTH = 60

@@ -15,7 +15,6 @@ from tests.support.machines.control_machine import (
     BACKUP_HOST,
     STORE,
     Reader,
-    reader,  # noqa: F401
     replace_members_hosts,
 )
 from tests.support.services.notifications import Listener
@@ -26,7 +25,7 @@ LOSS = "## 5. Lose everything"
 
 
 def test_tutorial_works_from_deploy_to_restore(
-    reader: Reader,  # noqa: F811
+    reader: Reader,
     hosts: Hosts,
     listener: Listener,
 ) -> None:

@@ -12,7 +12,6 @@ import pytest
 
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.formats.etcd.runtime import AdoptedUnit
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.adoption import reread, skeleton, taken_over, unwrapped
 from tests.support.cluster.certificates import greet
@@ -23,6 +22,7 @@ from tests.support.cluster.releases import archives
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import NAMES, Hosts, install
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 from tests.support.scenarios.every_task import failed_tasks
 

@@ -9,9 +9,9 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, taken_over, unwrapped
 from tests.support.hosts import NAMES, Hosts
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import (
     CLUSTER,

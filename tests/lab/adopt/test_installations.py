@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, skeleton, taken_over
 from tests.support.cluster.directories import elsewhere, run_all, stored_in
 from tests.support.cluster.findings import findings
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide, installations
 from tests.support.scenarios.installations import (
     CLUSTER,

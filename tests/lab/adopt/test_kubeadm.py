@@ -13,7 +13,6 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from etcdops.formats.etcd.runtime import Container, KubeadmPods
-from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, skeleton, taken_over
 from tests.support.cluster.points_in_time import record
 from tests.support.cluster.restarts import leader
@@ -23,6 +22,7 @@ from tests.support.kubernetes.api_server import ApiServer
 from tests.support.kubernetes.kubeadm import PODS
 from tests.support.phrases import phrase
 from tests.support.process import Process
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 from tests.support.scenarios.every_task import failed_tasks
 

@@ -11,13 +11,13 @@ import pytest
 
 from etcdops.paths import DATA_DIR
 from etcdops.tasks.adopt.preflight import CHANGE_SETTING, MOVE_PEERS_TO_TLS
-from tests.lab.conftest import NewProject
 from tests.support.cluster.manual_steps import (
     commands_in,
     survives_restarts,
     wait_until_healthy,
 )
 from tests.support.hosts import NAMES, Hosts, Project, members
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import (
     AS_ETCD,

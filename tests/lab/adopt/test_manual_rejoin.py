@@ -12,12 +12,12 @@ import pytest
 from etcdops.formats.etcd.flags import variable_for_flag
 from etcdops.formats.etcd.runtime import MANUAL_REJOIN
 from etcdops.paths import DATA_DIR
-from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, skeleton
 from tests.support.cluster.manual_steps import commands_in, survives_restarts
 from tests.support.cluster.skipped_writes import SKIPPED, skip_writes
 from tests.support.hosts import NAMES, Hosts, Project, install
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import CLUSTER, Installation, built
 

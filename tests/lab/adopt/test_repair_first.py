@@ -12,9 +12,9 @@ import pytest
 
 from etcdops import paths
 from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
-from tests.lab.conftest import NewProject
 from tests.support.hosts import NAMES, ROOT, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 from tests.support.scenarios.installations import (
     CLUSTER,

@@ -18,13 +18,13 @@ import pytest
 
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import read_certificate, signed_by
-from tests.lab.conftest import NewProject
 from tests.support.clients.gateway import Gateway
 from tests.support.clients.leaking_client import leaked_watchers
 from tests.support.cluster.findings import findings, states
 from tests.support.cluster.members import address
 from tests.support.hosts import BARE, NAMES, Hosts, Project
 from tests.support.kubernetes import kubernetes_cluster
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 KUBERNETES_PKI = "/etc/kubernetes/pki"

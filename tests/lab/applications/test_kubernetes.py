@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
 from tests.support.cluster.adoption import reread, skeleton, taken_over
 from tests.support.hosts import NAMES, VERSION, Hosts, Project
 from tests.support.kubernetes import kubernetes_cluster
@@ -39,6 +38,7 @@ from tests.support.kubernetes.kubernetes_objects import (
 from tests.support.machines import single_file
 from tests.support.machines.single_file import Node
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]

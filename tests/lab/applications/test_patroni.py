@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.application import DENIED, shop
 from tests.support.cluster.addresses import CHANGE, new_address
 from tests.support.cluster.adoption import skeleton
@@ -23,6 +22,7 @@ from tests.support.cluster.restores import killed
 from tests.support.hosts import BARE, OLD, VERSION, Hosts, Project
 from tests.support.phrases import phrase
 from tests.support.process import Done
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide, under_patroni
 from tests.support.scenarios.under_patroni import has_run
 from tests.support.services.postgres import PATRONICTL, Postgres

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import age
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.hosts import Hosts, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 MISFIT = phrase("has no secret key for any of")
 

@@ -20,14 +20,14 @@ import pytest
 
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.store.manifest import Manifest, by_age
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.held_commands import SENDS, let_go, reached
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import NAMES, VERSION, Hosts, Project
 from tests.support.phrases import phrase
-from tests.unit.snapshots import content
+from tests.support.projects import NewProject
+from tests.support.recordings.snapshots import content
 
 NEXT_MEMBER = phrase("trying the next member")
 NO_QUORUM = phrase("no member can commit")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.advice import advice
 from tests.support.cluster.findings import findings
 from tests.support.hosts import Hosts, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 NEWER = phrase("a host has a newer backup than the store")
 

@@ -11,16 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import SFTP_FOLDER, LongLived, NewProject
-from tests.stores.conftest import (  # noqa: F401
-    BUCKET,
-    KEY,
-    SECRET,
-    S3Server,
-    age,
-    credentials,
-    s3,
-)
+from tests.support.builders.age_keys import age
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import (
@@ -34,8 +25,12 @@ from tests.support.cluster.archiver import (
 from tests.support.cluster.authentication import WORD
 from tests.support.cluster.members import address
 from tests.support.cluster.releases import archives
+from tests.support.cluster.sftp_store import SFTP_FOLDER
 from tests.support.hosts import NAMES, OLD, PATCH, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
+from tests.support.scenarios.long_lived import LongLived
+from tests.support.services.s3 import BUCKET, KEY, SECRET, S3Server
 
 DATA = "/var/lib/etcd/default.etcd"
 COPY = "/var/tmp/copy"
@@ -63,7 +58,7 @@ def reads_from(name: str) -> str:
 def test_cluster_is_restored_from_the_bucket_alone(
     project: NewProject,
     hosts: Hosts,
-    s3: S3Server,  # noqa: F811
+    s3: S3Server,
     tmp_path: Path,
 ) -> None:
     """Only the bucket, the secret key and config.yaml are left."""
@@ -397,7 +392,7 @@ def test_archiver_survives_an_upgrade_and_exits_when_disabled(
 @pytest.mark.timeout(400)
 def test_printed_commands_copy_backups_to_a_new_store(
     project: NewProject,
-    s3: S3Server,  # noqa: F811
+    s3: S3Server,
     sftp_folder: Path,
     tmp_path: Path,
 ) -> None:

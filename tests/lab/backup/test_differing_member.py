@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.hashes import hash_counts
 from tests.support.cluster.skipped_writes import SKIPPED, skip_writes
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 DIFFERS = f"etcd01 holds {phrase('different data from the majority')}"
 

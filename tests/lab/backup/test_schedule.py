@@ -13,7 +13,6 @@ import pytest
 
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.store.manifest import Manifest
-from tests.lab.conftest import NewProject
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.restarts import leader
 from tests.support.cluster.scheduled_backups import (
@@ -28,6 +27,7 @@ from tests.support.cluster.scheduled_backups import (
 )
 from tests.support.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 TRACES = (
     "ls -d /usr/local/lib/etcdops/backup /etc/systemd/system/etcdops-backup.*"

@@ -12,11 +12,11 @@ import boto3
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import BUCKET, KEY, SECRET
 from tests.support.hosts import Hosts
+from tests.support.projects import NewProject
 from tests.support.scenarios.main_job import encrypt_into_bucket, main_job
 from tests.support.services.conda import conda_programs
+from tests.support.services.s3 import BUCKET, KEY, SECRET
 
 RELEASE = "4.18"
 # The default ports are free, because the test network has its own loopback.

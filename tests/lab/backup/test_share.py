@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import age
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess
 from tests.support.hosts import Hosts, install, members
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -11,12 +11,12 @@ import pyrage
 import pytest
 
 from etcdops.tasks.lab.network import BRIDGE
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess
 from tests.support.cluster.restores import nothing_staged
 from tests.support.hosts import VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.services.notifications import add_program
 
 NAME = "etcd01"

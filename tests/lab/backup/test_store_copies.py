@@ -11,18 +11,12 @@ import sys
 import pytest
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import (  # noqa: F401
-    KEY,
-    SECRET,
-    S3Server,
-    age,
-    credentials,
-    s3,
-)
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess
 from tests.support.hosts import Hosts, Project, members
+from tests.support.projects import NewProject
+from tests.support.services.s3 import KEY, SECRET, S3Server
 
 pytestmark = pytest.mark.slow
 
@@ -55,7 +49,7 @@ def types(lines: str, project: Project, endpoint: str) -> None:
 def test_cluster_is_restored_from_the_mirror_of_a_moved_store(
     project: NewProject,
     hosts: Hosts,
-    s3: S3Server,  # noqa: F811
+    s3: S3Server,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     safe = tmp_path_factory.mktemp("safe")

@@ -10,11 +10,12 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from tests.stores.conftest import KEY, SECRET, age
+from tests.support.builders.age_keys import age
 from tests.support.cluster.alarms import QUOTA, fill
 from tests.support.cluster.members import address
 from tests.support.hosts import NAMES
 from tests.support.phrases import phrase
+from tests.support.services.s3 import KEY, SECRET
 
 pytestmark = pytest.mark.slow
 

@@ -14,16 +14,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from etcdops.paths import ROOT
-from tests.stores.conftest import (  # noqa: F401
-    BUCKET,
-    SECRET,
-    age,
-    credentials,
-)
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.hosts import Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.services.minio import ADMIN, Minio
+from tests.support.services.s3 import BUCKET, SECRET
 
 pytestmark = [pytest.mark.third_party, pytest.mark.usefixtures("credentials")]
 

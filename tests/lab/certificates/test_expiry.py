@@ -12,10 +12,10 @@ from etcdops.config.load import load_config
 from etcdops.config.settings import PkiSection
 from etcdops.pki.keystore import Keystore
 from etcdops.tasks.clients import application, certificate
-from tests.lab.conftest import NewProject
 from tests.support.cluster.certificates import old_authorities
 from tests.support.hosts import Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios.shared_certificate import write_to_each_member
 
 pytestmark = pytest.mark.slow

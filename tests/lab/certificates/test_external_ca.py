@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.gateway import Gateway
 from tests.support.cluster.certificates import issued, shown
 from tests.support.hosts import Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 SIGN = (
     "openssl x509 -req -in {} -CA {} -CAkey {} -days 300 -copy_extensions copyall"

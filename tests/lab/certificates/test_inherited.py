@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from etcdops.pki.read_certificate import inspect
-from tests.lab.conftest import NewProject
 from tests.support.cluster.findings import states
 from tests.support.hosts import NAMES, Hosts
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios.shared_certificate import (
     build_and_adopt,
     write_to_each_member,

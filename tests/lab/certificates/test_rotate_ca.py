@@ -12,7 +12,6 @@ import pytest
 
 from etcdops.pki.ca import CA
 from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.certificates import SSL, expire, expire_cas, issued, shown
 from tests.support.cluster.findings import findings
@@ -25,6 +24,7 @@ from tests.support.cluster.rotation_prompts import (
 )
 from tests.support.hosts import NAMES, NEW, Held, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 GO_ON = phrase("continue with: inv rotate-ca")

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.held_commands import AT_RESTART
 from tests.support.cluster.releases import written
 from tests.support.cluster.restarts import leader, left, one_at_a_time, watched
 from tests.support.hosts import NAMES, NEW, VERSION, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 BOTH = ("http", "https")
 ASK = b"GET /version HTTP/1.0\r\n\r\n"

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.application import DENIED, shop
 from tests.support.clients.gateway import Gateway
 from tests.support.cluster import kept
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 PROCESS = "systemctl show etcd --property=MainPID"
 

@@ -17,13 +17,13 @@ from etcdops.pki.keystore import Keystore
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.monitoring.prometheus_files import CLIENT
-from tests.lab.conftest import NewProject
 from tests.support.cluster.addresses import CHANGE, new_address
 from tests.support.cluster.certificates import old_authorities
 from tests.support.cluster.findings import findings, states
 from tests.support.cluster.members import address
 from tests.support.hosts import Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

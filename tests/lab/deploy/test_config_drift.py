@@ -10,10 +10,10 @@ import pytest
 
 from etcdops import paths
 from etcdops.pki.ca import CA, LeafRequest
-from tests.lab.conftest import NewProject
 from tests.support.cluster.certificates import greet, issued, shown
 from tests.support.hosts import NAMES, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from etcdops.tasks.lab.image import SUDO_PASSWORD
-from tests.lab.conftest import NewProject
 from tests.support.cluster.deployment import settled, shown
 from tests.support.hosts import NAMES, NEW, VERSION, Hosts, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 STEPS = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "start")
 

@@ -16,13 +16,13 @@ import yaml
 
 from etcdops.errors import Refused
 from etcdops.pki.ca import CA
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.restarts import PROCESS
 from tests.support.hosts import NAMES, NEW, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.process import Done
+from tests.support.projects import NewProject
 
 OTHERS = ("etcd01", "etcd03")
 WAL = "/var/lib/etcd/default.etcd/member/wal"

@@ -7,12 +7,12 @@ import re
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.disks import BOTH, DISKS
 from tests.support.cluster.findings import findings
 from tests.support.hosts import NAMES, Hosts
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 
 def test_separate_disks_work_from_the_first_deploy(

@@ -14,13 +14,13 @@ import pytest
 
 from etcdops.errors import OpsError
 from etcdops.remote.runs.interrupts import STOPPING_MESSAGE
-from tests.lab.conftest import NewProject
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.outages import nothing_half_written, without
 from tests.support.cluster.restarts import PROCESS
 from tests.support.hosts import BARE, NAMES, VERSION, Held, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.process import Done
+from tests.support.projects import NewProject
 
 OTHERS = ("etcd01", "etcd03")
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, Project, members
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

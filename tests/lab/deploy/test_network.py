@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.projects import NewProject
 
 LISTENS = "ss -H -l -t -n | grep -oE ':1?23[78][0-9]\\b' | sort -u | tr -d '\\n'"
 

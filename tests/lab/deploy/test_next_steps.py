@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from etcdops.cli import manual
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, members
+from tests.support.projects import NewProject
 
 MOVE_DATA = "config.md#move-the-data"
 

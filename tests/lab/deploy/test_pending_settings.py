@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.held_commands import kill_at_restart
 from tests.support.cluster.members import address
 from tests.support.cluster.releases import archives
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import NAMES, PATCH, VERSION, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 UNWORKABLE = {"cipher-suites": "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"}
 RESTRICTED = {"tls-min-version": "TLS1.3"}

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.restarts import PROCESS, THIEF, leader, one_at_a_time
 from tests.support.hosts import NAMES, PATCH, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 
 @pytest.mark.slow

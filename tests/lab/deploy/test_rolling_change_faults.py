@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.held_commands import AT_RESTART
@@ -22,6 +21,7 @@ from tests.support.cluster.restarts import PROCESS, leader
 from tests.support.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project
 from tests.support.phrases import phrase
 from tests.support.process import Process
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

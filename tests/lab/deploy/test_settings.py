@@ -7,11 +7,11 @@ import shlex
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.alarms import fill
 from tests.support.cluster.findings import findings
 from tests.support.hosts import NAMES, NEW, OLD, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide
 
 pytestmark = pytest.mark.slow

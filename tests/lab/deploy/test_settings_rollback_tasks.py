@@ -7,12 +7,12 @@ import signal
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.cluster.certificates import expire_cas
 from tests.support.cluster.members import address
 from tests.support.cluster.restarts import PROCESS
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 # Both pass etcd's validation.
 BAD_FLAG = {"settings": {"auth-token": "jwt,priv-key=/etc/passwd,sign-method=RS256"}}

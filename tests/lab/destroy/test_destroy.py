@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.lab.conftest import LongLived, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, hinted
 from tests.support.cluster.members import address
 from tests.support.hosts import NAMES, START_FIREWALLD, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
+from tests.support.scenarios.long_lived import LongLived
 
 pytestmark = pytest.mark.slow
 

@@ -10,10 +10,10 @@ import pytest
 
 from etcdops.pki.ca import CA
 from etcdops.tasks.doctor.check_hosts import CHECK_RULES
-from tests.lab.conftest import NewProject
 from tests.support.cluster.findings import OFF_CLOCK, calm, findings, states
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.terminal import visible_lines
 
 Fault = Callable[[Project], AbstractContextManager[None]]

@@ -12,11 +12,11 @@ import pytest
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.tasks.doctor.doctor import DOCTOR_RULES
-from tests.lab.conftest import NewProject
 from tests.support.cluster.certificates import old_authorities
 from tests.support.cluster.findings import MEASURED, OFF_CLOCK, calm, findings, states
 from tests.support.hosts import NAMES, VERSION, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 SSL = "/etc/etcd/ssl"
 # In bytes: large enough to make defragmentation worthwhile, but quick to fill.

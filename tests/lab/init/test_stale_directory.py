@@ -22,10 +22,8 @@ from etcdops.config.settings import PkiSection
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.recovery.project_dir.policy import Sync
-from tests.lab.adopt.conftest import bare  # noqa: F401
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import BUCKET, KEY, SECRET, S3Server, credentials, faulty, s3  # noqa: F401
 from tests.stores.faulty_s3 import FaultyS3, Glacier
+from tests.support.builders import keystore
 from tests.support.cluster import kept
 from tests.support.cluster.adoption import reread
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess, hinted
@@ -39,13 +37,14 @@ from tests.support.cluster.directories import (
     way_back,
 )
 from tests.support.cluster.members import address
+from tests.support.fakes.control_machines import commit, git
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, Project, members
 from tests.support.machines.operators_host import OPERATOR, install_program, send
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios.installations import KUBESPRAY, built
 from tests.support.services.notifications import Listener
-from tests.unit import keystore
-from tests.unit.machines import commit, git
+from tests.support.services.s3 import BUCKET, KEY, SECRET, S3Server
 
 pytestmark = pytest.mark.slow
 
@@ -350,8 +349,8 @@ def test_upkeep_fails_and_notifies_while_the_records_are_in_glacier(
     project: NewProject,
     safe: Path,
     listener: Listener,
-    s3: S3Server,  # noqa: F811
-    faulty: FaultyS3,  # noqa: F811
+    s3: S3Server,
+    faulty: FaultyS3,
 ) -> None:
     """A lifecycle rule archives the records by age, although every sync needs them."""
     backup = stored_in(safe)
@@ -628,7 +627,7 @@ def test_team_with_a_server_survives_a_total_loss(
 @pytest.mark.parametrize("kind", ["deployed", "adopted"])
 def test_commit_overwrites_the_change_of_a_lost_directory(
     project: NewProject,
-    bare: Hosts,  # noqa: F811
+    bare: Hosts,
     safe: Path,
     kind: str,
 ) -> None:

@@ -14,7 +14,6 @@ import pytest
 
 from etcdops import paths
 from etcdops.formats.etcd.releases import LATEST_PATCHES
-from tests.lab.conftest import NewProject
 from tests.support.cluster.archiver import (
     CONTINUOUS,
     ArchiverProcess,
@@ -35,6 +34,7 @@ from tests.support.cluster.members import address
 from tests.support.cluster.releases import archives
 from tests.support.hosts import BARE, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.services.postgres import Postgres
 
 NEWER = LATEST_PATCHES["3.6"]

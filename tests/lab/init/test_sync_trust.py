@@ -22,9 +22,9 @@ from tests.support.cluster.directories import (
     run_all,
     stored_in,
 )
+from tests.support.fakes.control_machines import commit, git
 from tests.support.hosts import members
 from tests.support.phrases import phrase
-from tests.unit.machines import commit, git
 
 pytestmark = pytest.mark.slow
 

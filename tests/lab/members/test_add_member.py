@@ -11,7 +11,6 @@ import subprocess
 import pytest
 
 from etcdops.config.load import load_config
-from tests.lab.conftest import LongLived, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.members import (
     CLEAN,
@@ -24,6 +23,8 @@ from tests.support.cluster.members import (
 from tests.support.hosts import BARE, NAMES, NEW, VERSION, Hosts, Project
 from tests.support.hosts import members as section
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
+from tests.support.scenarios.long_lived import LongLived
 
 CONFS = "sha256sum /etc/etcd/etcd.conf; systemctl show -P MainPID etcd"
 

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 import pytest
 
 from etcdops.paths import STATE_DIR
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.findings import findings
 from tests.support.hosts import NAMES, Hosts
 from tests.support.procedures import code_blocks, filled_in, run_tasks
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

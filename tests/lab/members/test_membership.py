@@ -9,7 +9,6 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from etcdops.pki.ca import CA
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.members import (
     CLEAN,
@@ -27,6 +26,7 @@ from tests.support.cluster.members import (
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import BARE, LISTING, NAMES, NEW, VERSION, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 # Matches only the mv that sets data aside; the lock also moves a file.
 ASIDE = 'case "$*" in *aside*) ;; *) false ;; esac'

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.addresses import (
     CHANGE,
@@ -19,6 +18,7 @@ from tests.support.cluster.members import address, is_whole, killed_at, members
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.hosts import members as section
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 NEW = "198.18.40.113"
 

@@ -9,11 +9,11 @@ import pytest
 
 from etcdops import paths
 from etcdops.tasks.lab import network
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.members import listed, reread
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 # The lab's address for each new host on the page.
 ADDRESSES = {f"10.0.0.1{number}": network.address(number) for number in (4, 5, 6)}

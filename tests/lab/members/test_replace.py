@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.by_hand import restore_with_flags
@@ -24,6 +23,7 @@ from tests.support.cluster.members import (
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 OTHERS = ("etcd01", "etcd03")
 DATA = "/var/lib/etcd/default.etcd"

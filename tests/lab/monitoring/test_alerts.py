@@ -11,11 +11,11 @@ import pytest
 
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.layout import PkiDir
-from tests.lab.conftest import NewProject
 from tests.support.clients.leaking_client import leaked_watchers
 from tests.support.cluster.alarms import QUOTA, fill
 from tests.support.cluster.releases import archives
 from tests.support.hosts import NAMES, VERSION, Hosts, Project
+from tests.support.projects import NewProject
 from tests.support.services.prometheus import Prometheus, start_exporter
 
 pytestmark = pytest.mark.third_party

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.hosts import NAMES, NEW, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.services.prometheus import Prometheus, start_exporter
 
 TRACES = (

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import members
 from tests.support.machines.newcomer import Newcomer, copy_project
+from tests.support.projects import NewProject
 
 
 @pytest.mark.slow

@@ -17,10 +17,10 @@ from dev.packages import LOCKED_INSTALL_FLAGS, UV
 from etcdops import __version__
 from etcdops.errors import Refused
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
 from tests.support import namespaces
 from tests.support.hosts import Hosts
 from tests.support.process import Done, Process
+from tests.support.projects import NewProject
 
 # The Python that most users have, which may be older than the one running the tests.
 DEBIAN_PYTHON = "/usr/bin/python3"

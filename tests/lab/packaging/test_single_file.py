@@ -19,14 +19,15 @@ from ruamel.yaml import YAML
 from etcdops.paths import ROOT
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.tasks.lab import network
-from tests.ssh.conftest import free_port
-from tests.stores.conftest import BUCKET, KEY, SECRET, S3Server, age
+from tests.support.builders.age_keys import age
 from tests.support.hosts import VERSION, Hosts, Project
 from tests.support.machines import single_file
 from tests.support.machines.single_file import NAME, Node, other_version
 from tests.support.phrases import phrase
+from tests.support.ports import free_port
 from tests.support.process import Done
 from tests.support.services.notifications import Listener
+from tests.support.services.s3 import BUCKET, KEY, SECRET, S3Server
 
 pytestmark = pytest.mark.third_party
 

@@ -11,12 +11,12 @@ import pytest
 
 from etcdops.tasks.lab import image
 from etcdops.tasks.lab.image import SUDO_PASSWORD
-from tests.lab.conftest import NewProject
 from tests.support import hosts as lab
 from tests.support.cluster import kept
 from tests.support.cluster.members import CLEAN, REMAINS
 from tests.support.cluster.releases import archives
 from tests.support.hosts import BARE, NEW, VERSION, Hosts, Project
+from tests.support.projects import NewProject
 
 PLAIN, HARDENED = "etcd04", "etcd05"
 BACKUPS = "/var/new/backups/etcd"

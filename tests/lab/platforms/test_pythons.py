@@ -14,12 +14,12 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import S3Server, credentials, s3  # noqa: F401
 from tests.support.hosts import Project
 from tests.support.machines.newcomer import Newcomer, copy_project
+from tests.support.projects import NewProject
 from tests.support.scenarios.main_job import encrypt_into_bucket, main_job
 from tests.support.services.conda import conda_programs
+from tests.support.services.s3 import S3Server
 
 OLDEST, NEWEST = "3.11", "3.15"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -91,7 +91,7 @@ def assert_lower_bounds(versions: dict[str, Version]) -> None:
 def test_main_job_works_at_the_dependency_bounds(
     project: NewProject,
     user: Newcomer,
-    s3: S3Server,  # noqa: F811
+    s3: S3Server,
     version: str,
     resolution: str,
 ) -> None:

@@ -6,8 +6,8 @@ import gzip
 import zipfile
 from pathlib import Path
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
+from tests.support.projects import NewProject
 
 
 def test_zip_and_gzip_snapshots_are_restored(

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts, members
 from tests.support.kubernetes import control_plane
 from tests.support.kubernetes.kubernetes_objects import (
     document,
     wait_for_garbage_collector,
 )
+from tests.support.projects import NewProject
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 

@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.kept import Moment
@@ -22,6 +21,7 @@ from tests.support.cluster.points_in_time import back_to, record
 from tests.support.cluster.restores import is_restored, is_untouched
 from tests.support.cluster.scheduled_backups import DIR, one, schedule_only
 from tests.support.hosts import NAMES, NEW, VERSION, Hosts, Project
+from tests.support.projects import NewProject
 
 LEADER = "/service/shop/leader"
 CONFIG, SCHOOL = f"{kept.PREFIX}config/", f"{kept.PREFIX}school/"

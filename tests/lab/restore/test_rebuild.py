@@ -17,7 +17,6 @@ from urllib.request import urlopen
 import pytest
 
 from tests.compatibility import stored
-from tests.lab.conftest import LongLived
 from tests.support.cluster import kept
 from tests.support.cluster.releases import unpack
 from tests.support.hosts import OLD, VERSION, Hosts
@@ -35,6 +34,7 @@ from tests.support.local_etcd.random_requests import Etcd, RandomClient, coded
 from tests.support.local_etcd.recorded import held_in, put
 from tests.support.phrases import phrase
 from tests.support.releases import NEWEST
+from tests.support.scenarios.long_lived import LongLived
 
 OLDEST = "3.4.23"  # the last 3.4 release that is available as a package
 OWN = phrase("the database's ")

@@ -14,7 +14,6 @@ import pytest
 
 from etcdops.formats.etcd_files import wal
 from etcdops.recovery.store.manifest import Manifest
-from tests.lab.conftest import LongLived, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.advice import follow
@@ -32,7 +31,8 @@ from tests.support.hosts import (
     members,
 )
 from tests.support.phrases import phrase
-from tests.support.scenarios.long_lived import MEMBER_DIR
+from tests.support.projects import NewProject
+from tests.support.scenarios.long_lived import MEMBER_DIR, LongLived
 
 SURVIVOR = "etcd02"
 LOST = ("etcd01", "etcd03")

@@ -10,7 +10,6 @@ import pytest
 
 from etcdops import paths
 from etcdops.formats.etcd_files.wal import records
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.advice import expected_route, printed_routes
 from tests.support.cluster.crashes import (
@@ -25,6 +24,7 @@ from tests.support.hosts import OLD, VERSION, Hosts, Project, members
 from tests.support.local_etcd import damaged_files, dead_folder
 from tests.support.local_etcd.dead_folder import overwrite, replace_in
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.releases import and_newer
 
 pytestmark = pytest.mark.slow

@@ -16,19 +16,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import (  # noqa: F401
-    KEY,
-    SECRET,
-    S3Server,
-    credentials,
-    s3,
-)
 from tests.stores.faulty_s3 import DENIED, FaultyS3, error, faulty_s3, only
 from tests.support.cluster import kept
 from tests.support.hosts import Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.process import Done
+from tests.support.projects import NewProject
+from tests.support.services.s3 import KEY, SECRET, S3Server
 
 NAMES = ("etcd01", "etcd02")
 NOBODY = "127.0.0.1:1"
@@ -111,7 +105,7 @@ class Trouble:
 
 
 @pytest.fixture
-def trouble(project: NewProject, s3: S3Server) -> Iterator[Trouble]:  # noqa: F811
+def trouble(project: NewProject, s3: S3Server) -> Iterator[Trouble]:
     cluster = project(members=members(*NAMES), ssh={"connect_timeout": 1})
     cluster.inv("deploy").ok()
     with ExitStack() as undo:

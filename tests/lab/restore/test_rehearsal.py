@@ -16,13 +16,13 @@ import pyrage
 import pytest
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
 from tests.support import tutorial
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess, hinted
 from tests.support.cluster.members import address
 from tests.support.hosts import Hosts, Project, members
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,6 @@ from itertools import pairwise
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.kubernetes_client import KubernetesClient
 from tests.support.cluster import kept
 from tests.support.cluster.alarms import FLIP, UNLIKE
@@ -20,6 +19,7 @@ from tests.support.cluster.releases import archives
 from tests.support.cluster.scheduled_backups import one, schedule_only
 from tests.support.hosts import NAMES, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.releases import and_newer
 
 MANY = 12  # number of recorded revisions to compare

@@ -19,7 +19,7 @@ from tests.support.hosts import NEW, OLD, PATCH
 from tests.support.local_etcd.random_requests import Body, RandomClient, coded
 from tests.support.local_etcd.recorded import Recorded, held_in, put, txn
 from tests.support.phrases import phrase
-from tests.unit.states import state_in, whole
+from tests.support.recordings.etcd_states import state_in, whole
 
 pytestmark = pytest.mark.slow
 # Each of these releases applies some request differently from the previous one.

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept, restores
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess
 from tests.support.hosts import NAMES, VERSION, Hosts, Project, members
@@ -20,6 +19,7 @@ from tests.support.local_etcd.random_requests import Etcd, coded
 from tests.support.local_etcd.recorded import put, txn
 from tests.support.phrases import phrase
 from tests.support.process import Done, Process
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 CONFIRMED = phrase("confirmed by ") + phrase("the cluster's own HashKV")

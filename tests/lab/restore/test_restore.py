@@ -15,7 +15,6 @@ import pyrage
 import pytest
 
 from etcdops.recovery.store.manifest import Manifest
-from tests.lab.conftest import LongLived, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.held_commands import let_go, reached
@@ -33,6 +32,8 @@ from tests.support.cluster.restores import (
 )
 from tests.support.hosts import NAMES, NEW, VERSION, Done, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
+from tests.support.scenarios.long_lived import LongLived
 
 ASIDE = "ls -d /var/lib/etcd/aside-* 2>/dev/null; true"
 OTHERS = NAMES[1:]

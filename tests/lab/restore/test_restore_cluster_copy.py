@@ -7,11 +7,11 @@ import subprocess
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess
 from tests.support.hosts import Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -8,11 +8,11 @@ import shlex
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster import alarms, kept
 from tests.support.cluster.points_in_time import DAMAGE_DATABASE, record
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 DATA = "/var/lib/etcd/default.etcd"
 LATE = f"{kept.PREFIX}late/"

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import (
     CONTINUOUS,
@@ -25,6 +24,7 @@ from tests.support.cluster.members import address
 from tests.support.cluster.restores import KILL_SCRIPTS
 from tests.support.hosts import BARE, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 

@@ -23,11 +23,11 @@ from etcdops.recovery.replay.edit import edit_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdFailed
 from etcdops.recovery.replay.etcd_requests import root_request
 from etcdops.recovery.replay.rewind import rewind
+from tests.support.builders.cluster_state import config
 from tests.support.hosts import VERSION, Hosts
 from tests.support.local_etcd.random_requests import Etcd
 from tests.support.local_etcd.recorded import Recorded, held_in, programs_of, put
 from tests.support.phrases import phrase
-from tests.unit.build import config
 
 pytestmark = pytest.mark.slow
 WAITS = """

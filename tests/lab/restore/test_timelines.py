@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
-from tests.stores.conftest import age
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import (
     CONTINUOUS,
@@ -26,6 +25,7 @@ from tests.support.cluster.archiver import (
 )
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -6,7 +6,6 @@ from functools import partial
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.advice import expected_route
@@ -18,6 +17,7 @@ from tests.support.hosts import NAMES, OLD, VERSION, Hosts, Project, members
 from tests.support.local_etcd.damaged_files import damage
 from tests.support.phrases import phrase
 from tests.support.process import Done
+from tests.support.projects import NewProject
 
 MAY_BE_MISSING = phrase("may be missing")
 MAY_BE_LOST = phrase("may be lost")

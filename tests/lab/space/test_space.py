@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.alarms import CLIENT, FLIP, QUOTA, UNLIKE, fill
@@ -15,6 +14,7 @@ from tests.support.cluster.outages import without
 from tests.support.cluster.restarts import leads
 from tests.support.hosts import NAMES, NEW, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 MIB = 1 << 20
 

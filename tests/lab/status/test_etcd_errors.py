@@ -17,12 +17,12 @@ import pytest
 from etcdops.paths import ROOT
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.tasks.clients.application import PROGRAMS
-from tests.ssh.conftest import free_port
 from tests.support.cluster.releases import unpack
 from tests.support.hosts import VERSION, install
 from tests.support.kubernetes.kubernetes_cluster import download
 from tests.support.local_etcd import dead_folder
 from tests.support.local_etcd.plain_etcd import ENV, Member, until
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,6 @@ import pytest
 
 from etcdops import paths
 from etcdops.paths import ROOT
-from tests.lab.conftest import NewProject
 from tests.support.cluster import alarms, kept
 from tests.support.cluster.advice import expected_route, printed_routes
 from tests.support.cluster.certificates import end, old_authorities
@@ -22,6 +21,7 @@ from tests.support.cluster.restores import killed
 from tests.support.hosts import BARE, NAMES, OLD, VERSION, Project, members
 from tests.support.local_etcd.damaged_files import damage
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.releases import and_newer
 
 LOSSLESS = phrase("no writes are lost")

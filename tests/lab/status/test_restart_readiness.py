@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.advice import follow, require_no_own_advice
 from tests.support.cluster.alarms import fill
 from tests.support.cluster.findings import findings, states
 from tests.support.hosts import NAMES, NEW, Hosts, Project
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.advice import follow
 from tests.support.cluster.archiver import ArchiverProcess, deployed
 from tests.support.cluster.by_hand import force_new_cluster, restore_without_flags
 from tests.support.hosts import NAMES, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import NAMES, Hosts
+from tests.support.projects import NewProject
 
 # As on an emulated machine, etcdctl takes longer to start than etcd has to respond.
 SLOW_ETCDCTL = '#!/bin/sh\nsleep 5\nexec /usr/local/bin/etcdctl "$@"'

@@ -7,11 +7,11 @@ import signal
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.clients.application import FILES
 from tests.support.cluster import kept
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.releases import and_newer
 
 # Each line names a client, a member and a request. Both clients send the same requests,

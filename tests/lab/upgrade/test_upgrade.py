@@ -12,7 +12,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.lab.conftest import LongLived, NewProject
 from tests.support.clients.writer import Writer
 from tests.support.cluster.held_commands import AT_RESTART, kill_at_restart
 from tests.support.cluster.releases import (
@@ -27,6 +26,8 @@ from tests.support.cluster.releases import (
 from tests.support.cluster.restarts import PROCESS, leader, left
 from tests.support.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
+from tests.support.scenarios.long_lived import LongLived
 
 ONLY = NAMES[0]  # the member of a single-member cluster
 # etcd 3.5 omits the second setting from its help.

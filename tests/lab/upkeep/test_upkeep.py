@@ -15,7 +15,7 @@ from etcdops.pki.layout import MEMBERS
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application
 from tests.chaos import leftovers
-from tests.lab.conftest import SFTP_FOLDER, NewProject
+from tests.support.builders.keystore import make_leaves
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.alarms import fill
@@ -23,9 +23,10 @@ from tests.support.cluster.certificates import old_authorities
 from tests.support.cluster.members import address
 from tests.support.cluster.restarts import PROCESS
 from tests.support.cluster.scheduled_backups import DIR, START
+from tests.support.cluster.sftp_store import SFTP_FOLDER
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.phrases import phrase
-from tests.unit.keystore import make_leaves
+from tests.support.projects import NewProject
 
 QUOTA = 40 << 20  # bytes
 TWO_HOURS = {"leaf_lifetime": "2h"}

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.hosts import Hosts
 from tests.support.machines.operators_host import (
     HOME,
@@ -18,6 +17,7 @@ from tests.support.machines.operators_host import (
     install_on_operators_host,
 )
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 pytestmark = pytest.mark.slow
 

@@ -10,9 +10,9 @@ import pytest
 
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.lab.conftest import NewProject
 from tests.support.cluster.directories import HOST, run_all
 from tests.support.hosts import START_FIREWALLD, Hosts, Project
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide, installations
 from tests.support.scenarios.installations import built, files_in
 from tests.support.scenarios.layouts import OWN_NAMES, shape

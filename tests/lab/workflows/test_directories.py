@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from tests.lab.conftest import NewProject
 from tests.support.cluster.directories import (
     HOST,
     elsewhere,
@@ -22,6 +21,7 @@ from tests.support.cluster.directories import (
 )
 from tests.support.hosts import Hosts, members
 from tests.support.process import Done, Launcher, Process
+from tests.support.projects import NewProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 

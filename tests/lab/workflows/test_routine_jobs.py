@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from etcdops.pki.ca import CA
-from tests.lab.conftest import NewProject
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.directories import HOST, LONG, elsewhere, run_all
 from tests.support.hosts import NAMES, Hosts, members
+from tests.support.projects import NewProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 

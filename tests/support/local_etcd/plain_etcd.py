@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.ssh.conftest import free_port
+from tests.support.ports import free_port
 
 ENV = {"PATH": os.defpath}
 

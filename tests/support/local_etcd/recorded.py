@@ -24,11 +24,11 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.lab.archives import RELEASES
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.fleet import PresetFleet
 from tests.support.local_etcd.random_requests import PASSWORD, Body, Etcd, coded
 from tests.support.namespaces import outside
-from tests.unit.build import config
-from tests.unit.fleet import Answering
-from tests.unit.states import state_in, whole
+from tests.support.recordings.etcd_states import state_in, whole
 
 
 def put(key: str, value: str = "1", **more: object) -> Body:
@@ -171,6 +171,6 @@ def sites_in(directory: Path, version: str) -> EtcdLocator:
     run = Run(directory / "config.yaml")
     archive = f"{RELEASES}/etcd-v{{version}}-linux-{{arch}}.tar.gz"
     run.config = config(version, release={"archive": archive})
-    run._fleet = Answering({})
+    run._fleet = PresetFleet({})
     (directory / "work").mkdir(exist_ok=True)
     return EtcdLocator(run, directory / "work")

@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -127,6 +128,9 @@ class LongLivedCluster:
         assert sorted(history.contents.leases.values()) == sorted(LEASE_SECONDS)
         assert tuple(history.contents.users) == USERS
         self.assert_contents_survived(NAMES[0])
+
+
+LongLived = Callable[..., LongLivedCluster]  # the type of the long_lived fixture
 
 
 class SavedCluster:

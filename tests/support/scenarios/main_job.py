@@ -10,12 +10,13 @@ import time
 from datetime import datetime
 from typing import Any
 
-from tests.stores.conftest import BUCKET, KEY, SECRET, age
+from tests.support.builders.age_keys import age
 from tests.support.cluster import kept
 from tests.support.cluster.archiver import CONTINUOUS, ArchiverProcess, everything
 from tests.support.cluster.members import address
 from tests.support.hosts import Project
 from tests.support.phrases import phrase
+from tests.support.services.s3 import BUCKET, KEY, SECRET
 
 # Enough 1 MB values for the backup to be uploaded to S3 in two parts.
 LARGE_VALUES = 9

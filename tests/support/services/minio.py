@@ -11,9 +11,9 @@ from typing import Any
 
 import boto3
 
-from tests.stores.conftest import BUCKET, SECRET
 from tests.support.local_etcd.plain_etcd import free_url, until
 from tests.support.services.conda import conda_programs
+from tests.support.services.s3 import BUCKET, SECRET
 
 SERVER = "2025.01.20.14.49.07"
 CLIENT = "2025.08.13.08.35.41"

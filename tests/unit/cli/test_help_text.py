@@ -13,7 +13,7 @@ from etcdops import program_name
 from etcdops.cli import help_text
 from etcdops.cli.program import Inv
 from tests.support.examples import examples
-from tests.unit.only_parses import OnlyParses
+from tests.support.fakes.parse_only_cli import ParseOnlyInv
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_every_task_has_examples_that_parse(
         monkeypatch.setattr(sys, "argv", words)
         # The program remembers an example's -f, which must not leak into other tests.
         monkeypatch.setattr(program_name, "_options", [])
-        program = OnlyParses(name="inv", binary="inv")
+        program = ParseOnlyInv(name="inv", binary="inv")
         program.run()
         return [context.name for context in program.tasks]
 

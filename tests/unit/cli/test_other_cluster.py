@@ -14,8 +14,8 @@ from etcdops import paths
 from etcdops.cli import main
 from etcdops.cli.task import Run, task
 from etcdops.cli.tasks import ns
-from tests.unit.build import NAMES, VERSION
-from tests.unit.fake_host import FakeHosts
+from tests.support.builders.cluster_state import NAMES, VERSION
+from tests.support.fakes.hosts import FakeHosts
 
 Inv = Callable[[str], tuple[object, str]]
 CONFIG = f"""\

@@ -22,8 +22,8 @@ from etcdops.config.syntax_hints import UNKNOWN
 from etcdops.config.types import certificate_name
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES
+from tests.support.builders.cluster_state import config
 from tests.support.releases import UNSUPPORTED
-from tests.unit.build import config
 
 FLAG = "write the name of an etcd flag, such as heartbeat-interval"
 TRAILING = (

@@ -21,8 +21,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts
 from etcdops.tasks.backup import output_file, save
 from etcdops.tasks.clients import application
-from tests.unit import snapshots
-from tests.unit.keystore import NOW, make_ca, make_leaves
+from tests.support.builders.keystore import NOW, make_ca, make_leaves
+from tests.support.recordings import snapshots
 
 CONFIG = """\
 cluster: {name: prod, version: 3.6.16}

@@ -11,8 +11,8 @@ from etcdops.errors import LockLost
 from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.upkeep import upkeep
-from tests.unit.build import NAMES
-from tests.unit.fake_host import FakeHosts
+from tests.support.builders.cluster_state import NAMES
+from tests.support.fakes.hosts import FakeHosts
 
 pytestmark = pytest.mark.linux
 

@@ -16,7 +16,7 @@ from etcdops.errors import HostError
 from etcdops.paths import ROOT
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore.host_steps import step
-from tests.unit.fake_host import FakeHost, FakeHosts
+from tests.support.fakes.hosts import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
 

@@ -16,10 +16,10 @@ from etcdops.errors import OpsError, Refused
 from etcdops.pki import revocation
 from etcdops.recovery.project_dir.directory import read_files
 from etcdops.remote.runs.run import Run
+from tests.support.builders.keystore import NOW, killed
 from tests.unit.contracts import local_writers
 from tests.unit.contracts.disk import Disk, visible_files
 from tests.unit.contracts.local_writers import CONFIG, WRITERS
-from tests.unit.keystore import NOW, killed
 
 MAX_DISK_OPERATIONS = 100
 

@@ -20,11 +20,11 @@ from etcdops.tasks.backup import backup as backup_task
 from etcdops.tasks.backup.backup import NotStored, backup
 from etcdops.tasks.restore.swap_data import DataSwap
 from etcdops.tasks.space import space
-from tests.unit.build import NAMES
+from tests.support.builders.cluster_state import NAMES
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings.snapshots import manifest, put
 from tests.unit.contracts.local_writers import CONFIG, SNAPSHOT
-from tests.unit.fake_host import FakeHosts
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import manifest, put
 
 
 def fail(*_: object) -> None:
@@ -37,7 +37,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
         return manifest(put(path, SNAPSHOT).read_bytes(), taken=datetime.now(UTC))
 
     monkeypatch.setattr(new_backup, "snapshot_cluster", take_snapshot)
-    return Run(put(tmp_path / "config.yaml", CONFIG.encode()), _fleet=Answering({}))
+    return Run(put(tmp_path / "config.yaml", CONFIG.encode()), _fleet=PresetFleet({}))
 
 
 def saved(run: Run, directory: str = "backups") -> list[bytes]:

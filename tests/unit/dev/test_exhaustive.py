@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from etcdops.paths import ROOT
+from tests.support.collected_tests import collect
 from tests.support.exhaustive_plugin import LISTED, LISTED_PATHS
-from tests.unit.collection import collect
 
 
 def test_every_listed_test_exists() -> None:

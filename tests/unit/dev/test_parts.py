@@ -11,7 +11,7 @@ from dev.parts import CRASH_MATRIX, MAX_PART_SECONDS, PARTS, Part
 from dev.testing import IS_SLOW, WITH_SLOW_TESTS
 from etcdops.errors import UsageError
 from etcdops.paths import ROOT
-from tests.unit.collection import collect
+from tests.support.collected_tests import collect
 
 FOLDERS = [f"tests/{tier}" for tier in WITH_SLOW_TESTS]
 

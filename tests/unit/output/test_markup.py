@@ -16,7 +16,7 @@ from etcdops.errors import OpsError
 from etcdops.output import error_lines, markup
 from etcdops.output.markup import Clause
 from etcdops.paths import ROOT
-from tests.unit.only_parses import OnlyParses
+from tests.support.fakes.parse_only_cli import ParseOnlyInv
 
 VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"  # stands for an interpolated value
 # These modules recognize commands instead of recommending them.
@@ -130,7 +130,7 @@ def parses(monkeypatch, capsys):
         words = list(takewhile(lambda word: word.strip("|<>&") or not word, shell))
         monkeypatch.setattr(sys, "argv", words)
         with suppress(SystemExit):
-            OnlyParses(name="inv", binary="inv").run()
+            ParseOnlyInv(name="inv", binary="inv").run()
         return capsys.readouterr().err == ""
 
     def with_any_values(command):

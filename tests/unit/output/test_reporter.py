@@ -31,7 +31,7 @@ from etcdops.output import (
     one_line,
 )
 from etcdops.remote.runs.run import Run
-from tests.unit.clock import FakeClock
+from tests.support.fakes.clock import FakeClock
 
 GROUPED: dict[str, tuple[dict[str, list[str]], list[str]]] = {
     "nothing": ({}, []),

@@ -20,8 +20,8 @@ from etcdops.pki.ca_rollover import (
 from etcdops.pki.keystore import MISSING, FileAction, Keystore, MemberPki
 from etcdops.pki.read_certificate import inspect, to_pem
 from etcdops.remote.hosts.facts import fingerprints
-from tests.unit.certificates import IS_CA, certificate
-from tests.unit.keystore import (
+from tests.support.builders.certificates import IS_CA, certificate
+from tests.support.builders.keystore import (
     DAY,
     NOW,
     ONE,

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, x25519
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from etcdops.pki import ca_validation
-from tests.unit.certificates import IS_CA, NOT_CA, certificate
+from tests.support.builders.certificates import IS_CA, NOT_CA, certificate
 
 DOMAIN = x509.DNSName("example.org")
 DIRECTORY = x509.DirectoryName(x509.Name.from_rfc4514_string("O=example"))

@@ -14,7 +14,7 @@ from etcdops.pki import extra_cas
 from etcdops.pki.ca import CA
 from etcdops.pki.layout import PkiDir
 from etcdops.pki.read_certificate import to_pem
-from tests.unit.certificates import IS_CA, certificate
+from tests.support.builders.certificates import IS_CA, certificate
 
 OWN, A, B, C = (certificate(f"CN={name}", IS_CA) for name in ("own", "a", "b", "c"))
 CORRUPT = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"

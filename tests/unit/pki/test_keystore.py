@@ -35,8 +35,7 @@ from etcdops.pki.keystore import FileAction, Keystore, MemberPki
 from etcdops.pki.read_certificate import inspect, load_key, read_certificate
 from etcdops.pki.renewal import renew_from
 from etcdops.pki.serial_numbers import generation_of, next_serial
-from tests.unit.clock import FakeClock
-from tests.unit.keystore import (
+from tests.support.builders.keystore import (
     DAY,
     NOW,
     ONE,
@@ -49,6 +48,7 @@ from tests.unit.keystore import (
     plan_ca,
     plan_leaves,
 )
+from tests.support.fakes.clock import FakeClock
 
 ROLES = ("server", "peer", "client")  # each member has all three
 THREE = [

@@ -28,7 +28,7 @@ from etcdops.pki.ca import CA
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.pem_file import normalize_pem
 from etcdops.pki.read_certificate import load_key, read_certificate
-from tests.unit.keystore import NOW, ONE, make_ca, make_leaves, plan_ca
+from tests.support.builders.keystore import NOW, ONE, make_ca, make_leaves, plan_ca
 
 OWN = CA.create("Our CA", "ecdsa-p256", timedelta(days=9999), NOW)
 CERT, KEY = OWN.certificate_pem, OWN.key_pem or b""

@@ -21,8 +21,8 @@ from etcdops.remote.hosts.preflight.tls import revocation_list_lost
 from etcdops.remote.hosts.resources import File
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application, client_dir
-from tests.unit.build import TOKEN, config, fresh, serving
-from tests.unit.keystore import make_ca, make_leaves
+from tests.support.builders.cluster_state import TOKEN, config, fresh, serving
+from tests.support.builders.keystore import make_ca, make_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 MEMBER = Member(name="etcd01", address="192.0.2.11")

@@ -17,7 +17,7 @@ from etcdops.pki.keystore import Keystore
 from etcdops.pki.signing_requests import read_key
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application, client_dir
-from tests.unit.keystore import make_ca, make_leaves, plan_leaves
+from tests.support.builders.keystore import make_ca, make_leaves, plan_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 LATER = NOW + timedelta(days=360)

@@ -33,11 +33,12 @@ from etcdops.remote.ssh import CommandResult, Fleet
 from etcdops.tasks.clients import auth
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import restore_preflight
-from tests.unit import build, snapshots
-from tests.unit.build import config
-from tests.unit.runs import build_run
-from tests.unit.shell import functions_of
-from tests.unit.snapshots import info
+from tests.support.builders import cluster_state
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
+from tests.support.host_script_sources import functions_of
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import info
 
 pytestmark = pytest.mark.linux
 
@@ -180,7 +181,7 @@ def test_denied_login_stops_the_run_on_all_hosts() -> None:
     def work(host: object) -> None:
         raise Denied("not let in", hint="try again")
 
-    config = build.config()
+    config = cluster_state.config()
     with (
         Fleet(config.members, config.ssh, Path, ask=None) as fleet,
         pytest.raises(Denied) as caught,
@@ -438,8 +439,8 @@ def test_snapshot_with_auth_requires_tls_or_a_user(
 ) -> None:
     snapshot = info("large")
     assert snapshot.auth_enabled
-    config = build.config(tls=tls).model_copy(
-        update={"auth": build.config().auth.model_copy(update={"user": user})}
+    config = cluster_state.config(tls=tls).model_copy(
+        update={"auth": cluster_state.config().auth.model_copy(update={"user": user})}
     )
     messages = [
         reason.message

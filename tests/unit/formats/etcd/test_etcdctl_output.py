@@ -20,8 +20,8 @@ from etcdops.formats.etcd.etcdctl_output import (
 from etcdops.formats.etcd.known_bugs import data_loss_bug
 from etcdops.formats.etcd.quorum_and_leader import can_stop_one, quorum
 from etcdops.formats.etcd.releases import parse_version
-from tests.unit.build import status
-from tests.unit.golden import GOLDEN
+from tests.support.builders.cluster_state import status
+from tests.support.golden_files import GOLDEN
 
 RECORDED = ("3.4.23", "3.5.1", "3.5.30", "3.6.16", "3.7.3")
 REFUSED = "dial tcp 127.77.0.1:2379: connect: connection refused"

@@ -14,8 +14,8 @@ from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.flag_values import DURATION_FLAGS, invalid_value_hint
 from etcdops.formats.etcd.releases import SUPPORTED_MINORS
 from etcdops.formats.etcd.translate_settings import translate_flags
+from tests.support.golden_files import GOLDEN
 from tests.support.releases import UNSUPPORTED
-from tests.unit.golden import GOLDEN
 
 # Flags that `etcd --help` omits. They are defined in etcdmain/config.go of 3.4.23 and
 # 3.5.14, and test-config.sh accepts them with those releases.

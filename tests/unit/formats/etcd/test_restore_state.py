@@ -7,7 +7,7 @@ from etcdops.formats.etcd.why_down import ServiceFacts, find_cause
 from etcdops.remote.hosts.facts import parse_member_view
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.status import verdict
-from tests.unit.build import view
+from tests.support.builders.cluster_state import view
 
 
 def parse(*facts: str) -> RestoreState:

@@ -6,7 +6,7 @@ import pytest
 
 from etcdops.formats.etcd.revision_gaps import minimum_revision, minority_behind
 from etcdops.host_results import HostResults
-from tests.unit.build import status, view
+from tests.support.builders.cluster_state import status, view
 
 CURRENT = status(revision=50, applied=100)
 SKIPPED = status(revision=49, applied=100)

@@ -12,7 +12,15 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.split_brain import find_subclusters
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts import preflight
-from tests.unit.build import NAMES, config, member, serving, status, three, view
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    member,
+    serving,
+    status,
+    three,
+    view,
+)
 
 
 def restored(name: str, revision: int = 41) -> View:

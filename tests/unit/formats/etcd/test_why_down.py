@@ -19,7 +19,7 @@ from etcdops.formats.etcd.messages import is_damage
 from etcdops.formats.etcd.why_down import Cause, Fault, ServiceFacts, find_cause, parse
 from etcdops.remote.hosts.script_report import Report
 from tests.support.fake_journal import service_with_journal
-from tests.unit.fake_host import FakeHosts
+from tests.support.fakes.hosts import FakeHosts
 
 pytestmark = pytest.mark.linux
 

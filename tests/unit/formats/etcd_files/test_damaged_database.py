@@ -9,7 +9,7 @@ from pathlib import Path
 from etcdops.formats.etcd_files.bbolt import HEADER, Database
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, find_readable
 from etcdops.formats.etcd_files.read_keys import read_changes
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 WHOLE = snapshots.content("3.6.16")
 PAGE = 4096

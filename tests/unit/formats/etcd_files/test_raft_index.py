@@ -9,7 +9,7 @@ from etcdops.formats.etcd_files import raft_index, wal
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 INDEX = 1_798_296_111_604_084
 

@@ -13,7 +13,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.protobuf import varint
 from etcdops.formats.etcd_files.read_keys import parse, read_changes
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 number = st.integers(1, 2**63 - 1)
 

@@ -26,8 +26,8 @@ from etcdops.formats.etcd_files import verify
 from etcdops.formats.etcd_files.bbolt import BRANCH, LEAF, fnv64a
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from tests.unit import snapshots
-from tests.unit.snapshots import NAMES, put
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import NAMES, put
 
 PAGE = 4096
 SUM = "the SHA-256 at its end does not match its content"

@@ -12,7 +12,7 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import read_fields, varint
 from etcdops.formats.etcd_files.wal import Position
-from tests.unit.wal_files import NAMES, ZEROS, log, of, said
+from tests.support.recordings.wal_files import NAMES, ZEROS, log, of, said
 
 
 def read(records: list[bytes]) -> wal.Wal:

@@ -12,8 +12,8 @@ from etcdops.formats.etcd_files import wal, wal_entries
 from etcdops.formats.etcd_files.crc32c import crc32c
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import WalEntry, parse_request, read_entries
-from tests.unit.logs_on_hosts import committed, put
-from tests.unit.wal_files import CLIENTS, NAMES, read, requests, said
+from tests.support.builders.host_wals import committed, put
+from tests.support.recordings.wal_files import CLIENTS, NAMES, read, requests, said
 
 
 @pytest.mark.parametrize("name", NAMES)

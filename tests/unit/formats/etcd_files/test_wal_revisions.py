@@ -11,7 +11,7 @@ from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_files.wal_entries import Request, last_entry_in, parse_request
 from etcdops.formats.etcd_files.wal_revisions import find_revisions
-from tests.unit.wal_files import CLIENTS, read, said, snapshot
+from tests.support.recordings.wal_files import CLIENTS, read, said, snapshot
 
 
 def requests_between(before: Path, after: Path, name: str) -> list[Request]:

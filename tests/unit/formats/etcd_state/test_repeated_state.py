@@ -21,8 +21,15 @@ from etcdops.formats.etcd_state.state import DISARM, NOSPACE, RAISE, State
 from etcdops.formats.etcd_state.users import UnsupportedRequest, Users
 from etcdops.recovery.replay.python_replayer import PythonReplayer
 from etcdops.recovery.replay.replay_input import LoggedRequest
-from tests.unit import snapshots
-from tests.unit.states import VERSIONS, content, put, repeated, state_in, whole
+from tests.support.recordings import snapshots
+from tests.support.recordings.etcd_states import (
+    VERSIONS,
+    content,
+    put,
+    repeated,
+    state_in,
+    whole,
+)
 
 
 @pytest.fixture

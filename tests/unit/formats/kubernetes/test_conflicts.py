@@ -20,8 +20,8 @@ from etcdops.output.markup import plain
 from etcdops.recovery.plan.recovery_target import AtTime
 from etcdops.remote.runs.time_args import parse_time
 from etcdops.tasks.restore.hints import RestoreHints
-from tests.unit import registry
-from tests.unit.registry import made_up, one_by_one
+from tests.support.recordings import kubernetes_registry
+from tests.support.recordings.kubernetes_registry import made_up, one_by_one
 
 
 def encrypted(path: str) -> KeyValue:
@@ -34,7 +34,7 @@ def why_not(old: Sequence[KeyValue], present: Sequence[KeyValue]) -> str:
     The ``present`` objects are treated as created in the given order.
     """
     entries = one_by_one(*present)
-    relations = registry.relations(old)
+    relations = kubernetes_registry.relations(old)
     one = relations.objects[old[0].key]
     now = read_objects(entries)[one.key]
     replacement = Overwrite(one, now, now.revision)
@@ -132,7 +132,7 @@ def test_recreated_object_is_kept_if_another_may_depend_on_it(old, present, is_h
 
 
 def test_object_created_in_the_same_revision_may_depend_on_the_new_uid() -> None:
-    graph = registry.relations([DATABASE])
+    graph = kubernetes_registry.relations([DATABASE])
     (old,) = graph.objects.values()
     entries = [entry._replace(changed=5) for entry in (NEW_DATABASE, PASSWORD)]
     overwrite = Overwrite(old, read_objects(entries)[old.key], 5)
@@ -172,7 +172,7 @@ def test_volume_keeps_a_claim_that_exists(old_claim, new_claim, is_harmful) -> N
     (volume,) = read_objects([made_up("persistentvolumes/v")]).values()
     old, now = (volume._replace(claim=claim) for claim in (old_claim, new_claim))
     live = LiveObjects([DATABASE, POD])
-    graph = registry.relations([])
+    graph = kubernetes_registry.relations([])
     found = harmful_overwrites([Overwrite(old, now, 0)], graph, [old], live)
     assert bool(found) is is_harmful
 
@@ -189,7 +189,7 @@ def test_address_is_taken_only_by_a_different_object(name, address, is_taken) ->
 
 
 def test_a_volume_is_not_taken_from_its_claim() -> None:
-    keys = registry.keys_at(522)
+    keys = kubernetes_registry.keys_at(522)
     volume = keys[b"/registry/persistentvolumes/shop"]
     claims = [
         keys[b"/registry/persistentvolumeclaims/%s/data-db-0" % name]
@@ -204,20 +204,20 @@ def test_a_volume_is_not_taken_from_its_claim() -> None:
 
 def test_crd_with_a_newer_stored_version_is_not_overwritten() -> None:
     directory = b"/registry/apiextensions.k8s.io/customresourcedefinitions/"
-    old = registry.keys_at(522)[directory + b"widgets.example.com"]
+    old = kubernetes_registry.keys_at(522)[directory + b"widgets.example.com"]
     upgraded = old._replace(value=old.value.replace(b'["v1"]', b'["v1","v2"]'))
     assert "version v2" in why_not([old], [upgraded])
 
 
 def test_service_account_used_by_pods_is_not_overwritten() -> None:
-    new = registry.keys_at(522)[b"/registry/serviceaccounts/shop/default"]
+    new = kubernetes_registry.keys_at(522)[b"/registry/serviceaccounts/shop/default"]
     old = made_up("serviceaccounts/shop/default")
     assert "token" in why_not([old], [new, made_up("pods/shop/web")])
 
 
 def test_node_port_allocations_are_not_overwritten() -> None:
-    old = registry.relations(
-        [registry.keys_at(522)[b"/registry/ranges/servicenodeports"]]
+    old = kubernetes_registry.relations(
+        [kubernetes_registry.keys_at(522)[b"/registry/ranges/servicenodeports"]]
     )
     assert restore_order.left_out(old, old.objects.values(), old.objects)
 
@@ -227,7 +227,7 @@ def test_secret_owner_is_inferred_from_the_topmost_custom_object() -> None:
         made_up("services/specs/a/db-p"),
         made_up("x.io/probes/a/db", "db", uid="2"),
     ]
-    old = registry.relations([*others, DATABASE, PASSWORD])
+    old = kubernetes_registry.relations([*others, DATABASE, PASSWORD])
     assert old.inferred_owners(old.objects[PASSWORD.key]) == old.in_keys([DATABASE])
 
 

@@ -14,8 +14,8 @@ from etcdops.tasks.keys.history.changes import (
     restore_keys_commands,
 )
 from etcdops.tasks.keys.history.collect_changes import KeyFilter, classify_changes
-from tests.unit import registry
-from tests.unit.registry import gone, made_up, one_by_one
+from tests.support.recordings import kubernetes_registry
+from tests.support.recordings.kubernetes_registry import gone, made_up, one_by_one
 
 ALL_KEYS = KeyFilter(b"")
 
@@ -37,11 +37,13 @@ def commands(groups: list[ChangeGroup]) -> list[str]:
 
 
 def until(revision: int) -> list[KeyValue]:
-    return [change for change in registry.changes() if change.changed <= revision]
+    return [
+        change for change in kubernetes_registry.changes() if change.changed <= revision
+    ]
 
 
 def test_deletion_is_one_line_with_a_command_to_undo_it() -> None:
-    shown = rows(until(registry.AFTER_THREE_DELETIONS), after=522)
+    shown = rows(until(kubernetes_registry.AFTER_THREE_DELETIONS), after=522)
     assert sorted(lines(shown)) == [
         "deleted Deployment blog/web: 1 Pod, 1 ReplicaSet",
         (
@@ -69,7 +71,7 @@ def test_crd_deletion_includes_its_objects_and_dependents() -> None:
 
 
 def test_restored_deletion_is_not_suggested_again() -> None:
-    shown = rows(registry.changes(), after=522)
+    shown = rows(kubernetes_registry.changes(), after=522)
     deleted = [line for line in lines(shown) if line.startswith("deleted")]
     assert len(deleted) == 5
     assert all(line.endswith("(restored since)") for line in deleted)
@@ -92,7 +94,9 @@ def test_a_prefix_finds_the_whole_deletion() -> None:
 
 def test_revision_is_omitted_if_the_request_was_compacted() -> None:
     later = [change for change in until(590) if change.changed > 530]
-    compacted = sorted(registry.keys_at(530).values(), key=lambda entry: entry.changed)
+    compacted = sorted(
+        kubernetes_registry.keys_at(530).values(), key=lambda entry: entry.changed
+    )
     shown = rows([*compacted, *later], after=530)
     assert commands(shown) == ["inv restore-keys --namespace=shop"]
 

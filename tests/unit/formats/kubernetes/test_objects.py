@@ -22,8 +22,8 @@ from etcdops.formats.kubernetes.object_selector import parse_selector
 from etcdops.formats.kubernetes.objects import count_of_kind, describe, read_object
 from etcdops.tasks.backup.sizes import sizes
 from etcdops.tasks.keys.key_tasks import show_all, show_value
-from tests.unit import registry, snapshots
-from tests.unit.fleet import Answering, run_of
+from tests.support.fakes.fleet import PresetFleet, run_of
+from tests.support.recordings import kubernetes_registry, snapshots
 
 POD = b"/registry/pods/shop/db-0"
 
@@ -56,7 +56,7 @@ def test_key_is_parsed_into_resource_namespace_and_name(
     ],
 )
 def test_recorded_objects_are_described(path: str, revision: int, text: str) -> None:
-    entry = registry.keys_at(revision)[f"/registry/{path}".encode()]
+    entry = kubernetes_registry.keys_at(revision)[f"/registry/{path}".encode()]
     said = describe(read_object(entry.key, entry.value))
     assert (
         re.sub(r"2026-12-26 [\d:]+", "DAY", re.sub(r"\S{8}-\S{26}\w", "UID", said))
@@ -83,9 +83,11 @@ def test_arbitrary_value_never_raises(start: bytes, rest: bytes) -> None:
         b"kind: Pod",
         b"k8s\0\xff",
         b"\0k8s\7 another algorithm",
-        registry.compressed(b'{"kind": "Pod", "metadata": {"uid": "1"}}')[:-9],
+        kubernetes_registry.compressed(b'{"kind": "Pod", "metadata": {"uid": "1"}}')[
+            :-9
+        ],
         pytest.param(b"[" * 100_000, id="deep"),
-        pytest.param(registry.compressed(bytes(3 << 20)), id="large"),
+        pytest.param(kubernetes_registry.compressed(bytes(3 << 20)), id="large"),
     ],
 )
 def test_undecodable_values_are_opaque_objects(value: bytes) -> None:
@@ -94,13 +96,20 @@ def test_undecodable_values_are_opaque_objects(value: bytes) -> None:
 
 
 def test_a_compressed_object_is_read() -> None:
-    entry = registry.keys_at(522)[b"/registry/configmaps/shop/kube-root-ca.crt"]
-    for value in (registry.compressed(entry.value), b"\0k8s" + bytes(5) + entry.value):
+    entry = kubernetes_registry.keys_at(522)[
+        b"/registry/configmaps/shop/kube-root-ca.crt"
+    ]
+    for value in (
+        kubernetes_registry.compressed(entry.value),
+        b"\0k8s" + bytes(5) + entry.value,
+    ):
         assert read_object(entry.key, value) == read_object(entry.key, entry.value)
         assert to_document(value) == to_document(entry.value)
 
 
-@pytest.mark.parametrize("plain", [b"\xd9\xd9\xf7\xa0", registry.compressed(b"{}")])
+@pytest.mark.parametrize(
+    "plain", [b"\xd9\xd9\xf7\xa0", kubernetes_registry.compressed(b"{}")]
+)
 def test_aescbc_accepts_each_known_encoding(plain: bytes) -> None:
     key = EncryptionKey("aescbc", "one", bytes(32))
     cipher = Cipher(algorithms.AES(key.secret), modes.CBC(bytes(16))).encryptor()
@@ -119,24 +128,32 @@ def test_kinds_are_pluralized() -> None:
     "typed", ["deploy/web", "Deployment/web", "deployments/web", "deployment.apps/web"]
 )
 def test_selector_accepts_every_spelling_of_a_kind(typed: str) -> None:
-    objects = registry.relations(registry.keys_at(522).values()).objects.values()
+    objects = kubernetes_registry.relations(
+        kubernetes_registry.keys_at(522).values()
+    ).objects.values()
     assert str(parse_selector("shop", typed).choose(objects)) == "Deployment shop/web"
 
 
 def test_selector_accepts_a_fully_qualified_kind() -> None:
-    objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
+    objects = kubernetes_registry.relations(
+        [kubernetes_registry.made_up("roles/a/b")]
+    ).objects.values()
     assert parse_selector("a", "role.rbac.authorization.k8s.io/b").choose(objects)
     assert not parse_selector("a", "role.iam.example.com/b").choose(objects)
 
 
 def test_short_custom_group_does_not_match_a_built_in_kind() -> None:
-    objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
+    objects = kubernetes_registry.relations(
+        [kubernetes_registry.made_up("roles/a/b")]
+    ).objects.values()
     assert not parse_selector("a", "role.iam/b").choose(objects)
 
 
 def test_ambiguous_kind_requires_its_group() -> None:
     paths = ("a.io/gateways/shop/web", "b.io/gateways/shop/web")
-    objects = registry.relations(map(registry.made_up, paths)).objects.values()
+    objects = kubernetes_registry.relations(
+        map(kubernetes_registry.made_up, paths)
+    ).objects.values()
     with pytest.raises(UsageError, match="more than one") as raised:
         parse_selector("shop", "gateways/web").choose(objects)
     assert "--object=gateways.b.io/web" in raised.value.hint
@@ -156,8 +173,8 @@ def test_invalid_selector_is_refused(
 def test_pipe_gets_raw_bytes_and_terminal_gets_a_description(
     capsysbinary: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run = run_of(Answering({}))
-    entry = registry.keys_at(522)[POD]
+    run = run_of(PresetFleet({}))
+    entry = kubernetes_registry.keys_at(522)[POD]
     show_value(run, POD.decode(), entry.value, {}, in_hex=False)
     said = capsysbinary.readouterr()
     assert said.out == entry.value
@@ -170,9 +187,9 @@ def test_pipe_gets_raw_bytes_and_terminal_gets_a_description(
 
 
 def test_sizes_by_namespace_and_by_kind(tmp_path: Path, capsys: Any) -> None:
-    run = run_of(Answering({}))
+    run = run_of(PresetFleet({}))
     run.config, run.json = snapshots.config(tmp_path), True
-    path = str(snapshots.put(tmp_path / "a.db", registry.content()))
+    path = str(snapshots.put(tmp_path / "a.db", kubernetes_registry.content()))
 
     def counted(by: str, prefix: str = "") -> dict[str, int]:
         sizes(run, path, prefix, by=by)

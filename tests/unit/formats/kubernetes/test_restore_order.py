@@ -32,12 +32,12 @@ from etcdops.tasks.restore.plan_objects import (
     objects_among,
     with_current_owners,
 )
-from tests.unit import registry, snapshots
-from tests.unit.build import status, view
-from tests.unit.clock import FakeClock
-from tests.unit.fleet import Answering, run_of
-from tests.unit.logs_on_hosts import set_members
-from tests.unit.registry import made_up, with_spec
+from tests.support.builders.cluster_state import status, view
+from tests.support.builders.host_wals import set_members
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import PresetFleet, run_of
+from tests.support.recordings import kubernetes_registry, snapshots
+from tests.support.recordings.kubernetes_registry import made_up, with_spec
 
 WIDGET = b"/registry/example.com/widgets/blog/till"
 SECRET = b"/registry/secrets/blog/till-key"
@@ -51,7 +51,9 @@ class Cluster:
 
     def __init__(self, run: Run) -> None:
         self.run = run
-        self.keys = registry.keys_at(registry.AFTER_THREE_DELETIONS)
+        self.keys = kubernetes_registry.keys_at(
+            kubernetes_registry.AFTER_THREE_DELETIONS
+        )
         self.transactions: list[list[bytes]] = []
         self.meanwhile: Callable[[float], object] = lambda seconds: None
 
@@ -63,7 +65,7 @@ class Cluster:
         return ""
 
     def read(self, first: bytes, end: bytes, revision: int = 0) -> list[KeyValue]:
-        keys = registry.keys_at(revision) if revision else self.keys
+        keys = kubernetes_registry.keys_at(revision) if revision else self.keys
         return [entry for key, entry in sorted(keys.items()) if first <= key < end]
 
     def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
@@ -96,7 +98,7 @@ class Cluster:
         )
 
     def plan(self, *wanted: KeyValue) -> WritePlan:
-        old = with_current_owners(self, registry.relations(wanted).objects)
+        old = with_current_owners(self, kubernetes_registry.relations(wanted).objects)
         return make_plan(self, old, wanted, b"")
 
 
@@ -104,12 +106,12 @@ class Cluster:
 def cluster(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, clock: FakeClock
 ) -> Cluster:
-    run = run_of(Answering({}))
+    run = run_of(PresetFleet({}))
     run.config, run.yes = snapshots.config(tmp_path, dir=str(tmp_path)), True
     cluster = Cluster(run)
 
     def take(run: object, views: object, target: Path) -> Manifest:
-        data = snapshots.put(target, registry.content()).read_bytes()
+        data = snapshots.put(target, kubernetes_registry.content()).read_bytes()
         return snapshots.manifest(data, revision=875)
 
     monkeypatch.setattr(executor.create, "snapshot_best_effort", take)
@@ -124,7 +126,7 @@ def cluster(
 
 def test_only_the_selected_namespace_is_restored(cluster: Cluster, capsys: Any) -> None:
     cluster.restore("shop")
-    before = registry.keys_at(522)
+    before = kubernetes_registry.keys_at(522)
     of_shop = [key for key in before if b"/shop/" in key and b"/events/" not in key]
     assert sorted(cluster.written[:-1]) == sorted(of_shop)
     assert cluster.transactions[-1] == [b"/registry/namespaces/shop"]
@@ -152,7 +154,7 @@ def test_encrypted_object_is_restored_with_its_inferred_owner(cluster: Cluster) 
 
 
 def test_crd_is_written_before_its_objects(cluster: Cluster) -> None:
-    cluster.keys = registry.keys_at(842)
+    cluster.keys = kubernetes_registry.keys_at(842)
     cluster.restore(None, "crd/widgets.example.com")
     assert [len(keys) for keys in cluster.transactions] == [1, 9]
     assert cluster.written[0].endswith(b"definitions/widgets.example.com")
@@ -211,7 +213,7 @@ def test_namespace_without_a_known_deletion_is_an_error(cluster: Cluster) -> Non
 
 def test_restore_waits_for_a_deletion_in_progress(cluster: Cluster) -> None:
     ended = cluster.keys
-    cluster.keys = registry.keys_at(530)
+    cluster.keys = kubernetes_registry.keys_at(530)
     with pytest.raises(Refused, match="still deleting Namespace shop"):
         cluster.restore("shop")
     assert not cluster.written
@@ -265,7 +267,7 @@ def test_dependents_are_skipped_if_their_owner_is_not_restored(
 
 
 def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
-    new = registry.one_by_one(
+    new = kubernetes_registry.one_by_one(
         made_up("deployments/blog/web"), made_up("pods/blog/a", "web")
     )
     cluster.keys |= {entry.key: entry for entry in new}
@@ -289,7 +291,7 @@ def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
 
 
 def test_service_with_a_conflicting_address_is_skipped(cluster: Cluster) -> None:
-    old = registry.keys_at(522)[b"/registry/services/specs/shop/web"]
+    old = kubernetes_registry.keys_at(522)[b"/registry/services/specs/shop/web"]
     other = old._replace(key=b"/registry/services/specs/blog/pay")
     cluster.keys[other.key] = other
     assert "cannot be restored: Service blog/pay now uses its" in errors(
@@ -365,9 +367,9 @@ def test_objects_that_kubernetes_would_delete_are_skipped() -> None:
         made_up("pods/a/ending", dying=True),
         made_up("configmaps/a/fine", "stayed"),
     ]
-    old = registry.relations([*owners, *missing])
+    old = kubernetes_registry.relations([*owners, *missing])
     fresh = made_up("deployments/a/anew", uid="2")
-    present = registry.relations([made_up("namespaces/a"), fresh, owners[1]])
+    present = kubernetes_registry.relations([made_up("namespaces/a"), fresh, owners[1]])
     wanted = [old.objects[entry.key] for entry in missing]
     assert {*restore_order.left_out(old, wanted, present.objects)} == {*wanted[:-1]}
 
@@ -382,8 +384,8 @@ def test_objects_that_kubernetes_would_delete_are_skipped() -> None:
     ids=["deleted", "terminating", "active"],
 )
 def test_a_namespace_outside_of_the_prefix_must_be_active(namespaces, reasons):
-    old = registry.relations([made_up("example.com/widgets/a/db")])
-    present = registry.relations(namespaces).objects
+    old = kubernetes_registry.relations([made_up("example.com/widgets/a/db")])
+    present = kubernetes_registry.relations(namespaces).objects
     assert [
         *restore_order.left_out(old, old.objects.values(), present).values()
     ] == reasons
@@ -392,17 +394,21 @@ def test_a_namespace_outside_of_the_prefix_must_be_active(namespaces, reasons):
 def test_only_objects_with_a_controller_count_as_replaced() -> None:
     deployment = made_up("deployments/a/web")
     others = [made_up("replicasets/a/set", "web"), made_up("pods/a/pod", "set")]
-    old = registry.relations([deployment, *others])
+    old = kubernetes_registry.relations([deployment, *others])
     gone = [old.objects[entry.key] for entry in others]
     assert (
-        restore_order.replaced(gone, old, registry.relations([deployment]).objects)
+        restore_order.replaced(
+            gone, old, kubernetes_registry.relations([deployment]).objects
+        )
         == gone
     )
     assert restore_order.replaced(gone, old, {}) == []
 
 
 def test_objects_that_own_each_other_are_written() -> None:
-    old = registry.relations([made_up("as/x/a", "b"), made_up("bs/x/b", "a")])
+    old = kubernetes_registry.relations(
+        [made_up("as/x/a", "b"), made_up("bs/x/b", "a")]
+    )
     assert [
         len(stage) for stage in restore_order.stages(old, old.objects.values(), {})
     ] == [2]
@@ -413,7 +419,7 @@ def test_opaque_object_is_restored_with_its_namespace(
     cluster: Cluster, value: bytes, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     key = b"/registry/example.com/widgets/shop/till"
-    keys = registry.keys_at(522) | {key: KeyValue(key, value, 500)}
+    keys = kubernetes_registry.keys_at(522) | {key: KeyValue(key, value, 500)}
     monkeypatch.setattr(restore_objects, "read_from", lambda *_: ("a backup", keys, ""))
     cluster.restore("shop", revision="522")
     assert cluster.keys[key].value == value
@@ -423,7 +429,7 @@ def test_opaque_object_is_restored_with_its_namespace(
 def test_opaque_owner_is_written_with_its_dependents() -> None:
     owner = KeyValue(b"/registry/example.com/anies/a/db", b"\xd9\xd9\xf7\xa0", 0)
     claim = made_up("persistentvolumeclaims/a/data", "db")
-    old = registry.relations([claim, owner])
+    old = kubernetes_registry.relations([claim, owner])
     family = old.family(old.objects[owner.key])
     assert [one.key for one in family] == [owner.key, claim.key]
     assert list(restore_order.stages(old, family, {})) == [[family]]
@@ -501,8 +507,8 @@ ORDERS = {
 def test_objects_are_written_in_dependency_order(
     wanted: list[KeyValue], current: list[KeyValue], stages: list[list[str]]
 ) -> None:
-    old = registry.relations(wanted)
-    present = registry.relations(current).objects
+    old = kubernetes_registry.relations(wanted)
+    present = kubernetes_registry.relations(current).objects
     planned = restore_order.stages(old, old.objects.values(), present)
     assert [[*map(names, stage)] for stage in planned] == stages
 
@@ -516,8 +522,8 @@ def test_requested_pod_is_restored_unless_its_owner_would_delete_it(
 ) -> None:
     pod, parent = made_up("pods/a/pod", "up"), made_up("owners/a/up")
     parent = parent._replace(value=parent.value.replace(b"Owner", owner.encode()))
-    old = registry.relations([pod, parent])
-    present = registry.relations([NAMESPACE, parent]).objects
+    old = kubernetes_registry.relations([pod, parent])
+    present = kubernetes_registry.relations([NAMESPACE, parent]).objects
     key = pod.key if is_requested else b""
     skipped = restore_order.left_out(old, [old.objects[pod.key]], present, key)
     assert bool(skipped) == is_skipped
@@ -525,7 +531,7 @@ def test_requested_pod_is_restored_unless_its_owner_would_delete_it(
 
 @pytest.mark.parametrize("exists", [False, True])
 def test_current_service_allocations_are_never_overwritten(exists: bool) -> None:
-    old = registry.relations([made_up("ranges/serviceips")]).objects
+    old = kubernetes_registry.relations([made_up("ranges/serviceips")]).objects
     current = old if exists else {}
     skipped = restore_order.left_out(ObjectGraph(old), old.values(), current)
     assert bool(skipped) == exists
@@ -534,8 +540,8 @@ def test_current_service_allocations_are_never_overwritten(exists: bool) -> None
 @pytest.mark.parametrize("has_definition", [False, True])
 def test_custom_object_needs_its_definition_if_it_had_one(has_definition: bool) -> None:
     db = made_up("x.io/dbs/a/db")
-    old = registry.relations([db, *[CRD] * has_definition])
-    present = registry.relations([NAMESPACE]).objects
+    old = kubernetes_registry.relations([db, *[CRD] * has_definition])
+    present = kubernetes_registry.relations([NAMESPACE]).objects
     skipped = restore_order.left_out(old, [old.objects[db.key]], present)
     assert bool(skipped) == has_definition
 
@@ -544,7 +550,7 @@ def test_inferred_owner_has_the_longest_matching_name_and_no_owner() -> None:
     secret = encrypted("secrets/a/db-main-key")
     best = made_up("x.io/dbs/a/db-main", uid="best")
     others = [made_up("x.io/dbs/a/db"), made_up("x.io/sets/a/db-main", "best")]
-    old = registry.relations([secret, *others, best])
+    old = kubernetes_registry.relations([secret, *others, best])
     lineage = old.lineage(old.objects[secret.key])
     assert [one.key for one in lineage] == [secret.key, best.key]
     assert old.inferred_owners(lineage[0]) == lineage[1:]
@@ -552,7 +558,9 @@ def test_inferred_owner_has_the_longest_matching_name_and_no_owner() -> None:
 
 def test_lineage_follows_the_first_owner_and_stops_at_a_cycle() -> None:
     chain = [("one", "two"), ("two", "three"), ("three", "two")]
-    old = registry.relations(made_up(f"as/a/{name}", owner) for name, owner in chain)
+    old = kubernetes_registry.relations(
+        made_up(f"as/a/{name}", owner) for name, owner in chain
+    )
     first, second, _ = old.objects.values()
     assert names(old.lineage(first)) == "one two three"
     assert names(old.family(second)) == "two one three"
@@ -561,7 +569,7 @@ def test_lineage_follows_the_first_owner_and_stops_at_a_cycle() -> None:
 def test_opaque_owner_may_be_cluster_scoped() -> None:
     owner, dependent = encrypted("x.io/anies/db"), made_up("pods/a/pod", "db")
     other_kind = encrypted("secrets/a/db")
-    old = registry.relations([other_kind, owner, dependent])
+    old = kubernetes_registry.relations([other_kind, owner, dependent])
     assert old.owners(old.objects[dependent.key]) == [old.objects[owner.key]]
 
 
@@ -578,21 +586,21 @@ def test_opaque_owner_may_be_cluster_scoped() -> None:
 def test_owners_may_be_outside_of_the_prefix(
     entries: list[KeyValue], expected: bool
 ) -> None:
-    old = registry.relations(entries)
+    old = kubernetes_registry.relations(entries)
     assert old.may_have_unread_owners(old.objects[entries[0].key]) == expected
 
 
 def test_family_may_own_other_opaque_objects_in_its_namespace() -> None:
     family = [encrypted("x.io/dbs/a/db"), made_up("x.io/dbs/global")]
     others = ["secrets/a/key", "secrets/b/elsewhere", "x.io/dbs/unscoped"]
-    old = registry.relations(
+    old = kubernetes_registry.relations(
         [*family, *map(encrypted, others), made_up("configmaps/a/plain")]
     )
     assert names(old.opaque_in_same_namespaces(old.in_keys(family))) == "key"
 
 
 def test_skipped_root_and_namespace_have_their_refusal_kinds() -> None:
-    old = registry.relations([made_up("configmaps/a/map")])
+    old = kubernetes_registry.relations([made_up("configmaps/a/map")])
     (root,) = old.objects.values()
     skipped = WritePlan([], {}, {}, {root: "why"}, {}, {}, False)
     taken = replace(skipped, taken=skipped.left_out)
@@ -655,7 +663,7 @@ def test_plan_finds_owners_outside_of_the_prefix(cluster: Cluster) -> None:
     owners = [made_up("cronjobs/a/early"), made_up("jobs/a/late")]
     pod = made_up("pods/a/pod", "early", "late")
     cluster.keys = {entry.key: entry for entry in (*owners, NAMESPACE)}
-    old = with_current_owners(cluster, registry.relations([pod]).objects)
+    old = with_current_owners(cluster, kubernetes_registry.relations([pod]).objects)
     assert names(old.objects.values()) == "early late pod"
     assert not make_plan(cluster, old, [pod], b"").entries
     plan = make_plan(cluster, old, [pod], pod.key)
@@ -665,12 +673,14 @@ def test_plan_finds_owners_outside_of_the_prefix(cluster: Cluster) -> None:
 def test_plan_includes_the_current_volume_of_a_claim(cluster: Cluster) -> None:
     claim, bound = made_up("persistentvolumeclaims/a/data"), volume(b"Retain")
     cluster.keys = {bound.key: bound}
-    plan = make_plan(cluster, registry.relations([claim, bound]), [claim], b"")
+    plan = make_plan(
+        cluster, kubernetes_registry.relations([claim, bound]), [claim], b""
+    )
     assert [*plan.present] == [bound.key]
 
 
 def restorer_of(cluster: Cluster, *old: KeyValue) -> write_objects.KeyRestorer:
-    graph = registry.relations(old)
+    graph = kubernetes_registry.relations(old)
     hints = Mock(in_hex=False)
     return write_objects.KeyRestorer(cluster.run, cluster, graph, "", hints, b"", "key")
 
@@ -706,9 +716,9 @@ def test_dependent_is_not_written_if_its_owner_changed(cluster: Cluster) -> None
 def test_terminating_object_is_an_error_unless_it_is_routine() -> None:
     routine = [made_up("pods/a/pod", "set", dying=True), made_up("secrets/a/active")]
     write_objects.require_none_terminating(
-        registry.relations(routine).objects.values(), "backup"
+        kubernetes_registry.relations(routine).objects.values(), "backup"
     )
-    dying = registry.relations([made_up("secrets/a/key", dying=True)])
+    dying = kubernetes_registry.relations([made_up("secrets/a/key", dying=True)])
     with pytest.raises(OpsError):
         write_objects.require_none_terminating(dying.objects.values(), "backup")
 
@@ -732,8 +742,8 @@ def test_readable_objects_need_no_default_namespace(cluster: Cluster) -> None:
 
 
 def test_skipped_object_is_no_refusal_if_its_containers_exist() -> None:
-    old = registry.relations([made_up("x.io/dbs/a/db")])
-    present = registry.relations([NAMESPACE]).objects
+    old = kubernetes_registry.relations([made_up("x.io/dbs/a/db")])
+    present = kubernetes_registry.relations([NAMESPACE]).objects
     skipped = dict.fromkeys(old.objects.values(), "why")
     plan = WritePlan([], {}, present, skipped, {}, {}, False)
     write_objects.refuse_without_namespace(old, plan)
@@ -741,6 +751,6 @@ def test_skipped_object_is_no_refusal_if_its_containers_exist() -> None:
 
 def test_family_has_a_shared_dependent_once() -> None:
     owned = [made_up("bs/a/child", "root"), made_up("cs/a/both", "root", "child")]
-    old = registry.relations([made_up("as/a/root"), *owned])
+    old = kubernetes_registry.relations([made_up("as/a/root"), *owned])
     root, *_ = old.objects.values()
     assert names(old.family(root)) == "root child both"

@@ -26,6 +26,7 @@ from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
 from etcdops.recovery.replay.etcd_replayer import SavedData
 from etcdops.recovery.replay.python_replayer import python_replayer
 from etcdops.recovery.store.witnesses import ReplayMismatch, Witness
+from tests.support.builders.runs import build_run
 from tests.unit.recovery.data_dir.synthetic import (
     GAP,
     NOOP,
@@ -40,7 +41,6 @@ from tests.unit.recovery.data_dir.synthetic import (
     scan,
     write_snapshot,
 )
-from tests.unit.runs import build_run
 
 A, B, C = put(b"a"), put(b"b"), put(b"c")
 BASE, RAW, GUESS = "base.db", "raw.db", "guess.db"

@@ -25,8 +25,8 @@ from etcdops.recovery.data_dir.start_points import (
 )
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.etcd_locator import EtcdCrashed, EtcdFailed
+from tests.support.builders.runs import build_run
 from tests.unit.recovery.data_dir.starts import start_at
-from tests.unit.runs import build_run
 
 NEW = start_at(LATEST, revision=5, entry=8)
 OLD = start_at(PREVIOUS, revision=4, entry=7)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.recovery.data_dir.source import DataDirFlags, DataDirSource, open_source
+from tests.support.builders.runs import build_run
 from tests.unit.recovery.data_dir.synthetic import (
     PADDING,
     WalRecord,
@@ -16,7 +17,6 @@ from tests.unit.recovery.data_dir.synthetic import (
     put,
     write_snapshot,
 )
-from tests.unit.runs import build_run
 
 CREATED = [entry(1), entry(2, term=2)]
 ROTATED = [entry(5, put(b"a"), term=2)]

@@ -27,6 +27,7 @@ from etcdops.recovery.data_dir.start_points import (
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.etcd_requests import root_request
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from tests.support.builders.runs import build_run
 from tests.unit.recovery.data_dir.starts import start_at
 from tests.unit.recovery.data_dir.synthetic import (
     GAP,
@@ -44,7 +45,6 @@ from tests.unit.recovery.data_dir.synthetic import (
     write_commits,
     write_snapshot,
 )
-from tests.unit.runs import build_run
 
 pytestmark = pytest.mark.usefixtures("no_system_tmp")
 

@@ -14,7 +14,8 @@ from etcdops.formats.etcd_files.protobuf import message, read_fields
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.recovery.data_dir import wal_scan
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
-from tests.unit import wal_files
+from tests.support.recordings import wal_files
+from tests.support.recordings.wal_files import ZEROS
 from tests.unit.recovery.data_dir.synthetic import (
     GAP,
     NOOP,
@@ -25,7 +26,6 @@ from tests.unit.recovery.data_dir.synthetic import (
     entry,
     scan,
 )
-from tests.unit.wal_files import ZEROS
 
 LOG = wal_files.log("clients-3.6") + ZEROS
 FIRST, *_, LAST = (entry.index for entry in wal_files.read("clients-3.6"))

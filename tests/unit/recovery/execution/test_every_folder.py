@@ -24,10 +24,10 @@ from etcdops.recovery.repository.last_seen import (
 from etcdops.recovery.repository.listing import UnsentRecords
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot_ref import Latest
+from tests.support.builders.runs import build_run
+from tests.support.builders.wal_archives import record
+from tests.support.recordings.snapshots import config
 from tests.unit.recovery.plan.model import STEP, World, worlds
-from tests.unit.runs import build_run
-from tests.unit.snapshots import config
-from tests.unit.stored_log import record
 
 STORE = SimpleNamespace(where="store", denied={})
 

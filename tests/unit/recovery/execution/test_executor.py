@@ -37,13 +37,12 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.recovery.store.archive.wal_archive import add_segment
 from etcdops.recovery.store.local import LocalStore
-from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
-from tests.unit import build, snapshots
-from tests.unit.logs_on_hosts import set_members
-from tests.unit.probes import asked
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import (
+from tests.support.builders import cluster_state
+from tests.support.builders.age_keys import age
+from tests.support.builders.host_wals import set_members
+from tests.support.builders.probes import asked
+from tests.support.builders.wal_archives import (
     HOUR,
     ID,
     THERE,
@@ -54,6 +53,8 @@ from tests.unit.stored_log import (
     piece,
     record,
 )
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import NOW
 
 
 def test_store_outage_does_not_cause_fallback_to_an_older_backup(
@@ -77,7 +78,9 @@ def test_store_outage_does_not_cause_fallback_to_an_older_backup(
 
 WHOLE = snapshots.content("3.6.16")  # revision 36
 COMPACTED = snapshots.info().compact_revision
-RUNNING = {"etcd01": build.view(status=build.status(cluster_id=int(ID, 16)))}
+RUNNING = {
+    "etcd01": cluster_state.view(status=cluster_state.status(cluster_id=int(ID, 16)))
+}
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.remote.runs.run import Run
-from tests.unit.build import config
-from tests.unit.snapshots import manifest
-from tests.unit.stored_log import catalog
+from tests.support.builders.cluster_state import config
+from tests.support.builders.wal_archives import catalog
+from tests.support.recordings.snapshots import manifest
 
 
 def dated(what: str) -> list[Manifest]:

@@ -24,12 +24,12 @@ from etcdops.remote.cluster import query_members
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult, TimeoutPolicy
-from tests.unit import logs_on_hosts
-from tests.unit.build import CLUSTER_ID, NAMES, view
-from tests.unit.fleet import FakeFleet
-from tests.unit.logs_on_hosts import Record
-from tests.unit.probes import asked
-from tests.unit.snapshots import NOW, config
+from tests.support.builders import host_wals
+from tests.support.builders.cluster_state import CLUSTER_ID, NAMES, view
+from tests.support.builders.host_wals import Record
+from tests.support.builders.probes import asked
+from tests.support.fakes.fleet import FakeFleet
+from tests.support.recordings.snapshots import NOW, config
 
 
 class FakeCluster:
@@ -107,7 +107,7 @@ class FakeCluster:
             raise error
         files = self._files[host.name, wal.aside]
         target = SimpleNamespace(path=lambda _: path, program=lambda *_: None)
-        logs_on_hosts.write(target, files[number], cluster=wal.beginning.cluster_id)
+        host_wals.write(target, files[number], cluster=wal.beginning.cluster_id)
         return number + 1 < len(files)
 
 

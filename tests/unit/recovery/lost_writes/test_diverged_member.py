@@ -16,9 +16,15 @@ from etcdops.recovery.plan.member_wal import WALS
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host
-from tests.unit.build import CLUSTER_ID, NAMES, member, silent, status, view
-from tests.unit.fake_host import FakeHosts
-from tests.unit.logs_on_hosts import (
+from tests.support.builders.cluster_state import (
+    CLUSTER_ID,
+    NAMES,
+    member,
+    silent,
+    status,
+    view,
+)
+from tests.support.builders.host_wals import (
     Record,
     commit,
     committed,
@@ -27,6 +33,7 @@ from tests.unit.logs_on_hosts import (
     snapshot,
     write,
 )
+from tests.support.fakes.hosts import FakeHosts
 from tests.unit.recovery.lost_writes.fake_cluster import FakeCluster
 
 OTHERS = [*committed(1, 5), put(6, term=2), put(7, term=2), commit(7)]

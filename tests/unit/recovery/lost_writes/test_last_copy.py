@@ -6,10 +6,16 @@ import pytest
 
 from etcdops.errors import HostError, Refused, Unreachable
 from etcdops.recovery.lost_writes.last_copy import refuse_if_last_copy
-from tests.unit.build import CLUSTER_ID, hanging, silent, status, view
-from tests.unit.logs_on_hosts import committed
+from tests.support.builders.cluster_state import (
+    CLUSTER_ID,
+    hanging,
+    silent,
+    status,
+    view,
+)
+from tests.support.builders.host_wals import committed
+from tests.support.recordings.snapshots import manifest
 from tests.unit.recovery.lost_writes.fake_cluster import FakeCluster
-from tests.unit.snapshots import manifest
 
 OLD_ID = 7
 

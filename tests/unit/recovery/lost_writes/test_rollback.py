@@ -39,13 +39,20 @@ from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import backup as backup_task
-from tests.unit.build import CLUSTER_ID, NAMES, hanging, silent, status, view
-from tests.unit.fake_host import FakeHosts
-from tests.unit.fleet import Answering, FakeFleet
-from tests.unit.probes import asked
+from tests.support.builders.cluster_state import (
+    CLUSTER_ID,
+    NAMES,
+    hanging,
+    silent,
+    status,
+    view,
+)
+from tests.support.builders.probes import asked
+from tests.support.builders.wal_archives import catalog
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings.snapshots import NOW, config, manifest
 from tests.unit.recovery.lost_writes.fake_cluster import FakeCluster
-from tests.unit.snapshots import NOW, config, manifest
-from tests.unit.stored_log import catalog
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
 COST = "to restore them and discard all writes since the rollback"
@@ -145,7 +152,7 @@ def test_write_during_a_query_is_not_mistaken_for_a_rollback() -> None:
 def run_with(directory: Path, views: dict[str, View]) -> Run:
     run = Run(directory / "config.yaml")
     run.config = config(directory)
-    run._fleet = Answering(views)
+    run._fleet = PresetFleet(views)
     return run
 
 

@@ -17,9 +17,9 @@ from etcdops.recovery.snapshots import create
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData, find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
-from tests.unit.build import CLUSTER_ID, NAMES, status, view
+from tests.support.builders.cluster_state import CLUSTER_ID, NAMES, status, view
+from tests.support.recordings.snapshots import manifest
 from tests.unit.recovery.lost_writes.fake_cluster import FakeCluster
-from tests.unit.snapshots import manifest
 
 INTACT = MemberData(revision=41, keys=9, hash=1, compact_revision=-1)
 DIFFERS = "etcd02 holds different data from the majority (etcd01, etcd03)"

@@ -17,8 +17,8 @@ from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.store.archive.file_names import ArchiveFile, WalPosition
 from etcdops.recovery.store.manifest import Manifest
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HERE, base, catalog, record
+from tests.support.builders.wal_archives import HERE, base, catalog, record
+from tests.support.recordings.snapshots import NOW
 
 STEP = timedelta(seconds=20)
 

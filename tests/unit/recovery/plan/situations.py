@@ -11,8 +11,8 @@ from etcdops.formats.etcd_files.wal import WalBeginning
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage, Gap
 from etcdops.recovery.plan.member_wal import FOREVER, MemberWal, WalFile
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, base, end_at, file
+from tests.support.builders.wal_archives import HOUR, ID, base, end_at, file
+from tests.support.recordings.snapshots import NOW
 
 # Two backups, and an archive that runs from the older one to revision 40.
 BACKUPS = OLD, NEW = base(10, 9), base(30, 7)

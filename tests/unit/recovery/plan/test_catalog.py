@@ -26,7 +26,9 @@ from etcdops.recovery.plan.recovery_window import earliest_restore_time, stored_
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
-from tests.unit.probes import answer_lines, asked
+from tests.support.builders.probes import answer_lines, asked
+from tests.support.builders.wal_archives import ID, THERE, base, catalog, file, record
+from tests.support.recordings.snapshots import manifest
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,
@@ -34,8 +36,6 @@ from tests.unit.recovery.plan.situations import (
     on_hosts,
     wal_from,
 )
-from tests.unit.snapshots import manifest
-from tests.unit.stored_log import ID, THERE, base, catalog, file, record
 
 RAISED = 1_800_000_000_000_000
 

@@ -7,6 +7,7 @@ import pytest
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.recovery.plan.recovery_target import END
 from etcdops.recovery.plan.timeline import Timeline
+from tests.support.builders.wal_archives import ID, base, file
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,
@@ -19,7 +20,6 @@ from tests.unit.recovery.plan.situations import (
     gap_after,
     wal_from,
 )
-from tests.unit.stored_log import ID, base, file
 
 
 def coverage(files=ARCHIVE, damage=NO_DAMAGE, wals=()) -> Coverage:

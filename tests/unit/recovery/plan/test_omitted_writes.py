@@ -15,6 +15,17 @@ from etcdops.recovery.plan.omitted_writes import (
 )
 from etcdops.recovery.plan.planner import OTHER_BACKUPS_HINT
 from etcdops.recovery.plan.recovery_target import END
+from tests.support.builders.wal_archives import (
+    HOUR,
+    ID,
+    THERE,
+    at,
+    base,
+    catalog,
+    file,
+    record,
+)
+from tests.support.recordings.snapshots import NOW
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,
@@ -23,8 +34,6 @@ from tests.unit.recovery.plan.situations import (
     ago,
     damaged,
 )
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, THERE, at, base, catalog, file, record
 
 LATEST = "to restore them instead of this data: `inv restore latest --timeline=c1`"
 OF_C2 = "to restore them instead of this data: `inv restore latest --timeline=c2`"

@@ -32,6 +32,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store.manifest import CLOCK_SKEW
 from etcdops.remote.runs.time_args import show
+from tests.support.builders.wal_archives import ID, base, catalog, file, record
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,
@@ -47,7 +48,6 @@ from tests.unit.recovery.plan.situations import (
     running_at,
     wal_from,
 )
-from tests.unit.stored_log import ID, base, catalog, file, record
 
 IF_LOST = (
     "if that cluster is lost and these hosts replace it: `etcdops init --from=STORE`"

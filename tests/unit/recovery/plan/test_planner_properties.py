@@ -17,8 +17,8 @@ from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.retention import plan_retention
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.snapshots.snapshot_ref import Latest
+from tests.support.builders.wal_archives import THERE
 from tests.unit.recovery.plan.model import STEP, World, worlds
-from tests.unit.stored_log import THERE
 
 
 def targets(world: World) -> list:

@@ -16,8 +16,8 @@ from etcdops.recovery.store.revision_times import (
     time_of,
 )
 from etcdops.remote.runs.run import Run
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import manifest
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings.snapshots import manifest
 
 NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # 14:45 in Berlin
 
@@ -46,7 +46,7 @@ pytestmark = pytest.mark.usefixtures("in_berlin")
     ],
 )
 def test_invalid_time_or_revision_is_a_usage_error(at, revision, message, monkeypatch):
-    run = Run(Path("config.yaml"), _fleet=Answering({}))
+    run = Run(Path("config.yaml"), _fleet=PresetFleet({}))
     monkeypatch.setattr(run, "now", lambda: NOW)
     with pytest.raises(UsageError, match=message):
         parse_point_target(run, None, at, revision)

@@ -9,8 +9,17 @@ import pytest
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.recovery.plan.planner import PlanRefused, plan
 from etcdops.recovery.snapshots.snapshot_ref import Latest
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
+from tests.support.builders.wal_archives import (
+    HERE,
+    HOUR,
+    THERE,
+    at,
+    base,
+    catalog,
+    file,
+    record,
+)
+from tests.support.recordings.snapshots import NOW
 
 SECOND = timedelta(seconds=1)
 PLACES = {"": HERE, "there": THERE, "v6": "2001:db8::1", "new": "203.0.113.1"}

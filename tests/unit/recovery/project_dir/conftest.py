@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.machines import Machines
+from tests.support.fakes.control_machines import Machines
 
 
 @pytest.fixture

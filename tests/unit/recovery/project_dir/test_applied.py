@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.recovery.project_dir import applied
-from tests.unit.build import config, serving, silent
+from tests.support.builders.cluster_state import config, serving, silent
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from tests.unit.project_dirs import (
+from tests.support.builders.project_dirs import (
     FACTS,
     FILES,
     FIRST,

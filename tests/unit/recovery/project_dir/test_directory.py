@@ -11,7 +11,7 @@ from etcdops.errors import OpsError
 from etcdops.recovery.project_dir import directory as module
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir, read_files
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from tests.unit.project_dirs import (
+from tests.support.builders.project_dirs import (
     FACTS,
     FILES,
     ORIGIN,

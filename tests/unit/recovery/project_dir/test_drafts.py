@@ -10,7 +10,7 @@ from etcdops.recovery.project_dir import applied
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import decrypt
 from etcdops.remote.cluster.rolling_restart import Rollback, roll_back
-from tests.unit.machines import Machines, commit, git, terminal
+from tests.support.fakes.control_machines import Machines, commit, git, terminal
 
 LEVEL = "cluster.settings.log-level"
 

@@ -10,7 +10,12 @@ from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.project_dir.enforced import Enforced, check, compare_trust
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.store.host_trust import HostTrust
-from tests.unit.project_dirs import certificate, compared, record, write_files
+from tests.support.builders.project_dirs import (
+    certificate,
+    compared,
+    record,
+    write_files,
+)
 
 OWN = PkiMetadata(cas=("a",), former_cas=("z",))
 # Each letter is a CA. Timelines and their observations are listed newest first.

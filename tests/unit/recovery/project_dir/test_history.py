@@ -8,7 +8,7 @@ from etcdops.recovery.project_dir import history
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from tests.unit.project_dirs import (
+from tests.support.builders.project_dirs import (
     FACTS,
     FILES,
     FIRST,

@@ -9,7 +9,7 @@ import pytest
 from etcdops.recovery.project_dir import lost_files
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import decrypt
-from tests.unit.machines import Machines, change
+from tests.support.fakes.control_machines import Machines, change
 
 KEY = "first/pki/ca-key.pem"
 

@@ -32,7 +32,7 @@ from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import CONFIG, Files, digests
 from etcdops.recovery.project_dir.update import RECIPIENTS
 from etcdops.recovery.store.local import LocalStore
-from tests.unit.machines import Machines, git, terminal
+from tests.support.fakes.control_machines import Machines, git, terminal
 
 CLONES = ("first", "second")
 DIRECTORIES = (*CLONES, "server")

@@ -13,7 +13,7 @@ import pytest
 
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.update import RECIPIENTS
-from tests.unit.machines import Machines, change, commit, git
+from tests.support.fakes.control_machines import Machines, change, commit, git
 
 LEVEL = "cluster.settings.log-level"
 LAST = "backup.keep.last"

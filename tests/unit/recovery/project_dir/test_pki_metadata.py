@@ -8,8 +8,8 @@ from etcdops.pki import revocation
 from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.pki.layout import PkiDir
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
-from tests.unit import keystore
-from tests.unit.project_dirs import cases, certificate, write_files
+from tests.support.builders import keystore
+from tests.support.builders.project_dirs import cases, certificate, write_files
 
 
 def cas(current: str, former: str = "", **fields) -> PkiMetadata:

@@ -10,7 +10,7 @@ import pytest
 from etcdops.errors import DamagedData, OpsError
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.records import BrokenRecord, StoredRecord
-from tests.unit.project_dirs import (
+from tests.support.builders.project_dirs import (
     FILES,
     FIRST,
     KEYS,

@@ -16,8 +16,15 @@ from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.received import JOIN_HINT
 from etcdops.recovery.project_dir.sync import syncing
 from etcdops.recovery.store.local import LocalStore
-from tests.unit.keystore import NOW, make_ca
-from tests.unit.machines import Machines, change, commit, git, refusal, terminal
+from tests.support.builders.keystore import NOW, make_ca
+from tests.support.fakes.control_machines import (
+    Machines,
+    change,
+    commit,
+    git,
+    refusal,
+    terminal,
+)
 
 LAST = "backup.keep.last"
 CA = "pki/trusted/company.pem"

@@ -18,8 +18,8 @@ from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.recovery.project_dir.update import Copy
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.host_trust import HostTrust
-from tests.unit import build, snapshots
-from tests.unit.project_dirs import (
+from tests.support.builders import cluster_state
+from tests.support.builders.project_dirs import (
     FACTS,
     FILES,
     FIRST,
@@ -36,7 +36,8 @@ from tests.unit.project_dirs import (
     record,
     seal,
 )
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
+from tests.support.recordings import snapshots
 
 OURS = FILES | {"pki/ours": b""}
 OFF = {"files": configured(include=False)}
@@ -258,7 +259,7 @@ def test_only_locked_members_are_observed(
         return {"bare": ""} | {name: action(host) for name in names}
 
     run = build_run(
-        config=build.config(members=("etcd01", "etcd09")),
+        config=cluster_state.config(members=("etcd01", "etcd09")),
         operation=locked and SimpleNamespace(lock=SimpleNamespace(hosts=locked)),
         fleet=SimpleNamespace(try_all=try_all),
     )

@@ -7,7 +7,7 @@ import hmac
 import pytest
 
 from etcdops.recovery.project_dir import seals
-from tests.unit.project_dirs import IDENTITIES, Keys, cases, public, seal
+from tests.support.builders.project_dirs import IDENTITIES, Keys, cases, public, seal
 
 LINE = b"record"
 

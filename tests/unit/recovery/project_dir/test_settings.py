@@ -9,7 +9,7 @@ import pytest
 from etcdops.config.load import parse_values
 from etcdops.errors import UsageError
 from etcdops.recovery.project_dir import settings
-from tests.unit.project_dirs import config_text
+from tests.support.builders.project_dirs import config_text
 
 PATH = Path("/nonexistent/config.yaml")
 

@@ -17,8 +17,9 @@ from etcdops.recovery.project_dir.sync import syncing
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.unreadable_files import unreadable_reasons
 from etcdops.tasks.config.get_set import set_value
-from tests.unit import keystore, snapshots
-from tests.unit.machines import Machines, change, push, refusal
+from tests.support.builders import keystore
+from tests.support.fakes.control_machines import Machines, change, push, refusal
+from tests.support.recordings import snapshots
 
 RECIPIENTS = "backup.age.recipients"
 

@@ -16,8 +16,8 @@ from etcdops.pki import revocation
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.store.age_keys import AgeKeys
-from tests.unit import keystore
-from tests.unit.machines import Machines, change, push, refusal
+from tests.support.builders import keystore
+from tests.support.fakes.control_machines import Machines, change, push, refusal
 
 RECIPIENTS = "backup.age.recipients"
 

@@ -14,8 +14,8 @@ from etcdops.recovery.project_dir.history import History
 from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.recovery.project_dir.update import Update, _mode
 from etcdops.recovery.project_dir.versions import NO_DECISIONS
-from tests.unit.keystore import NOW
-from tests.unit.project_dirs import (
+from tests.support.builders.keystore import NOW
+from tests.support.builders.project_dirs import (
     FILES,
     FIRST,
     KEYS,

@@ -16,10 +16,10 @@ from etcdops.recovery.replay.replay import END, Verifier, WalReplay
 from etcdops.recovery.replay.replay_input import ReplayInput
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
+from tests.support.builders.runs import build_run
+from tests.support.recordings.snapshots import NOW, manifest
 from tests.unit.recovery.data_dir.starts import start_at
 from tests.unit.recovery.data_dir.synthetic import put
-from tests.unit.runs import build_run
-from tests.unit.snapshots import NOW, manifest
 
 RUN = build_run()
 

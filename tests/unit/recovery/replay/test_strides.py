@@ -18,9 +18,9 @@ from etcdops.recovery.replay.etcd_requests import root_request
 from etcdops.recovery.replay.replay import END, WalReplay
 from etcdops.recovery.replay.replay_input import LoggedRequest, ReplayInput
 from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
+from tests.support.builders.runs import build_run
+from tests.support.recordings.snapshots import NOW
 from tests.unit.recovery.data_dir.synthetic import compact, delete, grant, put
-from tests.unit.runs import build_run
-from tests.unit.snapshots import NOW
 
 PUT, NO_OP, LEASE = put(b"a"), delete(), grant(1)
 COMPACT, USER = compact(0), root_request("user add", (1, b"app"))

@@ -22,8 +22,8 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.tasks.backup.prune import prune
 from tests.stores.made_up_archive import Archive
-from tests.unit.snapshots import NOW, config
-from tests.unit.stored_log import HOUR, ID, base, file, health
+from tests.support.builders.wal_archives import HOUR, ID, base, file, health
+from tests.support.recordings.snapshots import NOW, config
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.recovery.store.retention_settings import RetentionSettings
-from tests.unit.snapshots import NOW, manifest
+from tests.support.recordings.snapshots import NOW, manifest
 
 NONE = KeepSection()
 

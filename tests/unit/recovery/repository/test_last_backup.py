@@ -8,8 +8,8 @@ import pytest
 
 from etcdops.recovery.repository.last_seen import LastBackup
 from etcdops.recovery.store.manifest import Manifest
-from tests.unit.build import config
-from tests.unit.snapshots import manifest
+from tests.support.builders.cluster_state import config
+from tests.support.recordings.snapshots import manifest
 
 LAST = manifest(age=timedelta(hours=1), digits="4711")
 OLDER = manifest(age=timedelta(hours=9))

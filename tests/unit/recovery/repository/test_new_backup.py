@@ -13,9 +13,9 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.backup import backup
 from tests.stores.made_up_archive import Archive
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import put
-from tests.unit.stored_log import ID, base
+from tests.support.builders.wal_archives import ID, base
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings.snapshots import put
 
 
 def backup_for_another_task(run: Run) -> None:
@@ -40,7 +40,7 @@ def test_store_is_listed_before_the_snapshot_is_taken(
 
     monkeypatch.setattr(new_backup, "snapshot_cluster", snapshot_while_archiving)
     run = archive.run
-    run._fleet = Answering({})
+    run._fleet = PresetFleet({})
     back_up(run)
     assert archive.health().catalog.timeline(ID).stored_revision > stored_before
     assert Repository(run).manifests()[0].stored_revision == stored_before

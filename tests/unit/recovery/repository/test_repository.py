@@ -17,7 +17,7 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.tasks.backup.list_backups import list_
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.status.collect import collect_situation
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 ONCE = {"": 1, "log": 1, "timelines": 1}
 

@@ -19,6 +19,16 @@ from etcdops.recovery.repository.retention import (
 )
 from etcdops.recovery.store.archive.file_names import ranges_of
 from etcdops.recovery.store.key_check import WRONG_RECIPIENTS_MESSAGE, KeyCheck
+from tests.support.builders.wal_archives import (
+    HOUR,
+    ID,
+    THERE,
+    base,
+    catalog,
+    file,
+    record,
+)
+from tests.support.recordings.snapshots import NOW
 from tests.unit.recovery.plan.situations import (
     ARCHIVE,
     BACKUPS,
@@ -30,8 +40,6 @@ from tests.unit.recovery.plan.situations import (
     ago,
     damaged,
 )
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, THERE, base, catalog, file, record
 
 KEEP = 48 * HOUR
 

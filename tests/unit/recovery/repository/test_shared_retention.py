@@ -10,8 +10,8 @@ from etcdops.recovery.repository.expire import effective_retention
 from etcdops.recovery.repository.shared_retention import longest_retention
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.retention_settings import RetentionSettings
-from tests.unit.snapshots import NOW, config
-from tests.unit.stored_log import HOUR, base, catalog, file
+from tests.support.builders.wal_archives import HOUR, base, catalog, file
+from tests.support.recordings.snapshots import NOW, config
 
 LONG = {"keep": {"last": 9}, "continuous": {"keep": "7d"}}
 SHORT = {"keep": {"last": 1}, "continuous": {"keep": "1h"}}

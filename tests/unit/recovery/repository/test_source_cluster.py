@@ -9,7 +9,7 @@ from etcdops.recovery.repository.source_cluster import (
     rewrite_hint_for_copy,
     source_config,
 )
-from tests.unit import build
+from tests.support.builders import cluster_state
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_hints_are_rewritten_for_the_directory_of_the_copy(
 
 def test_only_the_copy_of_cluster_uses_a_different_store() -> None:
     origin = CopyOfSection(cluster="prod", dir="/mnt/prod")
-    config = build.config().model_copy(update={"copy_of": origin})
+    config = cluster_state.config().model_copy(update={"copy_of": origin})
     assert source_config(config, "prod").cluster.name == "prod"
     assert source_config(config, "prod").backup.dir == "/mnt/prod"
     assert source_config(config, "other").backup == config.backup

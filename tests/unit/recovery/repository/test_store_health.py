@@ -11,8 +11,16 @@ from etcdops.recovery.store.archive.file_names import (
     parse_listing,
     unfinished_paths,
 )
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, THERE, base, file, health, record
+from tests.support.builders.wal_archives import (
+    HOUR,
+    ID,
+    THERE,
+    base,
+    file,
+    health,
+    record,
+)
+from tests.support.recordings.snapshots import NOW
 
 SETTINGS = ContinuousSection(keep="7d")
 NAME = "c1-000000000011-000000000020-20261122T190000Z-r20-00000000.gz.age"

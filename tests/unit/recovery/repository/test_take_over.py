@@ -12,9 +12,17 @@ from etcdops.errors import HostError, Refused
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository import take_over
-from tests.unit.runs import build_run
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HERE, ID, THERE, base, catalog, config_at, file
+from tests.support.builders.runs import build_run
+from tests.support.builders.wal_archives import (
+    HERE,
+    ID,
+    THERE,
+    base,
+    catalog,
+    config_at,
+    file,
+)
+from tests.support.recordings.snapshots import NOW
 
 
 def segments(*seconds_ago: int):

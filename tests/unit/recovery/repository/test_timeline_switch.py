@@ -23,10 +23,10 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.store import Store
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from etcdops.tasks.upkeep.due_jobs import STORE_JOBS
+from tests.support.builders.runs import build_run
+from tests.support.builders.wal_archives import ID, base, record
+from tests.support.recordings.snapshots import NOW, config
 from tests.unit.recovery.plan.situations import NEW, ago
-from tests.unit.runs import build_run
-from tests.unit.snapshots import NOW, config
-from tests.unit.stored_log import ID, base, record
 from tests.unit.tasks.upkeep.quiet_cluster import look
 
 RESTORE = record("c2", "restore", ago(5), parent=ID)

@@ -20,8 +20,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.recovery.store.local import LocalStore
-from tests.unit.fake_host import FakeHosts
-from tests.unit.logs_on_hosts import (
+from tests.support.builders.host_wals import (
     WAL,
     commit,
     committed,
@@ -30,9 +29,10 @@ from tests.unit.logs_on_hosts import (
     snapshot,
     write,
 )
-from tests.unit.probes import asked
-from tests.unit.snapshots import NOW, config
-from tests.unit.stored_log import catalog, piece
+from tests.support.builders.probes import asked
+from tests.support.builders.wal_archives import catalog, piece
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings.snapshots import NOW, config
 
 pytestmark = pytest.mark.linux
 

@@ -14,11 +14,11 @@ from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.snapshots.read_trust import READ_FILES, combine, read_trust
 from etcdops.recovery.store.host_trust import HostTrust
 from etcdops.remote.hosts.script_report import Report
-from tests.unit.build import config
-from tests.unit.fleet import FakeFleet
-from tests.unit.keystore import NOW
-from tests.unit.project_dirs import certificate
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.keystore import NOW
+from tests.support.builders.project_dirs import certificate
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet
 
 
 def bundle(cas: str) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from etcdops.errors import Unreachable
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.record_metrics import exporting_members
-from tests.unit.build import view
+from tests.support.builders.cluster_state import view
 
 
 def test_only_hosts_that_export_metrics_are_notified() -> None:

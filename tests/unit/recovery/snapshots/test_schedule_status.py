@@ -18,7 +18,7 @@ from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.status.status import backup_line
-from tests.unit.probes import answer_lines, asked
+from tests.support.builders.probes import answer_lines, asked
 from tests.unit.tasks.backup.scheduled_member import EVERY_S, Member
 
 pytestmark = pytest.mark.linux

@@ -18,8 +18,8 @@ from etcdops.recovery.snapshots import take_snapshot
 from etcdops.recovery.snapshots.take_snapshot import fetch
 from etcdops.remote.ssh import CommandResult, Host
 from etcdops.remote.ssh.compression import BlockDecompressor
-from tests.unit import snapshots
-from tests.unit.snapshots import no_progress
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import no_progress
 
 pytestmark = pytest.mark.linux
 

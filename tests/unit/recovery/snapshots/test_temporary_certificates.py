@@ -13,7 +13,7 @@ import pytest
 from etcdops import host_scripts
 from etcdops.pki.read_certificate import inspect
 from etcdops.recovery.snapshots import temporary_certificates
-from tests.unit.shell import functions_of
+from tests.support.host_script_sources import functions_of
 
 pytestmark = pytest.mark.linux
 

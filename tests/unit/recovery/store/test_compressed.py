@@ -24,9 +24,9 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.backup import _resolve_output_path
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
-from tests.unit import snapshots
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import manifest, no_progress, put
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import manifest, no_progress, put
 
 WHOLE = snapshots.content("3.6.16")
 PACKED = gzip.compress(WHOLE)
@@ -55,7 +55,7 @@ def run_with(**backup: Any) -> Run:
         "backup": backup,
     }
     path = put(Path.cwd() / "config.yaml", json.dumps(config).encode())
-    return Run(path, _fleet=Answering({}))
+    return Run(path, _fleet=PresetFleet({}))
 
 
 def add(kind: str, hours: int = 0) -> Manifest:

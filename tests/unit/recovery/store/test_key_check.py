@@ -12,7 +12,7 @@ import pytest
 from etcdops.config.settings import EXAMPLE_RECIPIENT
 from etcdops.recovery.store import key_check
 from etcdops.recovery.store.key_check import KeyCheck, check_age_keys
-from tests.unit.snapshots import config, manifest
+from tests.support.recordings.snapshots import config, manifest
 
 CONFIG = config(Path("/nonexistent"), age={"recipients": [EXAMPLE_RECIPIENT]})
 

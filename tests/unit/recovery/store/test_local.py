@@ -24,8 +24,8 @@ from etcdops.recovery.store.factory import open_store
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.workspace import workspace, workspace_for
-from tests.unit.clock import FakeClock
-from tests.unit.snapshots import config, manifest, no_progress, put
+from tests.support.fakes.clock import FakeClock
+from tests.support.recordings.snapshots import config, manifest, no_progress, put
 
 DATA = os.urandom(3 << 20) + b"end"
 NAME = "prod-20261122T200000Z-r36"

@@ -11,8 +11,8 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest, manifest_path
-from tests.unit import snapshots
-from tests.unit.snapshots import manifest, put
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import manifest, put
 
 NAME = "prod-20261122T200000Z-r36"
 

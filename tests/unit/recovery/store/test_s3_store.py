@@ -15,7 +15,7 @@ from etcdops.recovery.store import s3
 from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.s3_errors import NoSuchObject
 from etcdops.recovery.store.store import DeletionRefused
-from tests.unit.snapshots import manifest, no_progress, put
+from tests.support.recordings.snapshots import manifest, no_progress, put
 
 DATA = b"snapshot"
 BACKUP = manifest(DATA)

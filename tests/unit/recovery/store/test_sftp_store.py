@@ -13,7 +13,7 @@ from etcdops.config.settings import SftpSection, SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.remote.ssh.sftp import RemoteFile
-from tests.unit.snapshots import manifest, no_progress, put
+from tests.support.recordings.snapshots import manifest, no_progress, put
 
 DATA = b"snapshot"
 BACKUP = manifest(DATA)

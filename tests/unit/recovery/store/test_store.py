@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.errors import OpsError
 from etcdops.recovery.store.store import Store
-from tests.unit.snapshots import manifest, no_progress
+from tests.support.recordings.snapshots import manifest, no_progress
 
 BACKUP = manifest(b"snapshot")
 

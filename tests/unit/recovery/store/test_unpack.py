@@ -20,9 +20,9 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.sizes import sizes
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.restore.source import parse_source
-from tests.unit import snapshots
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import manifest, put
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import manifest, put
 
 WHOLE = snapshots.content("3.6.16")
 RKE = "2026-12-26T04:00:00Z_etcd"
@@ -65,7 +65,7 @@ PACKED = {
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     monkeypatch.chdir(tmp_path)
-    return Run(put(tmp_path / "config.yaml", CONFIG), _fleet=Answering({}))
+    return Run(put(tmp_path / "config.yaml", CONFIG), _fleet=PresetFleet({}))
 
 
 def files() -> set[str]:

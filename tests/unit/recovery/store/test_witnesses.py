@@ -25,8 +25,8 @@ from etcdops.recovery.store.witnesses import (
     Witnesses,
 )
 from etcdops.remote.runs.run import Run
-from tests.unit.build import config
-from tests.unit.snapshots import NOW
+from tests.support.builders.cluster_state import config
+from tests.support.recordings.snapshots import NOW
 
 PUTS = [message((4, message((1, b"/%d" % number)))) for number in range(10)]
 ADD_ROLE = message((1200, message((1, b"app"))))

@@ -17,7 +17,7 @@ from etcdops.recovery.store.workspace import (
     workspace,
     workspace_for,
 )
-from tests.unit.snapshots import config
+from tests.support.recordings.snapshots import config
 
 AGE = {"recipients": ["age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"]}
 

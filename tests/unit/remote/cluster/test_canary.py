@@ -19,7 +19,7 @@ from etcdops.remote.cluster.canary import (
     running_canary,
 )
 from etcdops.remote.ssh import line_splitter
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 # Each write is (time, duration, attempts). A negative time marks a failed write.
 WRITES: dict[str, tuple[list[tuple[float, float, int]], float, CanaryReport]] = {

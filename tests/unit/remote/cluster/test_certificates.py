@@ -10,7 +10,7 @@ import pytest
 from etcdops.pki.keystore import MISSING, FileAction
 from etcdops.remote.cluster import certificates
 from etcdops.remote.runs.run import Run
-from tests.unit.keystore import make_ca, make_leaves
+from tests.support.builders.keystore import make_ca, make_leaves
 
 
 def test_the_certificates_of_a_new_cluster_are_counted(

@@ -16,7 +16,7 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 WHOLE = MemberData(revision=36, keys=20, hash=1234, compact_revision=33)
 

@@ -10,7 +10,7 @@ from etcdops.errors import HostsFailed, Refused, Unreachable, UsageError
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import excluded_hosts
 from etcdops.remote.runs.run import Run
-from tests.unit.build import config, fresh, serving
+from tests.support.builders.cluster_state import config, fresh, serving
 
 FIVE = tuple(f"etcd{number:02}" for number in range(1, 6))
 

@@ -31,9 +31,16 @@ from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
-from tests.unit.build import NAMES, member, silent, status, unstarted, view
-from tests.unit.clock import FakeClock
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import (
+    NAMES,
+    member,
+    silent,
+    status,
+    unstarted,
+    view,
+)
+from tests.support.builders.runs import build_run
+from tests.support.fakes.clock import FakeClock
 
 FIVE = tuple(f"etcd0{number}" for number in range(1, 6))
 UNREACHABLE = HostError("cannot be reached: Connection refused", host="etcd03")

@@ -8,7 +8,7 @@ import pytest
 
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts.facts import HostFacts
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     TOKEN,
     config,
     cut_short,

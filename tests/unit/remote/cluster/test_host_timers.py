@@ -9,7 +9,7 @@ import pytest
 from etcdops.errors import Refused
 from etcdops.remote.cluster import host_timers
 from etcdops.remote.cluster.host_timers import HostTimer
-from tests.unit.build import serving
+from tests.support.builders.cluster_state import serving
 
 
 def test_timer_is_refused_if_its_directory_is_read_only() -> None:

@@ -12,8 +12,8 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster import leader
 from etcdops.remote.cluster.query_members import query_members
-from tests.unit.build import NAMES, number, status, view
-from tests.unit.fleet import FakeFleet, ended, run_of
+from tests.support.builders.cluster_state import NAMES, number, status, view
+from tests.support.fakes.fleet import FakeFleet, ended, run_of
 
 DONE = ended("", 0)
 LATE = ended("Error: context deadline exceeded")

@@ -6,7 +6,14 @@ import pytest
 
 from etcdops.host_results import HostResults
 from etcdops.remote.cluster.membership import NOT_IN_CONFIG, Membership
-from tests.unit.build import NAMES, config, member, silent, unstarted, view
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    member,
+    silent,
+    unstarted,
+    view,
+)
 
 MEMBERS = tuple(map(member, NAMES))
 FOUR = (*NAMES, "etcd04")

@@ -12,7 +12,7 @@ from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.hosts.script_report import parse_conf
-from tests.unit.build import config, fresh, serving
+from tests.support.builders.cluster_state import config, fresh, serving
 
 PLAIN = config()
 SMALL, LARGE = (config(unit={"Service": {"MemoryMax": size}}) for size in ("1G", "8G"))

@@ -28,10 +28,10 @@ from etcdops.pki.read_certificate import to_pem
 from etcdops.remote.cluster import certificates, host_changes, revoke_member
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.steps import plan_lines, run_steps
-from tests.unit.build import NAMES, config, fresh, path, serving
-from tests.unit.certificates import IS_CA, KEY, certificate
-from tests.unit.keystore import DAY, make_ca, make_leaves
-from tests.unit.runs import build_run
+from tests.support.builders.certificates import IS_CA, KEY, certificate
+from tests.support.builders.cluster_state import NAMES, config, fresh, path, serving
+from tests.support.builders.keystore import DAY, make_ca, make_leaves
+from tests.support.builders.runs import build_run
 
 NOW = datetime.now(UTC)
 LISTS = dict.fromkeys(

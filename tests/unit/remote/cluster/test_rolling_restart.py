@@ -9,7 +9,7 @@ import pytest
 from etcdops.errors import Refused, Unhealthy
 from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.runs.run import Run
-from tests.unit.build import NAMES, config, status, view
+from tests.support.builders.cluster_state import NAMES, config, status, view
 
 
 @pytest.fixture

@@ -21,9 +21,9 @@ from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File, Symlink, facts_after
 from etcdops.remote.runs.run import Run
-from tests.unit.build import VERSION, config, path, serving, view
-from tests.unit.fleet import Answering
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import VERSION, config, path, serving, view
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
 
 OLD = {"ETCD_LOG_LEVEL": "info", "ETCD_INITIAL_CLUSTER_STATE": "existing"}
 UNIT = "[Service]\nUser=etcd\n"
@@ -69,7 +69,7 @@ def test_previous_files_and_release_are_put_back_unchanged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     run, push = Mock(), Mock()
-    run.fleet = Answering({"etcd01": replace(MEMBER, paths={})})
+    run.fleet = PresetFleet({"etcd01": replace(MEMBER, paths={})})
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
     monkeypatch.setattr(settings_rollback, "start_without_rollback", Mock())
     monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
@@ -140,7 +140,7 @@ def test_stopped_member_is_rolled_back_if_it_stays_down(
     monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
     run = Run(Path("config.yaml"))
     run.config = config()
-    run._fleet = Answering({"etcd01": now})
+    run._fleet = PresetFleet({"etcd01": now})
     stopped = {"etcd01": replace(MEMBER, unit=UnitFact(), running={}, **known)}
     with (
         pytest.raises(OpsError) as caught,
@@ -153,7 +153,7 @@ def test_stopped_member_is_rolled_back_if_it_stays_down(
 
 
 def test_stopped_member_is_not_rolled_back_without_the_lock() -> None:
-    run = Run(Path("config.yaml"), _fleet=Answering({"etcd01": View()}))
+    run = Run(Path("config.yaml"), _fleet=PresetFleet({"etcd01": View()}))
     run.config = config()
     stopped = {"etcd01": replace(MEMBER, unit=UnitFact(), running={})}
     with (
@@ -169,7 +169,7 @@ def test_ctrl_c_during_a_failing_start_does_not_cancel_the_rollback(
     undo = Mock()
     monkeypatch.setattr(settings_rollback, "_restart_with_previous_files", undo)
     monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
-    run = Run(Path("config.yaml"), _fleet=Answering({"etcd01": View()}))
+    run = Run(Path("config.yaml"), _fleet=PresetFleet({"etcd01": View()}))
     run.config = config()
     with (
         pytest.raises(BaseException, match=r"etcd did not start.*rolled back"),
@@ -186,7 +186,7 @@ def test_unreachable_host_does_not_cancel_the_other_rollbacks(
 ) -> None:
     run, push, start = Mock(), Mock(), Mock()
     down = replace(MEMBER, unit=UnitFact())
-    run.fleet = Answering({"etcd01": down, "etcd02": HostError("timed out")})
+    run.fleet = PresetFleet({"etcd01": down, "etcd02": HostError("timed out")})
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
     monkeypatch.setattr(settings_rollback, "start_without_rollback", start)
     monkeypatch.setattr(settings_rollback, "_wait_until_serving", Mock())
@@ -205,7 +205,7 @@ def test_only_a_failed_unit_is_rolled_back_without_a_quorum(
     monkeypatch.setattr(settings_rollback, "_revert_others", Mock())
     monkeypatch.setattr(settings_rollback.health_gate, "SETTLE", 0)
     views: dict[str, View] = {}
-    run = Run(Path("config.yaml"), _fleet=Answering(views))
+    run = Run(Path("config.yaml"), _fleet=PresetFleet(views))
     run.config = config()
     with settings_rollback.starting(run, *CHANGED, has_quorum=False):
         views["etcd01"] = View(service=ServiceFacts("activating"))
@@ -252,8 +252,8 @@ def test_new_files_return_unless_the_previous_ones_may_have_helped(
 ) -> None:
     push, revert_others = Mock(), Mock()
     new = replace(configured(MEMBER, CHANGES), unit=UnitFact(), view=with_new, paths={})
-    run = build_run(without="etcd02,etcd03", fleet=Answering({"etcd01": new}))
-    views = Answering({"etcd01": with_previous}).try_all(None)
+    run = build_run(without="etcd02,etcd03", fleet=PresetFleet({"etcd01": new}))
+    views = PresetFleet({"etcd01": with_previous}).try_all(None)
     monkeypatch.setattr(settings_rollback.host_changes, "push", push)
     for name, fake in {
         "start_without_rollback": Mock(side_effect=HostError("no leader")),

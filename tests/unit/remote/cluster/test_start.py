@@ -7,8 +7,8 @@ from unittest.mock import MagicMock, call
 import pytest
 
 from etcdops.remote.cluster import start
-from tests.unit.build import fresh, serving, three
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import fresh, serving, three
+from tests.support.builders.runs import build_run
 
 FACTS = three(serving, fresh("etcd02"))
 VERBS = {"etcd01": "restart", "etcd02": "start"}

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.remote.cluster import start_order
-from tests.unit.build import NAMES, config
-from tests.unit.fleet import FakeFleet, run_of
+from tests.support.builders.cluster_state import NAMES, config
+from tests.support.fakes.fleet import FakeFleet, run_of
 
 
 def test_no_member_starts_with_the_setting_of_a_killed_upgrade(

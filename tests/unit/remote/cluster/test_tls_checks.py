@@ -21,7 +21,7 @@ from etcdops.pki.keystore import MemberPki
 from etcdops.pki.layout import CLIENT_CA, PEER_CA, PkiDir
 from etcdops.remote.cluster import tls_checks
 from etcdops.remote.hosts.tls_stage import TlsStage
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 NOW = datetime.now(UTC)
 CA_1, CA_2 = (

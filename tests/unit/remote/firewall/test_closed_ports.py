@@ -11,8 +11,8 @@ from etcdops.remote.firewall import closed_ports, host_ports, ports
 from etcdops.remote.firewall.host_ports import Connection, HostPorts
 from etcdops.remote.firewall.rules import Firewall
 from etcdops.remote.firewall.ufw import Ufw
-from tests.unit.build import NAMES, config
-from tests.unit.fake_host import FakeHosts
+from tests.support.builders.cluster_state import NAMES, config
+from tests.support.fakes.hosts import FakeHosts
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
 
 BLOCKED = Connection("blocked", "No route to host")

@@ -18,7 +18,7 @@ from etcdops.remote.firewall.rules import (
 )
 from etcdops.remote.firewall.ufw import Ufw
 from etcdops.remote.runs.steps import Step
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
 
 RULE = Rule(ip_network("192.0.2.12"), 2380)

@@ -15,8 +15,8 @@ from etcdops.remote.firewall.ports import RULES_PENDING, RuleChanges
 from etcdops.remote.firewall.rules import RuleCommands
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
-from tests.unit.build import NAMES, config, fresh, member, serving
-from tests.unit.fleet import FakeFleet
+from tests.support.builders.cluster_state import NAMES, config, fresh, member, serving
+from tests.support.fakes.fleet import FakeFleet
 from tests.unit.remote.firewall.samples import keeping
 
 REMOVAL = "close 1 &&\nclose 2"

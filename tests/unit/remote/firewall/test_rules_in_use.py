@@ -12,10 +12,10 @@ from etcdops.remote.firewall import ports, rules_in_use
 from etcdops.remote.firewall.host_ports import HostPorts
 from etcdops.remote.firewall.ufw import HEX_COMMENT, Ufw
 from etcdops.remote.hosts.connected_clients import Socket
-from tests.unit.build import config
-from tests.unit.fleet import FakeFleet
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet
 from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
-from tests.unit.runs import build_run
 
 OLD = "192.0.2.0/24"
 HERE = "192.0.2.11"

@@ -9,7 +9,14 @@ import pytest
 from etcdops.errors import HostError, OpsError, Unreachable
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, changes_since
-from tests.unit.build import cut_short, fresh, member, serving, status, view
+from tests.support.builders.cluster_state import (
+    cut_short,
+    fresh,
+    member,
+    serving,
+    status,
+    view,
+)
 
 AWAY = Unreachable("no answer within 10 s", host="etcd02")
 

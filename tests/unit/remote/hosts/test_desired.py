@@ -40,8 +40,8 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.hosts.tls_stage import TlsStage
-from tests.unit import golden
-from tests.unit.build import (
+from tests.support import golden_files
+from tests.support.builders.cluster_state import (
     CLUSTER_ID,
     NAMES,
     TOKEN,
@@ -137,7 +137,7 @@ def conf(want: DesiredHost) -> dict[str, str]:
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
 def test_golden_etcd_conf(version: str, tls: bool) -> None:
     name = f"etcd.conf/{version}-{'tls' if tls else 'plain'}.conf"
-    golden.check(name, files(want(config(version, tls=tls)))[layout.CONF])
+    golden_files.check(name, files(want(config(version, tls=tls)))[layout.CONF])
 
 
 @pytest.mark.parametrize(("version", "asked"), [("3.4.33", "arm64"), ("3.5.30", None)])
@@ -149,7 +149,9 @@ def test_etcd_3_4_is_told_to_start_on_aarch64(version: str, asked: str | None) -
 @pytest.mark.parametrize("stage", [TlsStage.BOTH, TlsStage.PEERS])
 def test_golden_etcd_conf_between_plain_http_and_tls(stage: TlsStage) -> None:
     rendered = files(want(config(), serving(), stage=stage))
-    golden.check(f"etcd.conf/stage-{stage.name.lower()}.conf", rendered[layout.CONF])
+    golden_files.check(
+        f"etcd.conf/stage-{stage.name.lower()}.conf", rendered[layout.CONF]
+    )
     assert tls_stage.from_settings(parse_conf(rendered[layout.CONF].decode())) is stage
 
 
@@ -199,7 +201,7 @@ def test_plain_member_needs_no_restart_for_new_cas() -> None:
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_golden_unit(version: str) -> None:
-    golden.check(
+    golden_files.check(
         f"etcd.service/{version}.service", files(want(config(version)))[layout.UNIT]
     )
 
@@ -208,27 +210,27 @@ def test_golden_ipv6() -> None:
     members = tuple(
         {"name": name, "address": f"2001:db8::{name[-1]}"} for name in NAMES
     )
-    golden.check(
+    golden_files.check(
         "etcd.conf/ipv6.conf", files(want(config(members=members)))[layout.CONF]
     )
 
 
 def test_golden_settings_and_unit_of_config_yaml() -> None:
     rendered = files(want(config(**EXTRAS)))
-    golden.check("etcd.conf/settings.conf", rendered[layout.CONF])
-    golden.check("etcd.service/extras.service", rendered[layout.UNIT])
+    golden_files.check("etcd.conf/settings.conf", rendered[layout.CONF])
+    golden_files.check("etcd.service/extras.service", rendered[layout.UNIT])
 
 
 def test_golden_member_that_has_joined() -> None:
     rendered = files(want(config(), serving(identity={})))
-    golden.check("etcd.conf/joined.conf", rendered[layout.CONF])
-    golden.check("identity.json", rendered[layout.IDENTITY])
+    golden_files.check("etcd.conf/joined.conf", rendered[layout.CONF])
+    golden_files.check("identity.json", rendered[layout.IDENTITY])
 
 
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
 def test_every_setting_is_a_flag_of_the_release(version: str, tls: bool) -> None:
-    flags = (golden.GOLDEN / "etcd" / f"{version}.flags").read_text().split()
+    flags = (golden_files.GOLDEN / "etcd" / f"{version}.flags").read_text().split()
     names = [
         name
         for name in conf(want(config(version, tls=tls)))

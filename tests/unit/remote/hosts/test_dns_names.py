@@ -9,7 +9,7 @@ import pytest
 from etcdops.config.load import parse_config
 from etcdops.remote.hosts.preflight.cross_host import wrong_dns_names
 from etcdops.remote.hosts.preflight.host import incomplete_move
-from tests.unit.build import address, config, serving
+from tests.support.builders.cluster_state import address, config, serving
 
 CONFIG = parse_config(
     "cluster: {name: c, version: 3.6.14}\nmembers: [{name: etcd01, address:"

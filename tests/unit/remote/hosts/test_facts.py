@@ -26,9 +26,9 @@ from etcdops.remote.hosts.facts import (
     parse_member_view,
 )
 from etcdops.remote.hosts.script_report import Report, parse_conf
-from tests.unit.build import ACTIVE, TOKEN, fresh
-from tests.unit.golden import GOLDEN
-from tests.unit.shell import functions_of
+from tests.support.builders.cluster_state import ACTIVE, TOKEN, fresh
+from tests.support.golden_files import GOLDEN
+from tests.support.host_script_sources import functions_of
 
 pytestmark = pytest.mark.linux
 

@@ -6,7 +6,7 @@ import pytest
 
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight import member_list
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     TOKEN,
     address,

@@ -12,7 +12,7 @@ from etcdops.formats.etcd.runtime import MANAGED_UNIT, AdoptedUnit
 from etcdops.pki.ca import CA
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
 from etcdops.remote.hosts.script_report import Report
-from tests.unit.keystore import NOW, YEAR
+from tests.support.builders.keystore import NOW, YEAR
 
 
 @pytest.mark.parametrize("is_key_first", [False, True])

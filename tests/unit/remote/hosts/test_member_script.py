@@ -15,7 +15,7 @@ from etcdops.formats.etcd.runtime import (
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import read_runtime
 from etcdops.tasks.restore import host_steps
-from tests.unit.fake_host import FakeHosts
+from tests.support.fakes.hosts import FakeHosts
 
 pytestmark = pytest.mark.linux
 

@@ -16,8 +16,8 @@ from etcdops import paths
 from etcdops.pki import revocation, serial_numbers
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import newer_certificates
-from tests.unit.build import config, path, serving
-from tests.unit.keystore import DAY, NOW, YEAR, make_ca, make_leaves
+from tests.support.builders.cluster_state import config, path, serving
+from tests.support.builders.keystore import DAY, NOW, YEAR, make_ca, make_leaves
 
 OURS: Any = SimpleNamespace(is_ours=True)
 MEMBER = config().members[0]

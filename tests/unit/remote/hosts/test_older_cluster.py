@@ -10,7 +10,7 @@ from etcdops.output.markup import clauses, remedy
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     config,
     cut_short,

@@ -15,8 +15,15 @@ from etcdops.formats.etcd_files.protobuf import message
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, read_facts
 from etcdops.remote.hosts.other_etcd import is_unused
-from tests.unit.build import config, fresh, identity, path, serving, three
-from tests.unit.wal_files import ZEROS, log
+from tests.support.builders.cluster_state import (
+    config,
+    fresh,
+    identity,
+    path,
+    serving,
+    three,
+)
+from tests.support.recordings.wal_files import ZEROS, log
 
 REGISTER = message((2, b"PUT"), (3, b"/0/members/a/attributes"))
 

@@ -21,7 +21,7 @@ from etcdops.remote.hosts.facts import (
     UnitFact,
     fingerprints,
 )
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     ACTIVE,
     NAMES,
     ROOM,

@@ -12,7 +12,7 @@ from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight import data
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     TOKEN,
     config,

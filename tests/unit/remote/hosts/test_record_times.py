@@ -18,7 +18,7 @@ from etcdops import paths
 from etcdops.config.settings import BackupSection
 from etcdops.remote.hosts import revision_times
 from etcdops.remote.hosts.resources import File
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 pytestmark = pytest.mark.linux
 

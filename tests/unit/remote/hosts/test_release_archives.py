@@ -36,7 +36,7 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES, Archive, architecture
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts import release_archives
 from etcdops.remote.hosts.release_archives import ReleaseArchives, official_checksums
-from tests.unit.keystore import make_ca, make_leaves
+from tests.support.builders.keystore import make_ca, make_leaves
 
 # This release does not exist, so etcdops has no built-in checksum for it.
 VERSION, ARCH = "3.6.98", "amd64"

@@ -24,7 +24,7 @@ from etcdops.remote.hosts.resources import (
     diff,
     written_paths,
 )
-from tests.unit.build import fresh, path
+from tests.support.builders.cluster_state import fresh, path
 
 CONTENT = b"content\n"
 SHA = hashlib.sha256(CONTENT).hexdigest()

@@ -21,8 +21,8 @@ from etcdops.errors import WrongRuntime
 from etcdops.formats.etcd import runtime
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.script_report import parse_conf
-from tests.unit.build import NAMES, VERSION, address
-from tests.unit.fake_host import FakeHosts
+from tests.support.builders.cluster_state import NAMES, VERSION, address
+from tests.support.fakes.hosts import FakeHosts
 
 POD = f"MANAGER=kubeadm\nDATA_DIR={paths.STATE_DIR}\n"
 # For each kind, the adoption record on the host and text that the refusal contains.

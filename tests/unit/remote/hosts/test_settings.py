@@ -13,7 +13,16 @@ from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.preflight import settings
 from etcdops.remote.hosts.script_report import parse_conf
-from tests.unit.build import TOKEN, config, fresh, path, serving, status, three, view
+from tests.support.builders.cluster_state import (
+    TOKEN,
+    config,
+    fresh,
+    path,
+    serving,
+    status,
+    three,
+    view,
+)
 
 METRICS = "listen-metrics-urls"
 QUOTA = "quota-backend-bytes"

@@ -10,7 +10,7 @@ from etcdops.remote.hosts.facts import PathFact
 from etcdops.remote.hosts.resources import Directory, diff
 from etcdops.remote.hosts.shared_dirs import admit_etcd
 from etcdops.tasks.members import clean_host
-from tests.unit.build import TOKEN, config, path, serving
+from tests.support.builders.cluster_state import TOKEN, config, path, serving
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,8 @@ import pytest
 from etcdops.formats.etcd.releases import serves_http_and_https
 from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import TlsStage
-from tests.unit.build import NAMES, fresh, member, number
-from tests.unit.tls_stages import at, settings
+from tests.support.builders.cluster_state import NAMES, fresh, member, number
+from tests.support.builders.tls_stages import at, settings
 
 PLAIN, BOTH, PEERS, TLS = TlsStage
 

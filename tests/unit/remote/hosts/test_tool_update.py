@@ -10,7 +10,7 @@ from etcdops import paths
 from etcdops.remote.hosts import tool_update
 from etcdops.remote.hosts.facts import PathFact
 from etcdops.remote.hosts.resources import Change, DaemonReload, File, diff
-from tests.unit.build import ACTIVE, serving
+from tests.support.builders.cluster_state import ACTIVE, serving
 
 OLD_UNIT = "[Service]\nType=notify\n"
 NEW_UNIT = f"{OLD_UNIT}ExecStartPost={paths.DELETE_PREVIOUS_SETTINGS}\n".encode()

@@ -22,8 +22,8 @@ from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.remote.hosts.facts import CA_VARIABLES, HostFacts, UnitFact, fingerprints
 from etcdops.remote.hosts.preflight import trusted_cas
-from tests.unit.build import config, serving
-from tests.unit.keystore import make_ca
+from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.keystore import make_ca
 
 CONFIG = config()
 NOW = datetime.now(UTC)

@@ -27,9 +27,9 @@ from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
 from etcdops.remote.hosts.resources import Change, File, diff, facts_after
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.hosts.tls_stage import TlsStage
-from tests.unit.build import TOKEN, config, serving
-from tests.unit.build import path as path_fact
-from tests.unit.keystore import make_ca, make_leaves
+from tests.support.builders.cluster_state import TOKEN, config, serving
+from tests.support.builders.cluster_state import path as path_fact
+from tests.support.builders.keystore import make_ca, make_leaves
 
 NOW = datetime.now(UTC)
 YEAR = timedelta(days=365)

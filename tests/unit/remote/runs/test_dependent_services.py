@@ -12,8 +12,8 @@ from etcdops.remote.runs.dependents import (
     WANTS_HINT,
     Dependents,
 )
-from tests.unit.build import serving
-from tests.unit.fleet import FakeFleet
+from tests.support.builders.cluster_state import serving
+from tests.support.fakes.fleet import FakeFleet
 
 UNITS = {"up.service": "running", "off.service": "stopped", "job.service": "idle"}
 

@@ -18,9 +18,15 @@ from etcdops.remote.runs.interrupts import Interrupted, Interrupts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import from_member, interrupted, old_cluster, swap_data
 from etcdops.tasks.restore.old_cluster import OldCluster
-from tests.unit.build import NAMES, cut_short, serving, three, with_restores
-from tests.unit.fleet import Answering
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import (
+    NAMES,
+    cut_short,
+    serving,
+    three,
+    with_restores,
+)
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
 
 
 @pytest.fixture
@@ -278,7 +284,7 @@ def test_restore_undo_starts_the_members_despite_one_ctrl_c(
 
     monkeypatch.setattr(swap_data, "roll_back_data", put_back)
     monkeypatch.setattr(swap_data, "start_old_members", start)
-    undo._fleet = Answering(three(cut_short))
+    undo._fleet = PresetFleet(three(cut_short))
     if presses == 1:
         with undo.locked_operation("restore-undo"):
             interrupted.undo(undo)

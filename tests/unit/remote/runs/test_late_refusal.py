@@ -11,8 +11,8 @@ from etcdops.output.text import error_lines
 from etcdops.remote.cluster import health_gate, rolling_restart
 from etcdops.remote.hosts import preflight
 from etcdops.remote.runs.run import Run
-from tests.unit.build import config
-from tests.unit.fleet import Answering
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.fleet import PresetFleet
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_refusal_after_a_restart_is_an_error(
     run = Run(tmp_path / "config.yaml")
     run.config = config()
     derived = run.with_config(run.config)
-    derived._fleet = Answering({"etcd01": True})
+    derived._fleet = PresetFleet({"etcd01": True})
     with pytest.raises(OpsError) as caught, run.locked_operation("upgrade"):
         if restarts:
             rolling_restart.restart_and_wait(derived, "etcd01")

@@ -7,7 +7,7 @@ import pytest
 from etcdops.errors import NeedsAttention, OpsError, Refused, UsageError
 from etcdops.remote.runs.interrupts import Interrupted
 from etcdops.remote.runs.outcome import Outcome
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 REFUSED = Refused("no", kind="summary")
 

@@ -20,8 +20,14 @@ from etcdops.errors import (
     extend_error,
 )
 from etcdops.remote.runs.run import Run, password_prompt
-from tests.unit.build import NAMES, config, cut_short, serving, three
-from tests.unit.fleet import Answering
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    cut_short,
+    serving,
+    three,
+)
+from tests.support.fakes.fleet import PresetFleet
 
 HERE = Path("/etc/cluster.yaml")
 CONFIG = (
@@ -175,7 +181,7 @@ def test_confirmation_is_refused_if_hosts_or_config_changed(
     path.write_text(CONFIG)
     run = Run(path)
     assert run.config.names == ["etcd01"]
-    run._fleet = Answering(now)
+    run._fleet = PresetFleet(now)
     monkeypatch.setattr("sys.stdin", Stdin(True))
     monkeypatch.setattr("builtins.input", lambda: "yes")
     run.confirm("All data is replaced", before)

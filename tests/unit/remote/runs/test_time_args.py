@@ -20,7 +20,7 @@ from etcdops.remote.runs.time_args import (
     parse_with_host_clocks,
     show,
 )
-from tests.unit.fleet import Answering
+from tests.support.fakes.fleet import PresetFleet
 
 NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # a Sunday, 14:45 in Berlin
 
@@ -379,7 +379,7 @@ def test_is_time_distinguishes_times_from_other_restore_sources(word, expected):
 
 
 def test_interpreted_time_is_reported_on_stderr(monkeypatch, capsys):
-    run = Run(Path("config.yaml"), _fleet=Answering({}))
+    run = Run(Path("config.yaml"), _fleet=PresetFleet({}))
     monkeypatch.setattr(run, "now", lambda: NOW)
     parse_with_host_clocks(run, "14:50", "--since")
     said = capsys.readouterr()

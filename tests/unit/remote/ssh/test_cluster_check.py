@@ -11,8 +11,8 @@ from etcdops.recovery.snapshots import record_metrics
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.cluster_check import MARKER, ClusterCheck
 from etcdops.remote.ssh.command_result import CommandResult
-from tests.unit.build import NAMES, config
-from tests.unit.fake_host import FakeHosts
+from tests.support.builders.cluster_state import NAMES, config
+from tests.support.fakes.hosts import FakeHosts
 
 OURS = config().cluster.name
 EVERYWHERE = dict.fromkeys(NAMES, "ran\n")

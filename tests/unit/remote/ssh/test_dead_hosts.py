@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.errors import HostError, Unreachable
 from etcdops.remote.ssh import Fleet, host
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 DEAD = Unreachable("no response")
 LOST = Mock(is_alive=False)  # a connection that works at first

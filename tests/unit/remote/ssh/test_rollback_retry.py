@@ -9,8 +9,8 @@ import pytest
 from etcdops.errors import ConnectionLost
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.restore.swap_data import roll_back_data
-from tests.unit.build import config
-from tests.unit.fake_host import FakeHosts, FakeLink
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.hosts import FakeHosts, FakeLink
 
 
 def test_only_a_rollback_is_retried(

@@ -13,7 +13,7 @@ from typing import Any
 from etcdops import paths
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.tasks.adopt.running_etcd import DirectoryInfo, EtcdProcess, RunningMember
-from tests.unit.build import NAMES, address, member, status, view
+from tests.support.builders.cluster_state import NAMES, address, member, status, view
 
 NOW = datetime.now(UTC)
 VERSION = "3.5.30"

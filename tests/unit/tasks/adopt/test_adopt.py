@@ -59,11 +59,18 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
+from tests.support.builders.cluster_state import (
+    NAMES,
+    address,
+    member,
+    number,
+    status,
+    view,
+)
+from tests.support.builders.keystore import plan_leaves
+from tests.support.builders.runs import build_run
+from tests.support.host_script_sources import functions_of
 from tests.support.releases import UNSUPPORTED
-from tests.unit.build import NAMES, address, member, number, status, view
-from tests.unit.keystore import plan_leaves
-from tests.unit.runs import build_run
-from tests.unit.shell import functions_of
 from tests.unit.tasks.adopt.found_etcd import (
     _CA,
     _LEAF,

@@ -15,9 +15,9 @@ from etcdops.pki.read_certificate import to_pem
 from etcdops.tasks.adopt import certificates, config_yaml
 from etcdops.tasks.adopt.config_yaml import ExistingConfig
 from etcdops.tasks.adopt.running_etcd import RunningMember
-from tests.unit.build import NAMES, config
-from tests.unit.certificates import IS_CA, certificate
-from tests.unit.keystore import DAY, NOW, YEAR
+from tests.support.builders.certificates import IS_CA, certificate
+from tests.support.builders.cluster_state import NAMES, config
+from tests.support.builders.keystore import DAY, NOW, YEAR
 from tests.unit.tasks.adopt.found_etcd import _CA, FILE, FILES, NEW, SSL, running
 
 WITH_COMMENT = "pki:\n  dir: keys  # mine\n"

@@ -31,7 +31,7 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import phases
 from etcdops.tasks.deploy.plan import _may_precede_restart, members_to_restart
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     TOKEN,
     config,
     fresh,

@@ -10,7 +10,7 @@ from etcdops.errors import Refused
 from etcdops.tasks.adopt import adopt, preflight
 from etcdops.tasks.adopt.config_yaml import ExistingConfig
 from etcdops.tasks.adopt.running_etcd import RunningMember
-from tests.unit.build import NAMES, status, view
+from tests.support.builders.cluster_state import NAMES, status, view
 from tests.unit.tasks.adopt.found_etcd import FILE, NEW, NOW, running
 
 

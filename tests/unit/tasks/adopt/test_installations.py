@@ -11,7 +11,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.formats.etcd.api_v2 import v2_backup_warning
 from etcdops.tasks.adopt import config_yaml, differences, preflight, previous_installer
 from etcdops.tasks.adopt.running_etcd import RunningMember
-from tests.unit.build import NAMES, address, status, view
+from tests.support.builders.cluster_state import NAMES, address, status, view
 from tests.unit.tasks.adopt.found_etcd import FILE, running
 
 

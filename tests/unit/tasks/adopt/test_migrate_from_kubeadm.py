@@ -23,8 +23,8 @@ from etcdops.tasks.adopt.migrate_from_kubeadm import (
     migration_refusals,
     not_ready_reason,
 )
-from tests.unit.build import VERSION, config, serving, three
-from tests.unit.fleet import FakeFleet
+from tests.support.builders.cluster_state import VERSION, config, serving, three
+from tests.support.fakes.fleet import FakeFleet
 
 pytestmark = pytest.mark.linux
 

@@ -17,9 +17,9 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.adopt import adopt, preflight
 from etcdops.tasks.adopt.config_yaml import ExistingConfig
 from etcdops.tasks.adopt.running_etcd import RunningMember
-from tests.unit.build import NAMES, address
-from tests.unit.fleet import Answering
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import NAMES, address
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
 from tests.unit.tasks.adopt.found_etcd import _CA, FILE, FILES, NOW, SSL, running
 
 NO_CONNECTION = View(healthy=False, error="context deadline exceeded")
@@ -105,7 +105,7 @@ def test_ssh_aliases_are_suggested_only_for_a_discovered_host(
     def with_config(run: Run, config: Any) -> Run:
         users.add(config.ssh.user)
         return build_run(
-            fleet=Answering({name: results[name] for name in config.names})
+            fleet=PresetFleet({name: results[name] for name in config.names})
         )
 
     monkeypatch.setattr(Run, "with_config", with_config)

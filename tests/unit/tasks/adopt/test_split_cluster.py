@@ -7,7 +7,15 @@ from dataclasses import replace
 from etcdops.formats.etcd.runtime import MANUAL_REJOIN
 from etcdops.tasks.adopt.running_etcd import RunningMember
 from etcdops.tasks.adopt.split_cluster import hosts_to_inspect, refusals, suspicion
-from tests.unit.build import NAMES, address, member, number, status, unstarted, view
+from tests.support.builders.cluster_state import (
+    NAMES,
+    address,
+    member,
+    number,
+    status,
+    unstarted,
+    view,
+)
 from tests.unit.tasks.adopt.found_etcd import running
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops import host_scripts, paths
 from etcdops.errors import HostError
-from tests.unit.fake_host import FakeHost, FakeHosts
+from tests.support.fakes.hosts import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
 

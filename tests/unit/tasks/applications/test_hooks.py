@@ -15,7 +15,7 @@ from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.kubernetes import Kubernetes
 from etcdops.tasks.applications.patroni.patroni import Patroni
 from etcdops.tasks.keys import key_tasks
-from tests.unit.fleet import Fleet, ended, run_of
+from tests.support.fakes.fleet import EtcdctlFleet, ended, run_of
 
 VALUES = {
     "/service/demo/config": b"{}",
@@ -47,7 +47,7 @@ def calls(monkeypatch):
 
 @pytest.fixture
 def run(calls):
-    run = run_of(Fleet(ended("nothing is sent to a host")))
+    run = run_of(EtcdctlFleet(ended("nothing is sent to a host")))
     run.listener = _ApplicationListener()
     return run
 

@@ -12,7 +12,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.api_server import ApiServer
 from etcdops.tasks.applications.kubernetes import Kubernetes, ca_rotation_refusals
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 NOW = datetime.now(UTC)
 YEAR = timedelta(days=365)

@@ -14,7 +14,7 @@ from etcdops.remote.runs.client_impact import ClientImpact, NewLogin, OldValues,
 from etcdops.tasks.applications import state_keys
 from etcdops.tasks.applications.patroni import postgres, restore
 from etcdops.tasks.applications.patroni.patroni import LeaderLockMonitor, Patroni
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 PATRONICTL = "patronictl -c /etc/patroni/config.yml "
 DEMO = "/service/demo/"

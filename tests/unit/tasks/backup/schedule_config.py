@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from etcdops.config.settings import Config
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 
 def config_with_schedule(

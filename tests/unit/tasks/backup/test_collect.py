@@ -17,8 +17,8 @@ from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.store.fetch_file import MIN_FREE
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import collect
-from tests.unit.fleet import FakeFleet, run_of
-from tests.unit.snapshots import NAMES, config, content, manifest
+from tests.support.fakes.fleet import FakeFleet, run_of
+from tests.support.recordings.snapshots import NAMES, config, content, manifest
 
 DATA = content(NAMES[0])
 GOOD = manifest(DATA)

@@ -23,11 +23,12 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import drill
-from tests.unit import build, snapshots
-from tests.unit.fleet import Answering
+from tests.support.builders import cluster_state
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
 
 WHOLE = snapshots.content("3.6.16")
-ID = f"{build.CLUSTER_ID:x}"
+ID = f"{cluster_state.CLUSTER_ID:x}"
 
 
 def answer(revision: int = 36, hash_: int = 7, compacted: int = 33) -> SimpleNamespace:
@@ -49,7 +50,7 @@ def drilled(
     monkeypatch.setattr(drill, "etcd_replayer", lambda *_: nullcontext(said))
     monkeypatch.setattr(drill, "query_members", lambda run: HostResults(views or {}))
     run = Run(
-        directory / "config.yaml", _fleet=Answering(dict.fromkeys(views or {}, live))
+        directory / "config.yaml", _fleet=PresetFleet(dict.fromkeys(views or {}, live))
     )
     run.config = snapshots.config(directory, dir="store")
     path = snapshots.put(directory / "a.db", WHOLE)
@@ -76,7 +77,7 @@ def test_drill_compares_with_manifest_and_cluster(
 ) -> None:
     views: dict[str, View | OpsError] = {
         "etcd01": OpsError("away"),
-        "etcd02": build.view("etcd02"),
+        "etcd02": cluster_state.view("etcd02"),
     }
     reasons = drilled(
         tmp_path, monkeypatch, answer(), of(), views, MemberData(40, 20, 7, 33)
@@ -117,7 +118,7 @@ def test_drill_fails_if_file_or_manifest_differ(
 def test_drill_fails_if_the_cluster_data_differs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    views: dict[str, View | OpsError] = {"etcd01": build.view("etcd01")}
+    views: dict[str, View | OpsError] = {"etcd01": cluster_state.view("etcd01")}
     with pytest.raises(OpsError) as caught:
         drilled(tmp_path, monkeypatch, answer(), of(), views, MemberData(40, 20, 8, 33))
     assert caught.value.exit_code == 5
@@ -132,12 +133,20 @@ def test_drill_fails_if_the_cluster_data_differs(
     [
         (OpsError("away"), None),
         (View(), None),
-        (build.view("etcd01"), HostError("it has just gone")),
-        (build.view("etcd01", healthy=False), None),
+        (cluster_state.view("etcd01"), HostError("it has just gone")),
+        (cluster_state.view("etcd01", healthy=False), None),
         # The cluster has been restored since the backup.
-        (build.view("etcd01", status=build.status("etcd01", cluster_id=0xC2)), None),
-        (build.view("etcd01"), MemberData(40, 20, None, None)),  # compacted since
-        (build.view("etcd01"), MemberData(40, 20, 8, 36)),
+        (
+            cluster_state.view(
+                "etcd01", status=cluster_state.status("etcd01", cluster_id=0xC2)
+            ),
+            None,
+        ),
+        (
+            cluster_state.view("etcd01"),
+            MemberData(40, 20, None, None),
+        ),  # compacted since
+        (cluster_state.view("etcd01"), MemberData(40, 20, 8, 36)),
     ],
 )
 def test_drill_skips_the_cluster_if_no_member_is_comparable(
@@ -154,7 +163,7 @@ def test_drill_skips_the_cluster_if_no_member_is_comparable(
 
 
 def test_a_cluster_that_was_never_compacted_is_compared(tmp_path, monkeypatch) -> None:
-    views = {"etcd01": build.view("etcd01")}
+    views = {"etcd01": cluster_state.view("etcd01")}
     manifest = of(compact_revision=-1)
     live = MemberData(40, 20, 7, -1)
     found = drilled(tmp_path, monkeypatch, answer(compacted=0), manifest, views, live)
@@ -181,7 +190,7 @@ def test_drill_uses_the_release_of_the_backup(
 
 
 def test_older_etcd_is_not_used_for_an_unknown_release(tmp_path, monkeypatch) -> None:
-    run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
+    run = Run(tmp_path / "config.yaml", _fleet=PresetFleet({}))
     run.config = snapshots.config(tmp_path)
     sites = {run.config.cluster.version: ReplaySite(run.config.cluster.version, "", "")}
     monkeypatch.setattr(

@@ -10,7 +10,7 @@ import pytest
 from etcdops import paths
 from etcdops.remote.hosts import backup_units
 from etcdops.tasks.backup.schedule import FIND_HTTP_CLIENT
-from tests.unit.build import serving
+from tests.support.builders.cluster_state import serving
 from tests.unit.tasks.backup.schedule_config import config_with_schedule
 
 pytestmark = pytest.mark.linux

@@ -12,8 +12,8 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.prune import prune
-from tests.unit import snapshots
-from tests.unit.stored_log import at
+from tests.support.builders.wal_archives import at
+from tests.support.recordings import snapshots
 
 
 class Project:

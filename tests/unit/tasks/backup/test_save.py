@@ -16,8 +16,8 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
 from etcdops.tasks.backup.backup import NotStored, backup
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import content, manifest, put
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings.snapshots import content, manifest, put
 
 WHOLE = content("3.6.16")
 CONFIG = """
@@ -39,7 +39,7 @@ def run(tmp_path, monkeypatch):
 
     monkeypatch.setattr(new_backup, "snapshot_cluster", take)
     config = put(tmp_path / "config.yaml", CONFIG.encode())
-    return Run(config, json=True, _fleet=Answering({}))
+    return Run(config, json=True, _fleet=PresetFleet({}))
 
 
 @pytest.fixture(params=["files", "add"], ids=["listing", "upload"])

@@ -21,9 +21,9 @@ from etcdops.remote.hosts.resources import File
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import schedule
-from tests.unit import golden
-from tests.unit.build import config, path, serving, three
-from tests.unit.fleet import FakeFleet, Fleet, run_of
+from tests.support import golden_files
+from tests.support.builders.cluster_state import config, path, serving, three
+from tests.support.fakes.fleet import EtcdctlFleet, FakeFleet, run_of
 from tests.unit.tasks.backup.schedule_config import config_with_schedule
 
 HOUR = timedelta(hours=1)
@@ -158,7 +158,7 @@ def test_units_match_the_golden_files(
     monkeypatch.setattr("etcdops.remote.hosts.backup_units.__version__", "1.2.3")
     for resource in backup_units.resources(made, serving()):
         if isinstance(resource, File) and resource.path in FILES:
-            golden.check(
+            golden_files.check(
                 f"etcdops-backup/{name}.{FILES[resource.path]}", resource.content or b""
             )
 
@@ -236,7 +236,7 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
 def test_directory_used_for_other_purposes_is_refused(
     directory: str, owner: str, content: str, message: str
 ) -> None:
-    run = run_of(Fleet(CommandResult(0, content, "", 0.0)))
+    run = run_of(EtcdctlFleet(CommandResult(0, content, "", 0.0)))
     run.config = config_with_schedule(dir=directory)
     facts = {
         "etcd01": serving(

@@ -12,7 +12,8 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.sizes import sizes
-from tests.unit import made_up, snapshots
+from tests.support.builders import synthetic_snapshots
+from tests.support.recordings import snapshots
 
 
 def show(directory: Path, capsys: Any, prefix: str = "", name: str = "3.6.16") -> Any:
@@ -54,7 +55,9 @@ def test_single_group_is_expanded(tmp_path: Path, capsys: Any) -> None:
 
 
 def test_only_key_may_end_with_a_slash(tmp_path: Path, capsys: Any) -> None:
-    path = snapshots.put(tmp_path / "a.db", made_up.snapshot({b"/locks/": b"1"}))
+    path = snapshots.put(
+        tmp_path / "a.db", synthetic_snapshots.snapshot({b"/locks/": b"1"})
+    )
     sizes(Run(tmp_path / "none"), str(path), "")
     assert capsys.readouterr().out.split()[-1] == "/locks/"
 

@@ -34,11 +34,11 @@ from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from etcdops.tasks.keys.history.historical_keys import read_from
-from tests.unit import snapshots
-from tests.unit.fleet import Answering
-from tests.unit.json_manual import documented
-from tests.unit.snapshots import manifest, put
-from tests.unit.stored_log import at
+from tests.support.builders.wal_archives import at
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.json_manual import documented
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import manifest, put
 
 WHOLE = snapshots.content("3.6.16")
 CONFIG = """
@@ -55,7 +55,7 @@ def config(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def run(config: Path) -> Run:
-    return Run(config, _fleet=Answering({}))
+    return Run(config, _fleet=PresetFleet({}))
 
 
 def store(run: Run, hours: float = 0, data: bytes = WHOLE, **known: Any) -> Manifest:
@@ -144,7 +144,7 @@ def test_list_reports_a_missing_or_empty_store(
 def test_json_keys_are_documented(
     config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    run = Run(config, json=True, _fleet=Answering({}))
+    run = Run(config, json=True, _fleet=PresetFleet({}))
     new = store(run, 1)
     list_(run)
     listed = json.loads(capsys.readouterr().out)
@@ -345,7 +345,7 @@ def test_latest_in_an_empty_store_names_a_backup_on_a_host(run: Run) -> None:
     with pytest.raises(OpsError, match="the directory does not exist"):
         latest_in_store(backups(run), Latest())
     run.config.resolve("store").mkdir()
-    run._fleet = Answering({"etcd01": [manifest()]})
+    run._fleet = PresetFleet({"etcd01": [manifest()]})
     with pytest.raises(OpsError, match="has no backup of 'prod'") as caught:
         latest_in_store(backups(run), Latest())
     assert manifest().name in caught.value.hint
@@ -366,7 +366,7 @@ def test_latest_warns_of_a_newer_backup_on_a_host(
 ) -> None:
     stored = store(run, 7, cluster_id="a")
     on_host = stored.model_copy(update=difference)
-    run._fleet = Answering({"etcd01": [on_host]})
+    run._fleet = PresetFleet({"etcd01": [on_host]})
     latest_in_store(backups(run), Latest())
     verify(run, "latest")
     verify(run, stored.name)
@@ -378,7 +378,7 @@ def test_latest_works_without_the_hosts(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     store(run, 7)
-    run._fleet = Answering({"etcd01": HostError("no answer")})
+    run._fleet = PresetFleet({"etcd01": HostError("no answer")})
     verify(run, "latest")
     assert "is 7 h old, and etcd01 could not be checked" in capsys.readouterr().err
 
@@ -413,7 +413,7 @@ def test_list_reports_why_a_host_could_not_be_listed(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     store(run)
-    run._fleet = Answering({"etcd01": HostError("too slow", hint="wait longer")})
+    run._fleet = PresetFleet({"etcd01": HostError("too slow", hint="wait longer")})
     list_(run)
     expected = "could not list the backups on etcd01: too slow; wait longer"
     assert expected in capsys.readouterr().err
@@ -562,7 +562,7 @@ def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
 def test_verify_prints_the_test_restore_result(
     config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    new = store(run := Run(config, json=True, _fleet=Answering({})))
+    new = store(run := Run(config, json=True, _fleet=PresetFleet({})))
     monkeypatch.setattr(
         "etcdops.tasks.backup.verify_backup.drill",
         lambda sites, source, keys: {"path": source.path.name},
@@ -615,7 +615,7 @@ def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
 
 @pytest.mark.parametrize("which", ["nothing", "lastest", "prod-20260101T000000Z-r1"])
 def test_unknown_backup_name_suggests_snapshot_list(run: Run, which: str) -> None:
-    run._fleet = Answering({"etcd01": []})  # the host has no backups either
+    run._fleet = PresetFleet({"etcd01": []})  # the host has no backups either
     with pytest.raises(
         UsageError, match=f"{which} is neither a local file nor a backup in "
     ) as caught:
@@ -684,7 +684,7 @@ def test_deleted_backups_are_reported_if_the_next_cannot_be_deleted(
                 raise OpsError("no permission", hint="look at the folder")
             yield old
 
-    run = Run(config, json=True, _fleet=Answering({}))
+    run = Run(config, json=True, _fleet=PresetFleet({}))
     oldest, older = (store(run, hours, members=at("192.0.2.1")) for hours in (50, 40))
     monkeypatch.setattr(new_backup, "snapshot_cluster", from_cluster)
     monkeypatch.setattr(LocalStore, "remove_each", remove_each)

@@ -20,9 +20,18 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.list_backups import list_, timeline_bars
 from etcdops.tasks.backup.window_chart import draw
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import NOW, manifest, no_progress, put
-from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
+from tests.support.builders.wal_archives import (
+    HERE,
+    HOUR,
+    THERE,
+    at,
+    base,
+    catalog,
+    file,
+    record,
+)
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings.snapshots import NOW, manifest, no_progress, put
 
 GOLDEN = Path(__file__).with_name("window_charts.txt")
 CONFIG = f"""
@@ -144,7 +153,7 @@ def test_narrow_listing_marks_the_backups_of_another_cluster(
             b"data", age=hours * HOUR, cluster_id=id_, members=at(address)
         )
         LocalStore(tmp_path / "store").add(source, backup, no_progress)
-    list_(Run(path, _fleet=Answering({})))
+    list_(Run(path, _fleet=PresetFleet({})))
     lines = capsys.readouterr().out.splitlines()
     assert "member" not in lines[1]
     assert [lines[number].split()[-1] for number in (1, 3, 4)] == ["own", "no", "yes"]

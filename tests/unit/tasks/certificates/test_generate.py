@@ -11,9 +11,9 @@ import pytest
 from etcdops.errors import UsageError
 from etcdops.pki.keystore import Keystore
 from etcdops.tasks.certificates import generate
-from tests.unit.build import config
-from tests.unit.keystore import make_ca
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.keystore import make_ca
+from tests.support.builders.runs import build_run
 
 
 @pytest.mark.parametrize("has_key", [True, False])

@@ -40,7 +40,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.tasks.certificates import rotate_ca
 from etcdops.tasks.certificates.rotate_ca import CaRotation, Rotation, find_pending
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     TOKEN,
     config,
@@ -52,10 +52,10 @@ from tests.unit.build import (
     three,
     view,
 )
-from tests.unit.clock import FakeClock
-from tests.unit.fakes import given_run, two_members
-from tests.unit.fleet import Answering, FakeFleet
-from tests.unit.keystore import NOW, YEAR, make_ca, make_leaves
+from tests.support.builders.keystore import NOW, YEAR, make_ca, make_leaves
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
+from tests.support.fakes.task_steps import given_run, two_members
 
 
 def pem(*names: str) -> bytes:
@@ -347,7 +347,7 @@ def test_refusal_of_an_unhealthy_cluster_refers_to_status() -> None:
 
 def test_rotation_is_refused_if_the_ports_cannot_be_tested() -> None:
     task = rotation("", OLD, [])
-    task.run._fleet = Answering(dict.fromkeys(NAMES, NoForwarding("refused")))
+    task.run._fleet = PresetFleet(dict.fromkeys(NAMES, NoForwarding("refused")))
     assert refusals(task, three(serving)) == ["no-forwarding"] * 3
 
 

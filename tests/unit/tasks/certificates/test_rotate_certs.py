@@ -12,9 +12,9 @@ from etcdops.remote.cluster import tls_checks
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.certificates import rotate_certs
 from etcdops.tasks.deploy import phases
-from tests.unit.build import config, serving, three
-from tests.unit.fleet import Answering
-from tests.unit.keystore import make_ca, make_leaves
+from tests.support.builders.cluster_state import config, serving, three
+from tests.support.builders.keystore import make_ca, make_leaves
+from tests.support.fakes.fleet import PresetFleet
 
 
 def test_a_dry_run_names_every_certificate(
@@ -23,7 +23,7 @@ def test_a_dry_run_names_every_certificate(
     facts, yesterday = three(serving), datetime.now(UTC) - timedelta(days=1)
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
-    run._fleet = Answering(facts)
+    run._fleet = PresetFleet(facts)
     make_ca(run.keystore, yesterday)
     make_leaves(run.keystore, run.config.members, yesterday)
     monkeypatch.setattr(phases, "inspect_and_check", lambda run: facts)

@@ -27,10 +27,18 @@ from etcdops.tasks.certificates.switch_tls import TlsChange
 from etcdops.tasks.members.join import Join
 from etcdops.tasks.members.join_state import JoinState
 from etcdops.tasks.members.member_list import ClusterSurvey
-from tests.unit.build import NAMES, TOKEN, config, fresh, member, three, view
-from tests.unit.clock import FakeClock
-from tests.unit.fleet import Answering, FakeFleet
-from tests.unit.tls_stages import at
+from tests.support.builders.cluster_state import (
+    NAMES,
+    TOKEN,
+    config,
+    fresh,
+    member,
+    three,
+    view,
+)
+from tests.support.builders.tls_stages import at
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
 
 PLAIN, BOTH, PEERS, TLS = TlsStage
 FIRST = "etcd01"
@@ -44,7 +52,9 @@ def plan(
     answer: Any = None,
 ) -> TlsChange:
     run = Run(
-        Path("config.yaml"), command="inv enable-tls", _fleet=Answering({FIRST: answer})
+        Path("config.yaml"),
+        command="inv enable-tls",
+        _fleet=PresetFleet({FIRST: answer}),
     )
     run.config = config(tls=False)
     return TlsChange(

@@ -16,10 +16,10 @@ from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import to_pem
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.certificates import trust_ca
-from tests.unit.build import config, serving
-from tests.unit.certificates import IS_CA, NOT_CA, certificate
-from tests.unit.fleet import FakeFleet
-from tests.unit.keystore import NOW, make_ca
+from tests.support.builders.certificates import IS_CA, NOT_CA, certificate
+from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.keystore import NOW, make_ca
+from tests.support.fakes.fleet import FakeFleet
 
 A, B, C = (certificate(f"CN={name}", IS_CA) for name in "abc")
 

@@ -13,7 +13,7 @@ from etcdops.errors import UsageError
 from etcdops.pki.keystore import Keystore
 from etcdops.tasks.clients import application
 from etcdops.tasks.clients.application import PROGRAMS, Application
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 URLS = [f"https://192.0.2.{number}:2379" for number in (11, 12, 13)]
 HOSTS = [url.removeprefix("https://") for url in URLS]

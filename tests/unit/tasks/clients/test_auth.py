@@ -22,8 +22,8 @@ from etcdops.remote.cluster import auth_state
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.upgrade import rolling_upgrade
-from tests.unit.build import NAMES, config, view
-from tests.unit.fleet import FakeFleet
+from tests.support.builders.cluster_state import NAMES, config, view
+from tests.support.fakes.fleet import FakeFleet
 
 pytestmark = pytest.mark.linux
 

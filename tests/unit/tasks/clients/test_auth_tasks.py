@@ -18,10 +18,10 @@ from etcdops.tasks.clients import auth
 from etcdops.tasks.clients.auth import RESCUE_USER
 from etcdops.tasks.clients.lockout_checks import ClusterUsage
 from etcdops.tasks.clients.users_and_roles import Access
-from tests.unit.build import NAMES, config, serving, three, view
-from tests.unit.fakes import given_run
-from tests.unit.fleet import FakeFleet
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import NAMES, config, serving, three, view
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet
+from tests.support.fakes.task_steps import given_run
 
 OPS = Credentials("ops", "given")
 

@@ -12,8 +12,8 @@ from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.list import list_
 from etcdops.tasks.clients.users_and_roles import Access, required_permissions
-from tests.unit.build import config
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
 
 SHOP = Application(name="shop", prefix="/shop/")
 ROLES = {"shop": required_permissions(SHOP)}

@@ -21,8 +21,8 @@ from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.lockout_checks import ClusterUsage
 from etcdops.tasks.clients.users_and_roles import Access, Permission
-from tests.unit.build import config, fresh, path
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config, fresh, path
+from tests.support.builders.runs import build_run
 
 pytestmark = pytest.mark.linux
 

@@ -13,10 +13,10 @@ from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.add import add
 from etcdops.tasks.clients.password import renew_password
 from etcdops.tasks.clients.users_and_roles import Access
-from tests.unit.build import serving
-from tests.unit.fleet import FakeFleet
-from tests.unit.keystore import NOW, make_ca
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import serving
+from tests.support.builders.keystore import NOW, make_ca
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet
 
 
 class Etcd:

@@ -27,10 +27,10 @@ from etcdops.tasks.clients.application import Application
 from etcdops.tasks.clients.users_and_roles import Access
 from etcdops.tasks.deploy import deploy, phases
 from etcdops.tasks.deploy.plan import DeployPlan
-from tests.unit.build import NAMES, config, fresh, serving, three
-from tests.unit.fakes import given_run, two_members
-from tests.unit.keystore import make_ca
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import NAMES, config, fresh, serving, three
+from tests.support.builders.keystore import make_ca
+from tests.support.builders.runs import build_run
+from tests.support.fakes.task_steps import given_run, two_members
 
 NOW = datetime.now(UTC)
 SHOP = Application(name="shop", prefix="/shop/")

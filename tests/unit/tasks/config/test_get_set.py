@@ -22,7 +22,7 @@ from etcdops.config.values import as_text
 from etcdops.formats.etcd.known_bugs import LOSES_DATA
 from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.remote.runs.run import Run
-from tests.unit.machines import terminal
+from tests.support.fakes.control_machines import terminal
 
 BASE = """\
 cluster: {name: prod, version: 3.6.14, settings: {snapshot-count: 5000}}

@@ -22,9 +22,9 @@ from etcdops.tasks.deploy.access_changes import (
     find,
     removed_rules,
 )
-from tests.unit.build import config
-from tests.unit.fleet import FakeFleet
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet
 
 HTTP = "http://192.0.2.11:2379,http://127.0.0.1:2379"
 HTTPS = HTTP.replace("http", "https")

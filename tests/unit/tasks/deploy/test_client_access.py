@@ -23,10 +23,10 @@ from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import client_access
 from etcdops.tasks.deploy.access_changes import CLIENT_URLS, Transition
-from tests.unit.build import NAMES, TOKEN, config, fresh, serving
-from tests.unit.fleet import Answering
-from tests.unit.keystore import NOW
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import NAMES, TOKEN, config, fresh, serving
+from tests.support.builders.keystore import NOW
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
 
 ECDSA_128 = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
 ECDSA_256 = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
@@ -135,7 +135,7 @@ def asks(
     """Return whether a run asks for confirmation if every host sends ``response``."""
     run = Run(Path("config.yaml"))
     run.config = wanted["etcd01"].config
-    run._fleet = Answering(dict.fromkeys(NAMES, response))
+    run._fleet = PresetFleet(dict.fromkeys(NAMES, response))
     run.listener = mock.Mock(gateway_clients=lambda run: gateway_clients)
     run.ui.ask = lambda question: "no"
     try:

@@ -31,7 +31,7 @@ from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import deploy, guide_steps, phases, start_stop_restart
 from etcdops.tasks.deploy.plan import members_to_restart, members_to_start, plan_deploy
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     VERSION,
     address,
@@ -47,8 +47,8 @@ from tests.unit.build import (
     three,
     view,
 )
-from tests.unit.fleet import Answering
-from tests.unit.keystore import make_ca
+from tests.support.builders.keystore import make_ca
+from tests.support.fakes.fleet import PresetFleet
 
 pytestmark = pytest.mark.usefixtures("open_ports")
 
@@ -130,7 +130,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
 def run_with(facts: Mapping[str, HostFacts | OpsError], **known: Any) -> Run:
     run = Run(Path("config.yaml"), **known)
     run.config = config(tls=False)
-    run._fleet = Answering(facts)
+    run._fleet = PresetFleet(facts)
     return run
 
 
@@ -257,7 +257,9 @@ def test_hosts_without_data_are_handled_last(
     )
     run = run_with({"etcd01": alone, "etcd02": fresh("etcd02"), "etcd03": down})
     monkeypatch.setattr(
-        phases, "start_members", lambda *known: setattr(run, "_fleet", Answering(views))
+        phases,
+        "start_members",
+        lambda *known: setattr(run, "_fleet", PresetFleet(views)),
     )
     with pytest.raises(
         Unhealthy,

@@ -9,7 +9,7 @@ from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.resources import Change, Directory, File, Symlink, User
 from etcdops.tasks.deploy.guide_steps import files_by_directory, next_step
-from tests.unit.build import VERSION, config, fresh, serving, three
+from tests.support.builders.cluster_state import VERSION, config, fresh, serving, three
 
 
 def installed(name: str) -> HostFacts:

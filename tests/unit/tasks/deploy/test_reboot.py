@@ -20,8 +20,8 @@ from etcdops.remote.ssh import CommandKilled, CommandResult
 from etcdops.tasks.deploy import reboot
 from etcdops.tasks.deploy.reboot import pending_hosts
 from etcdops.tasks.deploy.start_stop_restart import restart
-from tests.unit.build import config, member, serving, three, view
-from tests.unit.fleet import Answering, FakeFleet
+from tests.support.builders.cluster_state import config, member, serving, three, view
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
 
 pytestmark = pytest.mark.usefixtures("open_ports")
 
@@ -128,7 +128,9 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     done: list[str] = []
     run = Run(Path("config.yaml"))
     run.config = config()
-    run._fleet = Answering(three(lambda name: serving(name, boot_id=name, running={})))
+    run._fleet = PresetFleet(
+        three(lambda name: serving(name, boot_id=name, running={}))
+    )
     fakes = {
         "_wait_until_serving": lambda run, name: done.append("wait"),
         "running_canary": lambda run: nullcontext(),
@@ -169,7 +171,7 @@ def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
     members = tuple(member(name) for name in names)
     run = Run(Path("config.yaml"), dry_run=True, command=f"inv {task}")
     run.config = config(members=names)
-    run._fleet = Answering(
+    run._fleet = PresetFleet(
         {
             name: serving(name, boot_id=name, view=view(name, members=members))
             for name in names

@@ -14,7 +14,7 @@ from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import start_stop_restart
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     config,
     fresh,
@@ -25,7 +25,7 @@ from tests.unit.build import (
     three,
     view,
 )
-from tests.unit.fleet import Answering, FakeFleet
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
 
 Start = Callable[..., list[tuple[str, Sequence[str]]]]
 
@@ -109,7 +109,7 @@ DISABLED = serving("etcd02", unit=UnitFact("inactive", "disabled"))
 def start_etcd02(*hosts: HostFacts | HostError) -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
-    run._fleet = Answering(dict(zip(NAMES, hosts, strict=True)))
+    run._fleet = PresetFleet(dict(zip(NAMES, hosts, strict=True)))
     start_stop_restart.start(run, ["etcd02"])
 
 
@@ -159,7 +159,7 @@ def test_restart_is_refused_while_the_data_of_a_member_is_gone() -> None:
     run = Run(Path("config.yaml"))
     run.config = config()
     facts = three(serving, serving("etcd03", data=""))
-    run._fleet = Answering(facts)
+    run._fleet = PresetFleet(facts)
     with pytest.raises(Refused) as caught:
         start_stop_restart.restart(run)
     (reason,) = caught.value.reasons
@@ -175,7 +175,7 @@ def test_a_member_that_hangs_is_restarted_first(
 ) -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
-    run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
+    run._fleet = PresetFleet(three(serving, serving("etcd03", view=hanging())))
     start_stop_restart.restart(run)
     names = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
     assert names == ["etcd03", "etcd02", "etcd01"]
@@ -184,7 +184,7 @@ def test_a_member_that_hangs_is_restarted_first(
 def test_restart_of_one_member_is_refused_if_another_hangs() -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
-    run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
+    run._fleet = PresetFleet(three(serving, serving("etcd03", view=hanging())))
     with pytest.raises(
         Refused, match=r"nothing was restarted: etcd03: .* not responding"
     ):
@@ -198,7 +198,7 @@ def test_member_with_a_truncated_wal_is_not_started(
     view = silent(failure="tocommit(81) is out of range [lastIndex(3)]")
     run = Run(Path("config.yaml"))
     run.config = config(tls=False)
-    run._fleet = Answering(three(serving, stopped("etcd03", view=view)))
+    run._fleet = PresetFleet(three(serving, stopped("etcd03", view=view)))
     with pytest.raises((Refused, HostsFailed)) as caught:
         task(run)
     reasons = caught.value.reasons
@@ -211,7 +211,7 @@ def test_restart_is_refused_if_most_members_lost_data() -> None:
     alone = serving("etcd03", view=view("etcd03", healthy=False, members=None))
     run = Run(Path("config.yaml"))
     run.config = config()
-    run._fleet = Answering({host.name: host for host in (*lost, alone)})
+    run._fleet = PresetFleet({host.name: host for host in (*lost, alone)})
     with pytest.raises(Refused) as caught:
         start_stop_restart.restart(run)
     assert (caught.value.kind, caught.value.hint) == ("unhealthy", STATUS_HINT)
@@ -227,7 +227,7 @@ def test_restart_accepts_a_cluster_set_up_by_another_tool() -> None:
             name, identity={}, conf={}, running={}, executable="/usr/bin/etcd"
         )
     )
-    run._fleet = Answering(foreign)
+    run._fleet = PresetFleet(foreign)
     start_stop_restart.restart(run)
 
 
@@ -235,7 +235,7 @@ def test_restart_accepts_a_cluster_set_up_by_another_tool() -> None:
 def test_hosts_without_a_cluster_are_refused(task: Callable[[Run], None]) -> None:
     run = Run(Path("config.yaml"), yes=True)
     run.config = config()
-    run._fleet = Answering(three(fresh))
+    run._fleet = PresetFleet(three(fresh))
     with pytest.raises(Refused) as caught:
         task(run)
     assert str(caught.value) == "etcd01, etcd02, etcd03: nothing is deployed here"
@@ -247,7 +247,7 @@ def test_stop_leaves_hosts_alone_on_which_nothing_is_deployed(
 ) -> None:
     run = Run(Path("config.yaml"), yes=True, dry_run=True)
     run.config = config()
-    run._fleet = Answering(
+    run._fleet = PresetFleet(
         {
             "etcd01": serving("etcd01"),
             "etcd02": stopped("etcd02"),
@@ -261,7 +261,7 @@ def test_stop_leaves_hosts_alone_on_which_nothing_is_deployed(
 def stop(names: Sequence[str], *facts: HostFacts) -> None:
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
-    run._fleet = Answering(three(serving, *facts))
+    run._fleet = PresetFleet(three(serving, *facts))
     start_stop_restart.stop(run, names)
 
 

@@ -23,7 +23,7 @@ from etcdops.remote.runs.sync_state import SyncState
 from etcdops.tasks.certificates import rotate_certs
 from etcdops.tasks.deploy import trust_changes
 from etcdops.tasks.deploy.plan import DeployPlan
-from tests.unit.build import NAMES, path, serving, three
+from tests.support.builders.cluster_state import NAMES, path, serving, three
 
 FILES = (paths.CLIENT_CA, paths.REVOKED, paths.SERVER)
 FACTS = three(lambda name: serving(name, paths=dict.fromkeys(FILES, path())))

@@ -15,8 +15,8 @@ from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.tasks.deploy import unused_settings
 from etcdops.tasks.monitoring.prometheus_files import render_files
 from etcdops.tasks.upkeep.schedule import unit_files
-from tests.unit.build import config, serving
-from tests.unit.project_dirs import public
+from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.project_dirs import public
 from tests.unit.remote.firewall.samples import firewalld, keeping, zone
 
 MEMBERS = "members: [{name: etcd01, address: 192.0.2.11, port: 22, peer_port: 2390}]"

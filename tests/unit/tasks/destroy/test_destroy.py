@@ -26,7 +26,7 @@ from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.destroy.leftovers import Leftovers
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.restore import restore_preflight
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     config,
     cut_short,
@@ -36,7 +36,7 @@ from tests.unit.build import (
     path,
     serving,
 )
-from tests.unit.fleet import FakeFleet
+from tests.support.fakes.fleet import FakeFleet
 
 OURS = replace(serving(), unit_text="# Written by etcdops\n")
 CASES = {

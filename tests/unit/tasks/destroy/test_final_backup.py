@@ -26,8 +26,7 @@ from etcdops.tasks.destroy import final_backup
 from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.restore import survivors
 from etcdops.tasks.restore.old_cluster import OldCluster
-from tests.unit import snapshots
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     CLUSTER_ID,
     NAMES,
     TOKEN,
@@ -41,8 +40,9 @@ from tests.unit.build import (
     three,
     view,
 )
-from tests.unit.fleet import FakeFleet
-from tests.unit.stored_log import at
+from tests.support.builders.wal_archives import at
+from tests.support.fakes.fleet import FakeFleet
+from tests.support.recordings import snapshots
 
 
 class StoppedCluster:

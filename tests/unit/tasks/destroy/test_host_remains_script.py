@@ -8,8 +8,8 @@ import os
 import pytest
 
 from etcdops.tasks.destroy import leftovers
-from tests.unit.build import address, config
-from tests.unit.fake_host import FakeHost, FakeHosts
+from tests.support.builders.cluster_state import address, config
+from tests.support.fakes.hosts import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
 

@@ -9,7 +9,7 @@ import pytest
 from etcdops import host_scripts
 from etcdops.tasks.destroy import leftovers
 from etcdops.tasks.destroy.leftovers import Leftovers
-from tests.unit.build import NAMES, config
+from tests.support.builders.cluster_state import NAMES, config
 
 CONFIG = config(members=NAMES[:2])
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.tasks.doctor.etcd_metrics import Metrics, percentile_99
-from tests.unit.build import NAMES, address
+from tests.support.builders.cluster_state import NAMES, address
 
 NOW = datetime(2026, 8, 20, 12, tzinfo=UTC)
 DAY = timedelta(days=1)

@@ -16,7 +16,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import findings_table
 from etcdops.tasks.doctor.findings_table import RuleResult
 from etcdops.tasks.doctor.rules.rule import Finding
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 UPGRADE = "to fix it: `inv upgrade`"
 RESULTS = [

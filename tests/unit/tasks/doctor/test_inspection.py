@@ -24,10 +24,10 @@ from etcdops.tasks.doctor.inspection import (
 from etcdops.tasks.doctor.rules.rule import Finding
 from etcdops.tasks.status.repair_plan import RepairPlan
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
+from tests.support.builders.cluster_state import NAMES, config, examined, fresh, serving
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
 from tests.support.releases import UNSUPPORTED
-from tests.unit.build import NAMES, config, examined, fresh, serving
-from tests.unit.fleet import Answering
-from tests.unit.runs import build_run
 from tests.unit.tasks.doctor.samples import FIGURES, GOOD
 
 JSON = Path(__file__).resolve().parents[4] / "docs" / "json.md"
@@ -244,7 +244,7 @@ def test_every_json_field_is_documented(
     run = build_run(
         config=config(tls=False),
         keystore=Keystore(Path("/nonexistent"), config().pki),
-        fleet=Answering(exams),
+        fleet=PresetFleet(exams),
         emit=lambda value, show: seen.append(value),
     )
     monkeypatch.setattr(doctor, "_repair_plan", lambda run, cluster: RepairPlan())
@@ -269,7 +269,7 @@ def test_summary_counts_each_failed_check_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A single row reports that nothing is deployed on three hosts."""
-    fleet = Answering({name: examined(fresh(name)) for name in NAMES})
+    fleet = PresetFleet({name: examined(fresh(name)) for name in NAMES})
     run = build_run(
         config=config(tls=False), fleet=fleet, emit=lambda value, show: None
     )

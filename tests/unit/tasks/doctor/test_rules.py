@@ -48,8 +48,8 @@ from etcdops.tasks.doctor.rules.applications import NO_API_SERVER_HINT, NO_NODE_
 from etcdops.tasks.doctor.rules.latency import TOO_FEW_SAMPLES
 from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER_HINT
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
-from tests.unit import snapshots, stored_log
-from tests.unit.build import (
+from tests.support.builders import wal_archives
+from tests.support.builders.cluster_state import (
     ACTIVE,
     NAMES,
     TOKEN,
@@ -69,9 +69,10 @@ from tests.unit.build import (
     view,
     with_certificates,
 )
-from tests.unit.probes import answer_lines, asked
+from tests.support.builders.probes import answer_lines, asked
+from tests.support.builders.tls_stages import settings
+from tests.support.recordings import snapshots
 from tests.unit.tasks.doctor.samples import DAY, FIGURES, GOOD, NOW, histogram, leaf
-from tests.unit.tls_stages import settings
 
 USUAL = config()
 MIB = 1 << 20
@@ -101,7 +102,7 @@ OLD = CA.create(
 
 def without_last_backup():
     why = "the last backup is no longer in /mnt/nas"
-    health = stored_log.health()
+    health = wal_archives.health()
     catalog = replace(
         health.catalog,
         listing=replace(health.catalog.listing, missing_backup_reason=why),

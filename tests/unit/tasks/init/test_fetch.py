@@ -31,8 +31,9 @@ from etcdops.tasks.init.fetch import fetch_directory
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.status.collect import _read_store
-from tests.unit import keystore, snapshots
-from tests.unit.machines import Machines, push
+from tests.support.builders import keystore
+from tests.support.fakes.control_machines import Machines, push
+from tests.support.recordings import snapshots
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from etcdops.recovery.project_dir.records import CONFIG
 from etcdops.tasks.init import fetch, from_store
 from etcdops.tasks.init.adapt_config import with_pki_inside
 from etcdops.tasks.init.from_store import StoredProject
-from tests.unit.project_dirs import (
+from tests.support.builders.project_dirs import (
     FILES,
     KEYS,
     NOWHERE,
@@ -28,7 +28,7 @@ from tests.unit.project_dirs import (
     record,
     write_files,
 )
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 CA = {"pki/ca.pem": certificate(1)}
 BASE = FILES | CA

@@ -12,7 +12,7 @@ from etcdops.pki.extra_cas import fingerprints_in
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.tasks.init import from_store
 from etcdops.tasks.init.from_store import StoredProject
-from tests.unit.project_dirs import (
+from tests.support.builders.project_dirs import (
     FILES,
     FIRST,
     NOWHERE,
@@ -29,7 +29,7 @@ from tests.unit.project_dirs import (
     record,
     write_files,
 )
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 THEIRS = FILES | {"pki/theirs": b""}
 UNSEALED = record(2, THEIRS, seals="")

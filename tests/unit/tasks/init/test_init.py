@@ -9,7 +9,7 @@ import pytest
 from etcdops.config.load import load_config
 from etcdops.errors import Refused, UsageError
 from etcdops.tasks.init.new_config import EXAMPLE_ADDRESSES, suggested_name, write_new
-from tests.unit.keystore import YEAR, killed
+from tests.support.builders.keystore import YEAR, killed
 
 
 @pytest.mark.parametrize(

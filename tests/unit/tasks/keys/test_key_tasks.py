@@ -34,11 +34,11 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.keys import etcdctl_task, key_tasks
 from etcdops.tasks.keys.history.historical_keys import read_document
-from tests.unit.build import config
-from tests.unit.fake_host import FakeHosts
-from tests.unit.fakes import given_run
-from tests.unit.fleet import Answer, Fleet, ended, run_of
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import Answer, EtcdctlFleet, ended, run_of
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.fakes.task_steps import given_run
 
 pytestmark = pytest.mark.linux
 
@@ -82,7 +82,7 @@ def test_error_says_that_a_write_may_have_happened(
     answer: Answer, code: int, write: Callable[[Run], None]
 ) -> None:
     with pytest.raises(OpsError) as caught:
-        write(run_of(Fleet(answer)))
+        write(run_of(EtcdctlFleet(answer)))
     assert caught.value.message.endswith(" may or may not have happened")
     assert caught.value.hint == "to check: `inv get '/a b'`"
     assert caught.value.exit_code == code
@@ -91,7 +91,7 @@ def test_error_says_that_a_write_may_have_happened(
 def test_uncertain_write_hint_uses_hex_only_if_needed() -> None:
     def hint(write: Callable[[Run], None]) -> str:
         with pytest.raises(OpsError) as caught:
-            write(run_of(Fleet(LOST)))
+            write(run_of(EtcdctlFleet(LOST)))
         return caught.value.hint
 
     assert (
@@ -112,7 +112,7 @@ def test_timed_out_write_error_omits_the_etcdctl_log() -> None:
     )
     said.host = "etcd01"
     with pytest.raises(OpsError) as caught:
-        key_tasks.put(run_of(Fleet(said)), "/a", "1")
+        key_tasks.put(run_of(EtcdctlFleet(said)), "/a", "1")
     assert caught.value.exit_code == HostError.exit_code
     assert (
         caught.value.message
@@ -127,14 +127,14 @@ AWAY = Unreachable("no answer within 10 s", host="etcd01")
 @pytest.mark.parametrize(
     ("fleet", "code"),
     [
-        (Fleet(ended("Error: etcdserver: mvcc: database space exceeded")), 1),
-        (Fleet(ended("Error: etcdserver: permission denied")), 1),
-        (Fleet(ended(""), AWAY), 4),
+        (EtcdctlFleet(ended("Error: etcdserver: mvcc: database space exceeded")), 1),
+        (EtcdctlFleet(ended("Error: etcdserver: permission denied")), 1),
+        (EtcdctlFleet(ended(""), AWAY), 4),
     ],
     ids=["no space", "permission", "no host answers"],
 )
 def test_definite_write_failure_is_not_reported_as_uncertain(
-    fleet: Fleet, code: int
+    fleet: EtcdctlFleet, code: int
 ) -> None:
     with pytest.raises(OpsError) as caught:
         key_tasks.put(run_of(fleet), "/a", "1")
@@ -153,7 +153,7 @@ def test_put_warns_about_a_trailing_newline(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text)))
     monkeypatch.setattr(KeyClient, "send", lambda *_: {"header": {"revision": 5}})
-    key_tasks.put(run_of(Fleet(ended(""))), "/a", "-")
+    key_tasks.put(run_of(EtcdctlFleet(ended(""))), "/a", "-")
     assert ("the value ends with a newline" in capsys.readouterr().err) is warned
 
 
@@ -162,14 +162,14 @@ def test_put_shows_the_key_as_it_was_written(
 ) -> None:
     """Paths in docs/ are rewritten in messages, but not in the user's own text."""
     monkeypatch.setattr(KeyClient, "send", lambda *_: {"header": {"revision": 5}})
-    key_tasks.put(run_of(Fleet(ended(""))), "docs/runbook.md", "1")
+    key_tasks.put(run_of(EtcdctlFleet(ended(""))), "docs/runbook.md", "1")
     assert capsys.readouterr().out == "docs/runbook.md set at revision 5\n"
 
 
 def test_empty_ttl_is_a_usage_error() -> None:
     """An unset variable in a script must not create a key that never expires."""
     with pytest.raises(UsageError, match="--ttl must be a duration"):
-        key_tasks.put(run_of(Fleet(ended(""))), "/a", "1", "")
+        key_tasks.put(run_of(EtcdctlFleet(ended(""))), "/a", "1", "")
 
 
 def test_uncertain_put_with_a_lease_hints_at_get(
@@ -177,7 +177,7 @@ def test_uncertain_put_with_a_lease_hints_at_get(
 ) -> None:
     monkeypatch.setattr(key_tasks, "_grant_lease", lambda *_: "7")
     with pytest.raises(OpsError) as caught:
-        key_tasks.put(run_of(Fleet(LOST)), "/a", "1", "1h")
+        key_tasks.put(run_of(EtcdctlFleet(LOST)), "/a", "1", "1h")
     assert caught.value.hint == "to check: `inv get /a`"
 
 
@@ -187,7 +187,7 @@ def test_json_output_marks_keys_with_a_lease(
     """Otherwise, restore-keys would write them as keys that never expire."""
     stored = [KeyValue(b"/a", b"1", 5), KeyValue(b"/leader", b"me", 6, lease=77)]
     monkeypatch.setattr(KeyClient, "read", lambda *_: iter(stored))
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.json = True
     key_tasks.get_all(run, "/")
     assert json.loads(capsys.readouterr().out) == [
@@ -209,7 +209,7 @@ def test_watch_ends_with_the_connection(
 
     monkeypatch.setattr(etcdctl_task, "choose_host", lambda run: "etcd01")
     monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
-    etcdctl_task.watch(run_of(Fleet(ended(""))), prefix)
+    etcdctl_task.watch(run_of(EtcdctlFleet(ended(""))), prefix)
     assert scripts == [cluster_etcdctl.LONG_RUNNING]
 
 
@@ -232,14 +232,14 @@ def test_watch_escapes_only_for_a_terminal(
     monkeypatch.setattr(etcdctl_task, "choose_host", lambda run: "etcd01")
     monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
     monkeypatch.setattr(etcdctl_task.sys, "stdout", stdout)
-    etcdctl_task.watch(run_of(Fleet(ended(""))), "/")
+    etcdctl_task.watch(run_of(EtcdctlFleet(ended(""))), "/")
     assert stdout.buffer.getvalue() == shown
 
 
 @pytest.mark.parametrize("get", [key_tasks.get, key_tasks.get_all])
 def test_negative_revision_is_a_usage_error(get: Callable[..., None]) -> None:
     with pytest.raises(UsageError, match="such as 4711, not -1"):
-        get(run_of(Fleet(ended(""))), "/a", -1)
+        get(run_of(EtcdctlFleet(ended(""))), "/a", -1)
 
 
 def test_json_output_round_trips_text_and_warns_about_binary(
@@ -275,13 +275,15 @@ TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's ow
 )
 def test_put_error_hint_suggests_a_remedy(said: str, hint: str) -> None:
     with pytest.raises(OpsError) as caught:
-        key_tasks.put(run_of(Fleet(ended(said))), "/a", "1")
+        key_tasks.put(run_of(EtcdctlFleet(ended(said))), "/a", "1")
     assert hint in caught.value.hint
 
 
 def test_read_error_hints_at_status() -> None:
     with pytest.raises(OpsError) as caught:
-        key_tasks.get(run_of(Fleet(ended("Error: context deadline exceeded"))), "/a")
+        key_tasks.get(
+            run_of(EtcdctlFleet(ended("Error: context deadline exceeded"))), "/a"
+        )
     assert (caught.value.message, caught.value.hint) == (
         "context deadline exceeded",
         "`inv status`",
@@ -343,7 +345,7 @@ def test_keys_are_listed_in_pages(
 
     monkeypatch.setattr(key_tasks, "PAGE_SIZE", 3)
     monkeypatch.setattr(KeyClient, "send", answer)
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     key_tasks.keys(run, "", limit, after)
     shown = capsys.readouterr()
     assert (sizes, "".join(shown.out.split())) == (asked, listed)
@@ -365,16 +367,16 @@ def test_paging_hint_uses_hex_for_a_binary_key(
 ) -> None:
     page = {"kvs": [{"key": base64.b64encode(b"a\xff").decode()}], "count": 2}
     monkeypatch.setattr(KeyClient, "send", lambda *_, **__: page)
-    key_tasks.keys(run_of(Fleet(ended(""))), "", 1)
+    key_tasks.keys(run_of(EtcdctlFleet(ended(""))), "", 1)
     assert (
         "--limit=0 shows all, --hex --after=61ff shows the next ones"
         in capsys.readouterr().err
     )
-    key_tasks.keys(run_of(Fleet(ended(""))), "a", 1)
+    key_tasks.keys(run_of(EtcdctlFleet(ended(""))), "a", 1)
     assert (
         "--hex --prefix=61 --after=61ff shows the next ones" in capsys.readouterr().err
     )
-    key_tasks.keys(run_of(Fleet(ended(""))), "", 1, in_hex=True)
+    key_tasks.keys(run_of(EtcdctlFleet(ended(""))), "", 1, in_hex=True)
     assert (
         "--limit=0 shows all, --after=61ff shows the next ones"
         in capsys.readouterr().err
@@ -384,7 +386,7 @@ def test_paging_hint_uses_hex_for_a_binary_key(
 @pytest.mark.parametrize("text", ["/a", "2f6", "0x2f"])
 def test_key_that_is_not_hexadecimal_is_refused(text: str) -> None:
     with pytest.raises(UsageError, match="not a sequence of hexadecimal bytes"):
-        key_tasks.get(run_of(Fleet(ended(""))), text, in_hex=True)
+        key_tasks.get(run_of(EtcdctlFleet(ended(""))), text, in_hex=True)
 
 
 @pytest.fixture
@@ -403,7 +405,7 @@ def requests(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
 def test_prefix_delete_needs_confirmation(
     requests: list[tuple[Any, ...]], capsys: Any
 ) -> None:
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     with pytest.raises(Refused, match="This deletes 3 keys with the prefix /a/"):
         key_tasks.delete(run, "/a/", prefix=True)
     assert requests == [("get", b"/a/", True)]
@@ -415,7 +417,7 @@ def test_prefix_delete_needs_confirmation(
 
 @pytest.mark.parametrize("prefix", [True, False])
 def test_dry_run_deletes_nothing(requests: list[tuple[Any, ...]], prefix: bool) -> None:
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.dry_run = True
     key_tasks.delete(run, "/a/", prefix=prefix)
     assert [verb for verb, *_ in requests] == ["get"]
@@ -424,7 +426,7 @@ def test_dry_run_deletes_nothing(requests: list[tuple[Any, ...]], prefix: bool) 
 def test_json_plan_has_the_number_of_keys_to_delete(
     requests: list[tuple[Any, ...]], capsys: Any
 ) -> None:
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.dry_run = run.json = True
     key_tasks.delete(run, "/a/", prefix=True)
     document = json.loads(capsys.readouterr().out)
@@ -432,7 +434,7 @@ def test_json_plan_has_the_number_of_keys_to_delete(
 
 
 def test_an_empty_prefix_deletes_nothing(requests: list[tuple[Any, ...]]) -> None:
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.yes = True
     with pytest.raises(UsageError, match="it matches every key"):
         key_tasks.delete(run, "", prefix=True)
@@ -449,7 +451,7 @@ def test_host_without_etcdctl_hints_at_deploy(tmp_path: Path) -> None:
     )
     assert (done.returncode, done.stdout) == (127, "")
     with pytest.raises(OpsError) as caught:
-        key_tasks.put(run_of(Fleet(ended(done.stderr, 127))), "/a", "1")
+        key_tasks.put(run_of(EtcdctlFleet(ended(done.stderr, 127))), "/a", "1")
     assert (str(caught.value), caught.value.hint) == (
         "nothing is deployed here; inv deploy",
         "",
@@ -534,7 +536,7 @@ def test_request_returns_the_etcd_response() -> None:
         "responses": [{"Response": {"response_put": {"header": {"revision": 7}}}}],
     }
     answer = CommandResult(0, json.dumps(said), "", 0.0)
-    assert KeyClient(run_of(Fleet(answer))).send("put", b"/a", b"1") == {
+    assert KeyClient(run_of(EtcdctlFleet(answer))).send("put", b"/a", b"1") == {
         "header": {"revision": 7}
     }
 
@@ -551,7 +553,7 @@ def test_request_returns_the_etcd_response() -> None:
 )
 def test_unexpected_output_is_an_error(said: str) -> None:
     with pytest.raises(OpsError, match="etcdctl exited with code 0"):
-        key_tasks.get(run_of(Fleet(CommandResult(0, said, "", 0.0))), "/a")
+        key_tasks.get(run_of(EtcdctlFleet(CommandResult(0, said, "", 0.0))), "/a")
 
 
 @pytest.mark.parametrize(
@@ -613,7 +615,7 @@ def test_keys_are_read_in_pages_of_about_the_same_size(
 
     monkeypatch.setattr(KeyClient, "send", answer)
     monkeypatch.setattr("etcdops.remote.cluster.key_client.PAGE_SIZE", 2000)
-    assert list(KeyClient(run_of(Fleet(ended("")))).read(b"/", b"0")) == stored
+    assert list(KeyClient(run_of(EtcdctlFleet(ended("")))).read(b"/", b"0")) == stored
     assert limits[:3] == [100, 200, 2]
 
 

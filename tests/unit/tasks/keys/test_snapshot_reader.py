@@ -18,7 +18,7 @@ from etcdops.formats.kubernetes.encryption import (
 from etcdops.formats.kubernetes.object_names import parse_any_object_key
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.snapshot_reader import Source, open_reader
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 
 def test_file_modified_while_being_read_is_an_error(tmp_path: Path) -> None:

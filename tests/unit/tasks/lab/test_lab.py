@@ -17,7 +17,7 @@ from etcdops.tasks.lab import lab_tasks
 from etcdops.tasks.lab.containers import Podman
 from etcdops.tasks.lab.host_kind import KINDS
 from etcdops.tasks.lab.nspawn import raise_inotify_limit
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 Act = Callable[[Run, str], None]
 HOST = SimpleNamespace(

@@ -13,7 +13,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.lab import lab_tasks
 from etcdops.tasks.lab.containers import Podman
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 
 @pytest.mark.parametrize("old_hosts", [[], ["etcd01"]])

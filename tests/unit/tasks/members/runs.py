@@ -7,7 +7,7 @@ from typing import Any
 
 from etcdops.config.settings import Config
 from etcdops.remote.runs.run import Run
-from tests.unit.build import NAMES, config
+from tests.support.builders.cluster_state import NAMES, config
 
 
 def run_of(*members: Any) -> Run:

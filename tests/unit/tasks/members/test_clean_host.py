@@ -14,10 +14,17 @@ from etcdops.paths import BACKUP_FILES, BACKUP_TIMER, CONF, CURRENT, IDENTITY
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.members.clean_host import skip_reason
-from tests.unit.build import ACTIVE, config, fresh, identity, serving, silent
-from tests.unit.fake_host import FakeHosts
-from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
-from tests.unit.snapshots import NOW
+from tests.support.builders.cluster_state import (
+    ACTIVE,
+    config,
+    fresh,
+    identity,
+    serving,
+    silent,
+)
+from tests.support.fakes.fleet import EtcdctlFleet, FakeFleet, ended, run_of
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings.snapshots import NOW
 
 
 def test_host_of_another_member_is_not_cleaned() -> None:
@@ -63,7 +70,7 @@ def test_failed_cleanup_is_only_a_warning(
     """A failed disk may be the very reason for replacing the member."""
     paths = dict.fromkeys(clean_host.MEMBER_FILES)
     clean_host.clean(
-        run_of(Fleet(ended(""), HostError("Read-only file system"))),
+        run_of(EtcdctlFleet(ended(""), HostError("Read-only file system"))),
         "etcd02",
         serving("etcd02", paths=paths),
     )

@@ -27,8 +27,8 @@ from etcdops.tasks.members.join_state import JoinState
 from etcdops.tasks.members.member_list import ClusterSurvey
 from etcdops.tasks.members.move import Move
 from etcdops.tasks.members.replace import Replacement, _replace, replace_member
-from tests.unit import golden
-from tests.unit.build import (
+from tests.support import golden_files
+from tests.support.builders.cluster_state import (
     NAMES,
     address,
     config,
@@ -43,10 +43,10 @@ from tests.unit.build import (
     unstarted,
     view,
 )
-from tests.unit.clock import FakeClock
-from tests.unit.fleet import Answering
-from tests.unit.keystore import make_ca, make_leaves
-from tests.unit.runs import build_run
+from tests.support.builders.keystore import make_ca, make_leaves
+from tests.support.builders.runs import build_run
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import PresetFleet
 from tests.unit.tasks.members.runs import run_of
 
 pytestmark = pytest.mark.usefixtures("open_ports")
@@ -85,7 +85,7 @@ def survey_of(*facts: HostFacts, half: tuple[ClusterMember, ...] = ()) -> Cluste
 
 
 def shown(name: str, lines: list[str]) -> None:
-    golden.check(
+    golden_files.check(
         f"membership/{name}.txt", "".join(f"{line}\n" for line in lines).encode()
     )
 
@@ -118,7 +118,7 @@ def test_replace_ignores_another_pending_member_in_config_yaml(
     monkeypatch.setattr(
         "etcdops.tasks.members.member_list.survey_cluster", lambda run, name: survey
     )
-    monkeypatch.setattr(Run, "fleet", Answering({"etcd03": Unreachable("no route")}))
+    monkeypatch.setattr(Run, "fleet", PresetFleet({"etcd03": Unreachable("no route")}))
     monkeypatch.setattr("etcdops.tasks.members.replace._replace", planned.append)
     edit = replace(EDIT, config=run_of("etcd01", "etcd02", "etcd05", "etcd04").config)
     monkeypatch.setattr(
@@ -274,7 +274,7 @@ def test_replace_does_not_clean_another_members_host(
         "etcdops.tasks.members.clean_host.clean",
         lambda run, name, fact: cleaned.append(name),
     )
-    monkeypatch.setattr(Run, "fleet", Answering({"etcd03": fact}))
+    monkeypatch.setattr(Run, "fleet", PresetFleet({"etcd03": fact}))
     plan.clean()
     assert plan.cleanup_skip_reason(fact) == why
     assert cleaned == ([] if why else ["etcd03"])
@@ -396,7 +396,7 @@ def test_repeatedly_restarted_copy_does_not_count_as_progress(
     monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> None:
     sizes = cycle([0, 10, 20])
-    monkeypatch.setattr(Run, "fleet", Answering({"etcd04": None}))
+    monkeypatch.setattr(Run, "fleet", PresetFleet({"etcd04": None}))
     for name in ("_add", "_require_reachable", "_require_start"):
         monkeypatch.setattr(Join, name, lambda *_: None)
     monkeypatch.setattr(
@@ -452,7 +452,7 @@ def test_failed_join_cleans_the_host_only_of_a_non_voter(
     survey = survey_of(*map(runs, NAMES), fresh("etcd04"))
     run = run_of()
     join = Join.plan(run, NEW, survey, survey.members, EDIT)
-    run._fleet = Answering(dict.fromkeys(NAMES, answer))
+    run._fleet = PresetFleet(dict.fromkeys(NAMES, answer))
     cleaned: list[str] = []
     monkeypatch.setattr(
         "etcdops.tasks.members.clean_host.remove_member",

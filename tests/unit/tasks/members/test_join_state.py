@@ -17,7 +17,7 @@ from etcdops.tasks.members.join_state import (
     find_join_state,
     runs_with_quorum,
 )
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     address,
     config,

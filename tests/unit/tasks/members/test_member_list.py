@@ -22,7 +22,7 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.resources import File
 from etcdops.remote.hosts.script_report import parse_conf
 from etcdops.tasks.members import member_list
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     TOKEN,
     config,
@@ -33,8 +33,8 @@ from tests.unit.build import (
     unstarted,
     view,
 )
-from tests.unit.keystore import make_ca, make_leaves
-from tests.unit.runs import build_run
+from tests.support.builders.keystore import make_ca, make_leaves
+from tests.support.builders.runs import build_run
 
 BEFORE = tuple(member(name) for name in NAMES)
 AFTER = BEFORE[:2]

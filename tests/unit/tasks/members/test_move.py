@@ -14,7 +14,14 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.members import move
 from etcdops.tasks.members.move import Move
-from tests.unit.build import NAMES, address, config, member, serving, three
+from tests.support.builders.cluster_state import (
+    NAMES,
+    address,
+    config,
+    member,
+    serving,
+    three,
+)
 
 OLD, NEW = address("etcd02"), address("etcd03")
 SWAPPED = config(

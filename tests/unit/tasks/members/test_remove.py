@@ -31,7 +31,7 @@ from etcdops.tasks.members.remove import (
     require_removable,
     require_still_removable,
 )
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     address,
     config,
@@ -42,8 +42,8 @@ from tests.unit.build import (
     unstarted,
     view,
 )
-from tests.unit.fleet import Answering, Fleet, ended, run_of
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import EtcdctlFleet, PresetFleet, ended, run_of
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
 def test_member_that_hangs_after_the_prompt_counts_as_down() -> None:
     survey = ClusterSurvey(three(serving), tuple(member(name) for name in NAMES))
     now = {name: view(name) for name in NAMES}
-    run = build_run(fleet=Answering(now))
+    run = build_run(fleet=PresetFleet(now))
     require_still_removable(run, survey, member("etcd01"), "etcd01")
     now["etcd03"] = View(False)
     with pytest.raises(
@@ -142,8 +142,8 @@ def test_unnamed_member_is_not_overlooked() -> None:
         *(member(name) for name in NAMES),
         unstarted("etcd04", learner=True, id=0xABCD),
     )
-    run: Any = run_of(Fleet(ended("")))
-    run._fleet = Answering({name: view(name, members=listed) for name in NAMES})
+    run: Any = run_of(EtcdctlFleet(ended("")))
+    run._fleet = PresetFleet({name: view(name, members=listed) for name in NAMES})
     with pytest.raises(
         Refused, match="no member is named etcd04, but one has never started"
     ) as caught:

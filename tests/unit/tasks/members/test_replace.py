@@ -16,8 +16,15 @@ from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.tasks.members import add, replace
-from tests.unit.build import config, fresh, member, serving, unstarted, view
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import (
+    config,
+    fresh,
+    member,
+    serving,
+    unstarted,
+    view,
+)
+from tests.support.builders.runs import build_run
 
 REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is being replaced
 

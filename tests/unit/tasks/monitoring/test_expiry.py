@@ -29,10 +29,17 @@ from etcdops.tasks.applications.api_server import API_SERVER, ApiServer
 from etcdops.tasks.clients import certificate
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.monitoring import expiry, prometheus_files
-from tests.unit.build import config, view
-from tests.unit.fleet import Fleet, ended, run_of
-from tests.unit.keystore import DAY, NOW, YEAR, make_ca, make_leaves, plan_leaves
-from tests.unit.probes import asked
+from tests.support.builders.cluster_state import config, view
+from tests.support.builders.keystore import (
+    DAY,
+    NOW,
+    YEAR,
+    make_ca,
+    make_leaves,
+    plan_leaves,
+)
+from tests.support.builders.probes import asked
+from tests.support.fakes.fleet import EtcdctlFleet, ended, run_of
 
 OLD_CA = CA.create("old", "ecdsa-p256", YEAR, NOW - 2 * YEAR).certificate_pem
 OF_CLIENTS = {
@@ -44,7 +51,7 @@ LEAVES = ("server", "peer", "client", "pki/client.pem")
 
 def deployed(directory: Path, lifetime: timedelta = YEAR) -> Run:
     """Return a run whose pki.dir also has an application and Prometheus."""
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     settings = run.config.pki.model_copy(update={"leaf_lifetime": lifetime})
     store = run.keystore = Keystore(directory, settings)
     make_ca(store, NOW)

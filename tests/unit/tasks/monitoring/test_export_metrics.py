@@ -19,8 +19,8 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.monitoring import export_metrics
 from etcdops.tasks.monitoring.export_metrics import install_refusals, parse
-from tests.unit.build import config, serving
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.runs import build_run
 
 pytestmark = pytest.mark.linux
 

@@ -29,8 +29,8 @@ from etcdops.tasks.monitoring.prometheus_files import (
     targets,
     write_monitoring,
 )
-from tests.unit.build import config
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
 
 V6 = ({"name": "etcd01", "address": "fd00::1"},)
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from etcdops.errors import HostError
-from tests.unit.fleet import FakeFleet
+from tests.support.fakes.fleet import FakeFleet
 
 
 class Fleet(FakeFleet):

@@ -12,7 +12,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import application_cutover as module
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 
 def test_patroni_is_resumed_although_its_password_cannot_be_set(

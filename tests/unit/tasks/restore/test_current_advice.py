@@ -14,9 +14,9 @@ from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.repair_plan import plan_repair
-from tests.unit.build import config, silent
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, base, health, record
+from tests.support.builders.cluster_state import config, silent
+from tests.support.builders.wal_archives import HOUR, ID, base, health, record
+from tests.support.recordings.snapshots import NOW
 
 ADVICE = "this cluster is new; `inv restore latest`"
 RESTORED = health([], [base(1, 30)], [record(ID, "restore", NOW - HOUR)])

@@ -10,7 +10,7 @@ import pytest
 from etcdops.host_results import HostResults
 from etcdops.tasks.restore import recover, swap_data
 from etcdops.tasks.restore.swap_data import DataSwap
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     CLUSTER_ID,
     NAMES,
     number,
@@ -19,8 +19,8 @@ from tests.unit.build import (
     three,
     view,
 )
-from tests.unit.fleet import FakeFleet, run_of
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet, run_of
 
 HEALTHY = {name: view(name) for name in NAMES}
 

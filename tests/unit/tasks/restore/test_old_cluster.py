@@ -18,7 +18,7 @@ from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import old_cluster
 from etcdops.tasks.restore.old_cluster import OldCluster, lost_hosts_hint
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     CLUSTER_ID,
     NAMES,
     address,
@@ -31,8 +31,8 @@ from tests.unit.build import (
     view,
     with_restore,
 )
-from tests.unit.fleet import Answering, run_of
-from tests.unit.snapshots import manifest
+from tests.support.fakes.fleet import PresetFleet, run_of
+from tests.support.recordings.snapshots import manifest
 
 ALONE = serving("etcd01", view=view("etcd01", healthy=False))
 
@@ -180,7 +180,7 @@ def outcome(read: Callable[[Run], OldCluster], *hosts: HostFacts | OpsError) -> 
     """Return the hosts that ``read`` returns, its refusal kind, or host errors."""
     results = dict(zip(NAMES, hosts, strict=False))
     try:
-        return set(read(run_of(Answering(results))).facts)
+        return set(read(run_of(PresetFleet(results))).facts)
     except Refused as refusal:
         return refusal.kind
     except HostsFailed as error:
@@ -205,7 +205,7 @@ def test_restore_requires_every_host_and_replaceable_data(hosts, expected) -> No
 @pytest.mark.parametrize(("error", "is_lost"), [(DOWN, True), (DENIED, False)])
 def test_only_an_unreachable_host_is_suggested_for_removal(error, is_lost) -> None:
     with pytest.raises(HostsFailed) as failed:
-        old_cluster.read(run_of(Answering({"etcd01": serving(), "etcd02": error})))
+        old_cluster.read(run_of(PresetFleet({"etcd01": serving(), "etcd02": error})))
     assert ("inv remove-member etcd02" in failed.value.hint) is is_lost
 
 

@@ -16,7 +16,7 @@ from etcdops.remote.hosts.preflight.trusted_cas import pki_of_other_cluster
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import replacement_warnings, unread_data
 from etcdops.tasks.restore.recover import no_data_to_recover
-from tests.unit.build import config, fresh
+from tests.support.builders.cluster_state import config, fresh
 
 CA = "-----BEGIN CERTIFICATE-----\nold\n-----END CERTIFICATE-----\n"
 DATA = "/var/lib/etcd/member"

@@ -15,9 +15,9 @@ from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.source_cluster import open_source_backups
 from etcdops.tasks.restore import old_cluster, recover, restore
 from etcdops.tasks.restore.old_cluster import OldCluster
-from tests.unit import snapshots
-from tests.unit.build import fresh, three
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import fresh, three
+from tests.support.builders.runs import build_run
+from tests.support.recordings import snapshots
 
 
 class Opened(Exception):

@@ -15,10 +15,10 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.tasks.restore import post_restore
-from tests.unit import build
-from tests.unit.fleet import Answering
-from tests.unit.snapshots import manifest
-from tests.unit.stored_log import catalog
+from tests.support.builders import cluster_state
+from tests.support.builders.wal_archives import catalog
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings.snapshots import manifest
 
 BY_HAND = manifest(digits="1234", hash=1)
 WITH_SCHEDULE = manifest(digits="1234", hash=1, scheduled=True)
@@ -27,14 +27,14 @@ BY_A_HOST = manifest()
 
 @pytest.fixture
 def run(tmp_path) -> Run:
-    run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
-    run.config = build.config()
+    run = Run(tmp_path / "config.yaml", _fleet=PresetFleet({}))
+    run.config = cluster_state.config()
     return run
 
 
 def host(is_new: bool = False, has_timer: bool = False):
     return replace(
-        build.fresh("etcd01"),
+        cluster_state.fresh("etcd01"),
         identity={} if is_new else {"name": "etcd01"},
         paths=dict.fromkeys([paths.BACKUP_TIMER] if has_timer else []),
     )

@@ -28,7 +28,7 @@ from etcdops.tasks.restore import survivors as saving
 from etcdops.tasks.restore.candidates import Candidate
 from etcdops.tasks.restore.member_copy import MemberCopy
 from etcdops.tasks.restore.old_cluster import OldCluster
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     config,
     cut_short,
@@ -41,8 +41,8 @@ from tests.unit.build import (
     view,
     with_restores,
 )
-from tests.unit.runs import build_run
-from tests.unit.snapshots import info, manifest
+from tests.support.builders.runs import build_run
+from tests.support.recordings.snapshots import info, manifest
 from tests.unit.tasks.restore.failing_hosts import Fleet as FakeFleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 

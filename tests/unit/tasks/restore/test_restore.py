@@ -47,10 +47,18 @@ from etcdops.tasks.restore import (
 )
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.swap_data import DataSwap
-from tests.unit import snapshots
-from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
-from tests.unit.fleet import Answering
-from tests.unit.logs_on_hosts import set_members
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    serving,
+    status,
+    three,
+    view,
+    with_restores,
+)
+from tests.support.builders.host_wals import set_members
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
 from tests.unit.tasks.restore.failing_hosts import Fleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 
@@ -258,7 +266,7 @@ def test_invalid_target_is_refused_before_contacting_hosts(
 
 def test_future_time_is_judged_by_the_hosts_clocks(run: Run) -> None:
     """The control machine's clock may be hours behind."""
-    run._fleet = Answering({})
+    run._fleet = PresetFleet({})
     with pytest.raises(UsageError, match="in the future"):
         restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
 
@@ -267,7 +275,7 @@ def test_relative_time_is_refused_when_resuming(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When the command is repeated, the time may fall after the unwanted change."""
-    run._fleet = Answering({})
+    run._fleet = PresetFleet({})
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(old_cluster, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m now refers to a later time"):
@@ -485,7 +493,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         monkeypatch.setattr(executor.create, "snapshot_best_effort", take)
         answer = view(status=status(cluster_id=0xB, revision=present))
         set_members(monkeypatch, *[answer] * bool(present))
-        run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
+        run = Run(tmp_path / "config.yaml", _fleet=PresetFleet({}))
         run.config = config()
         store: Any = SimpleNamespace(
             manifests=lambda: manifests,

@@ -27,10 +27,10 @@ from etcdops.tasks.keys.history.historical_keys import live_keys, read_document
 from etcdops.tasks.restore import restore_keys
 from etcdops.tasks.restore.hints import RestoreHints
 from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
-from tests.unit import snapshots
-from tests.unit.build import status, view
-from tests.unit.fleet import Answering, Fleet, ended, run_of
-from tests.unit.logs_on_hosts import set_members
+from tests.support.builders.cluster_state import status, view
+from tests.support.builders.host_wals import set_members
+from tests.support.fakes.fleet import EtcdctlFleet, PresetFleet, ended, run_of
+from tests.support.recordings import snapshots
 
 
 def at(key: str, value: str, revision: int = 1, lease: int = 0) -> KeyValue:
@@ -187,7 +187,7 @@ def restore(
             restore_keys.OTHER_SOURCE_HINT,
         ),
     )
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.yes = True
     call(run, **given)
 
@@ -271,7 +271,7 @@ def test_relative_time_uses_the_hosts_clocks(
 ) -> None:
     """The control machine's clock is two hours behind."""
     wanted: list[Any] = []
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     monkeypatch.setattr(
         run.fleet, "try_all", lambda *_: run._clock.record_offset("etcd01", 7200)
     )
@@ -317,7 +317,7 @@ def test_keys_are_restored_from_an_earlier_point_in_a_backup(
     path.with_suffix(".json").write_bytes(snapshots.manifest(path.read_bytes()).dump())
     cluster = Cluster()
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: cluster)
-    run = run_of(Answering({}))
+    run = run_of(PresetFleet({}))
     set_members(monkeypatch)
     run.config, run.yes = snapshots.config(tmp_path), True
     call(run, "/registry/pods/default/", str(path), to="/", **moment)
@@ -333,7 +333,7 @@ def test_source_for_a_time_is_chosen_automatically(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Any
 ) -> None:
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
-    run = run_of(Answering({}))
+    run = run_of(PresetFleet({}))
     run.config, run.dry_run = snapshots.config(tmp_path, dir=str(tmp_path)), True
     set_members(monkeypatch)
     for days in (1, 2, 3):
@@ -391,7 +391,7 @@ def test_hint_has_the_command_for_keys_deleted_before_the_backup(
 ) -> None:
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.config = snapshots.config(tmp_path)
     with pytest.raises(OpsError, match="has no key that starts with") as caught:
         call(run, "/registry/pods/default/pod-29", str(path))
@@ -405,7 +405,7 @@ def test_hint_has_the_command_for_keys_deleted_before_the_backup(
 def test_invalid_revision_is_a_usage_error(revision: str) -> None:
     """It must never fall back to the newest backup."""
     with pytest.raises(UsageError, match="--revision must be a revision number"):
-        call(run_of(Fleet(ended(""))), revision=revision)
+        call(run_of(EtcdctlFleet(ended(""))), revision=revision)
 
 
 def test_exact_flag_restores_only_the_given_key(
@@ -428,13 +428,13 @@ def test_exact_flag_restores_only_the_given_key(
 def test_empty_flag_is_not_treated_as_omitted(flag: str, message: str) -> None:
     """An unset variable in a script must not cause the current keys to be written."""
     with pytest.raises(UsageError, match=message):
-        call(run_of(Fleet(ended(""))), **{flag: ""})
+        call(run_of(EtcdctlFleet(ended(""))), **{flag: ""})
 
 
 def test_future_revision_is_a_usage_error() -> None:
     said = "Error: etcdserver: mvcc: required revision is a future revision"
     with pytest.raises(UsageError, match="has not reached revision 7 yet"):
-        call(run_of(Fleet(ended(said))), revision="7")
+        call(run_of(EtcdctlFleet(ended(said))), revision="7")
 
 
 def test_keys_are_read_from_a_json_export(tmp_path: Path) -> None:
@@ -473,7 +473,7 @@ def test_invalid_json_export_is_a_usage_error(
 def test_json_export_cannot_be_combined_with_a_revision() -> None:
     """Otherwise, the values from the time of the export would be written."""
     with pytest.raises(UsageError, match="the keys from a single point in time"):
-        call(run_of(Fleet(ended(""))), snapshot="app.json", revision="5")
+        call(run_of(EtcdctlFleet(ended(""))), snapshot="app.json", revision="5")
 
 
 def test_directory_error_suggests_the_file_in_it(
@@ -482,7 +482,7 @@ def test_directory_error_suggests_the_file_in_it(
     """`inv backup /srv/x` creates a directory that contains the file."""
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.config = snapshots.config(tmp_path)
     with pytest.raises(UsageError, match="is a directory") as caught:
         call(run, "/", str(tmp_path))

@@ -26,12 +26,21 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.restore import restore_preflight
 from etcdops.tasks.restore.old_cluster import OldCluster
-from tests.unit import build, snapshots
-from tests.unit.build import NAMES, cut_short, fresh, member, serving, three, view
-from tests.unit.fake_host import FakeHosts
-from tests.unit.fleet import FakeFleet
-from tests.unit.snapshots import info
-from tests.unit.stored_log import at
+from tests.support.builders import cluster_state
+from tests.support.builders.cluster_state import (
+    NAMES,
+    cut_short,
+    fresh,
+    member,
+    serving,
+    three,
+    view,
+)
+from tests.support.builders.wal_archives import at
+from tests.support.fakes.fleet import FakeFleet
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import info
 from tests.unit.tasks.members.runs import run_of
 
 
@@ -47,7 +56,7 @@ def reasons(
 ) -> list[str]:
     """Return the reasons, with hints, why a ``version`` cluster refuses a snapshot."""
     reasons = restore_preflight.incompatible_snapshot(
-        build.config(version), snapshot or info(), manifest, of_cluster
+        cluster_state.config(version), snapshot or info(), manifest, of_cluster
     )
     return [f"{reason.message} ({reason.hint})" for reason in reasons]
 
@@ -132,7 +141,9 @@ def test_version_without_a_manifest_is_read_from_the_database(
 def test_snapshot_of_an_unknown_release_needs_a_newer_etcdops() -> None:
     """config.yaml does not accept that release, so changing it would not help."""
     newer = replace(info(), storage_version="3.99.0")
-    (reason,) = restore_preflight.incompatible_snapshot(build.config(), newer, None, "")
+    (reason,) = restore_preflight.incompatible_snapshot(
+        cluster_state.config(), newer, None, ""
+    )
     assert (reason.kind, reason.hint) == ("snapshot-too-new", "update etcdops")
     assert "3.99" in reason.message
 
@@ -154,7 +165,7 @@ def test_snapshot_that_exceeds_the_quota_is_refused(
     size: int, settings: dict[str, object], enough: str
 ) -> None:
     """The members would start, but reject the first write."""
-    config = build.config(settings=settings)
+    config = cluster_state.config(settings=settings)
     large = replace(info(), size=size)
     (reason,) = restore_preflight.incompatible_snapshot(config, large, None, "")
     assert (
@@ -177,7 +188,7 @@ def test_snapshot_that_exceeds_the_quota_is_refused(
     ],
 )
 def test_snapshot_within_the_quota_is_accepted(size: int, quota: object) -> None:
-    config = build.config(settings={"quota-backend-bytes": quota})
+    config = cluster_state.config(settings={"quota-backend-bytes": quota})
     assert (
         list(
             restore_preflight.incompatible_snapshot(
@@ -216,7 +227,7 @@ def run_in(directory: Path, running: Collection[str] = (), **cluster: Any) -> Ru
         return SimpleNamespace(run_with_credentials=etcdctl)
 
     run = run_of()
-    run.config = build.config(**cluster)
+    run.config = cluster_state.config(**cluster)
     run.keystore = Keystore(directory, PkiSection())
     run._fleet = FakeFleet(host)
     return run
@@ -290,7 +301,7 @@ def test_check_refuses_unsuitable_hosts(tmp_path, hosts, kind) -> None:
 def test_snapshot_with_authentication_requires_tls_or_a_user(
     tls: bool, user: str | None, is_enabled: bool, is_refused: bool
 ) -> None:
-    config = build.config(tls=tls)
+    config = cluster_state.config(tls=tls)
     auth = config.auth.model_copy(update={"user": user})
     snapshot = replace(info(), auth_enabled=is_enabled)
     refusals = restore_preflight.incompatible_snapshot(
@@ -336,7 +347,7 @@ def test_unreachable_member_is_refused_only_if_it_has_a_quorum(
 ) -> None:
     fake_hosts["etcd03"].program(
         "etcdctl",
-        f"case $* in *=https://{build.address('etcd01')}:2379*health) {response} ;;"
+        f"case $* in *=https://{cluster_state.address('etcd01')}:2379*health) {response} ;;"
         " *) exit 1 ;; esac",
     )
     away = Unreachable("no answer")

@@ -18,8 +18,8 @@ from etcdops.tasks.restore import set_aside
 from etcdops.tasks.restore.host_steps import step
 from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.repair_plan import plan_repair
-from tests.unit.build import config
-from tests.unit.fake_host import FakeHost, FakeHosts
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.hosts import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
 

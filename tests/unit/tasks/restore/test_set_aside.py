@@ -10,8 +10,8 @@ from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable, UsageErr
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.restore import host_steps, set_aside
-from tests.unit.build import NAMES
-from tests.unit.fleet import FakeFleet, run_of
+from tests.support.builders.cluster_state import NAMES
+from tests.support.fakes.fleet import FakeFleet, run_of
 
 
 def test_size_and_time_of_each_directory_are_parsed() -> None:

@@ -12,8 +12,8 @@ from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore.source import MemberSource, Source, parse_source
-from tests.unit.build import config
-from tests.unit.fleet import Answering
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.fleet import PresetFleet
 
 NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)
 EARLIER = datetime(2026, 12, 20, 13, 35, tzinfo=UTC)
@@ -23,7 +23,7 @@ EARLIER = datetime(2026, 12, 20, 13, 35, tzinfo=UTC)
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     """Return a run in an empty directory."""
     monkeypatch.chdir(tmp_path)
-    run = Run(Path("config.yaml"), _fleet=Answering({}))
+    run = Run(Path("config.yaml"), _fleet=PresetFleet({}))
     run.config = config()
     monkeypatch.setattr(run, "now", lambda: NOW)
     return run

@@ -13,8 +13,8 @@ from etcdops.recovery.project_dir.enforced import Enforced
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
 from etcdops.tasks.restore import stale_directory
 from etcdops.tasks.restore.stale_directory import StaleDirectory
-from tests.unit.build import config
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config
+from tests.support.builders.runs import build_run
 
 CURRENT = PkiMetadata(cas=("a",), revoked=("A1",), passwords={"shop": 1})
 OTHER = PkiMetadata(cas=("b",))

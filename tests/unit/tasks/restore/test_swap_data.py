@@ -27,10 +27,18 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import host_steps, swap_data
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.swap_data import DataSwap
-from tests.unit import snapshots
-from tests.unit.build import NAMES, config, prepared, serving, status, three, view
-from tests.unit.fakes import given_run
-from tests.unit.snapshots import info
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    prepared,
+    serving,
+    status,
+    three,
+    view,
+)
+from tests.support.fakes.task_steps import given_run
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import info
 from tests.unit.tasks.restore.failing_hosts import Fleet
 
 ID = "20261128T160450Z-0badcafe"

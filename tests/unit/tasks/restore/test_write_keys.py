@@ -12,8 +12,8 @@ from etcdops.formats.etcd.key_format import KeyValue, request, unchanged_since
 from etcdops.remote.runs.client_impact import OldValues
 from etcdops.tasks.restore import write_keys
 from etcdops.tasks.restore.write_keys import KeyDifferences
-from tests.unit.clock import FakeClock
-from tests.unit.fleet import FakeFleet, run_of
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import FakeFleet, run_of
 
 
 def key(name: str, value: str = "old", revision: int = 5, lease: int = 0) -> KeyValue:

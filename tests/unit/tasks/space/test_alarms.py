@@ -32,11 +32,19 @@ from etcdops.tasks.members.member_list import ClusterSurvey
 from etcdops.tasks.restore import recover, rescue
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.space import defrag
-from tests.unit import snapshots
-from tests.unit.build import NAMES, member, serving, status, three, view, with_restores
-from tests.unit.fleet import Answering
-from tests.unit.probes import asked
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import (
+    NAMES,
+    member,
+    serving,
+    status,
+    three,
+    view,
+    with_restores,
+)
+from tests.support.builders.probes import asked
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
 
 AWAY = Unreachable("no answer within 10 s", host="etcd03")
 DOWN = View(healthy=False, error=messages.TIMED_OUT)
@@ -66,7 +74,7 @@ def old_corrupt(name: str) -> View:
     return alarmed(name, etcdctl_output.CORRUPT, old=True)
 
 
-class Fleet(Answering):
+class Fleet(PresetFleet):
     """Fake hosts that always give the same responses."""
 
     def try_all(

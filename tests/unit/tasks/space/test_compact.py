@@ -9,14 +9,14 @@ import pytest
 from etcdops.errors import HostsFailed, OpsError, Unreachable, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.tasks.space import compact
-from tests.unit.build import NAMES, status, view
-from tests.unit.clock import FakeClock
-from tests.unit.fleet import Answering, run_of
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import NAMES, status, view
+from tests.support.builders.runs import build_run
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import PresetFleet, run_of
 
 
 def test_compact_does_not_wait_for_unresponsive_members(clock: FakeClock) -> None:
-    run = build_run(fleet=Answering({name: View() for name in NAMES}))
+    run = build_run(fleet=PresetFleet({name: View() for name in NAMES}))
     compact._wait_until_compacted(run, [*NAMES], 600)
     assert len(clock.sleeps) == 1
 
@@ -45,7 +45,7 @@ def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
         n: view(n, status=status(n, revision=revisions[n], db_size=8 << 30))
         for n in NAMES
     }
-    run = run_of(Answering(views))
+    run = run_of(PresetFleet(views))
     run.dry_run = dry_run
     scripts, wait, announce = Mock(return_value=has_history), Mock(), Mock()
     monkeypatch.setattr(compact, "_run_unless_compacted", scripts)
@@ -70,14 +70,14 @@ def test_compaction_keeps_the_requested_revisions_of_the_newest_voter(
 
 def test_negative_keep_is_a_usage_error() -> None:
     with pytest.raises(UsageError):
-        compact.compact(run_of(Answering({})), -1)
+        compact.compact(run_of(PresetFleet({})), -1)
 
 
 def test_nothing_is_compacted_without_a_quorum() -> None:
     with pytest.raises(OpsError, match="no member can commit"):
-        compact.compact(run_of(Answering(dict.fromkeys(NAMES, View()))), 0)
+        compact.compact(run_of(PresetFleet(dict.fromkeys(NAMES, View()))), 0)
 
 
 def test_compact_reports_the_hosts_if_none_is_reachable() -> None:
     with pytest.raises(HostsFailed):
-        compact.compact(run_of(Answering(dict.fromkeys(NAMES, Unreachable("")))), 0)
+        compact.compact(run_of(PresetFleet(dict.fromkeys(NAMES, Unreachable("")))), 0)

@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.cli.tasks.space import space as task
 from etcdops.tasks.space import space
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.defrag import databases
 from etcdops.tasks.space.space import _disarm_nospace
-from tests.unit.build import serving, status, view
+from tests.support.builders.cluster_state import serving, status, view
 
 AWAY = HostError("no route to host")
 GIB = 1 << 30

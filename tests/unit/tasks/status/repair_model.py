@@ -23,7 +23,7 @@ from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import quorum_not_lost
 from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.other_causes import with_causes
-from tests.unit import build
+from tests.support.builders import cluster_state
 
 STATES = (
     *("healthy", "stopped", "unreachable", "frozen"),
@@ -33,15 +33,17 @@ OLD_RELEASE = "3.5.16"  # adds a member only while all voters are up
 RUNNING = ServiceFacts(runs=True, active="active")
 TIMEOUT = "context deadline exceeded"
 VIEWS = {
-    "stopped": build.silent(),
-    "frozen": build.hanging(),
-    "empty": build.silent(lost_data=True),
-    "damaged": build.silent(result="exit-code", failure="invalid database"),
-    "full": build.silent(free_bytes=0),
+    "stopped": cluster_state.silent(),
+    "frozen": cluster_state.hanging(),
+    "empty": cluster_state.silent(lost_data=True),
+    "damaged": cluster_state.silent(result="exit-code", failure="invalid database"),
+    "full": cluster_state.silent(free_bytes=0),
     "unreachable": Unreachable("no answer"),
 }
-config, member, status = map(cache, (build.config, build.member, build.status))
-host = cache(build.cut_short)
+config, member, status = map(
+    cache, (cluster_state.config, cluster_state.member, cluster_state.status)
+)
+host = cache(cluster_state.cut_short)
 
 
 def names_in(text: str) -> list[str]:
@@ -56,7 +58,7 @@ class Model:
     learner: str = ""
     has_no_space: bool = False
     expired: set[str] = field(default_factory=set)
-    version: str = build.VERSION
+    version: str = cluster_state.VERSION
     outside: set[str] = field(default_factory=set)  # only in config.yaml
     rebuilt_by: str = ""
 

@@ -14,10 +14,17 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import doctor, inspection
 from etcdops.tasks.doctor.rules.rule import Finding
 from etcdops.tasks.status import collect, health, status
-from tests.unit import snapshots
-from tests.unit.build import NAMES, config, examined, serving, silent, view
-from tests.unit.fleet import Answering
-from tests.unit.probes import asked
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    examined,
+    serving,
+    silent,
+    view,
+)
+from tests.support.builders.probes import asked
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
 
 AWAY = Unreachable("no answer", host="etcd03")
 WAITING = view(healthy=False, members=None)
@@ -25,7 +32,7 @@ OUTAGE = (WAITING, silent(failure="invalid database"), AWAY)
 OLD = View(healthy=False, error=IN_OLD_CLUSTER)
 
 
-class Members(Answering):
+class Members(PresetFleet):
     """A fleet that records the hosts of each round trip."""
 
     def __init__(self, answers) -> None:

@@ -13,7 +13,14 @@ from etcdops.host_results import HostResults
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts.facts import Listener
 from etcdops.tasks.status.other_causes import with_causes
-from tests.unit.build import config, fresh, serving, silent, three, view
+from tests.support.builders.cluster_state import (
+    config,
+    fresh,
+    serving,
+    silent,
+    three,
+    view,
+)
 
 THEIRS = serving(identity={}, conf={}, running={}, executable="/usr/bin/etcd")
 THEIR_DATA = fresh(other_data=("/srv/etcd",))

@@ -21,8 +21,8 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.adopt.keep_binaries import keep_binaries
 from etcdops.tasks.status import slow_requests
 from etcdops.tasks.status.logs import FOLLOW_POD
-from tests.unit.build import VERSION, address
-from tests.unit.fake_host import FakeHost, FakeHosts
+from tests.support.builders.cluster_state import VERSION, address
+from tests.support.fakes.hosts import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
 

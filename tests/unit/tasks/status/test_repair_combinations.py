@@ -9,7 +9,7 @@ from itertools import combinations_with_replacement, product
 import pytest
 
 from etcdops.tasks.status.repair_plan import plan_repair
-from tests.unit.build import VERSION
+from tests.support.builders.cluster_state import VERSION
 from tests.unit.tasks.status.repair_model import OLD_RELEASE, STATES, Model, names_in
 
 

@@ -30,7 +30,7 @@ from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.status.other_causes import with_causes
 from etcdops.tasks.status.repair_plan import plan_repair
 from etcdops.tasks.status.repair_steps import reconnect
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     address,
     config,
@@ -44,7 +44,7 @@ from tests.unit.build import (
     unstarted,
     view,
 )
-from tests.unit.stored_log import HOUR, base, health
+from tests.support.builders.wal_archives import HOUR, base, health
 from tests.unit.tasks.status.repair_model import OLD_RELEASE
 
 OK = view()

@@ -11,8 +11,8 @@ import pytest
 from etcdops.errors import UsageError
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.status.ssh_task import log_in, ssh_command
-from tests.unit.build import config
-from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.fleet import EtcdctlFleet, FakeFleet, ended, run_of
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def command(ssh: dict[str, Any], member: dict[str, Any]) -> list[str]:
 
 @pytest.mark.parametrize("name", ["", "etcd01,etcd02", "etcd09"])
 def test_login_needs_exactly_one_known_member(name: str) -> None:
-    run = run_of(Fleet(ended("")))
+    run = run_of(EtcdctlFleet(ended("")))
     run.words = (name, "df")
     with pytest.raises(UsageError, match="no member is called"):
         log_in(run)

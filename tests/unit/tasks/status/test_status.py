@@ -20,12 +20,12 @@ from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.time_args import show
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status import collect, status, verdict
-from tests.unit import snapshots
-from tests.unit.build import NAMES, config, silent, view
-from tests.unit.fake_host import FakeHosts
-from tests.unit.fleet import Fleet, ended, run_of
-from tests.unit.probes import answer_lines, asked
-from tests.unit.stored_log import HOUR, base, health
+from tests.support.builders.cluster_state import NAMES, config, silent, view
+from tests.support.builders.probes import answer_lines, asked
+from tests.support.builders.wal_archives import HOUR, base, health
+from tests.support.fakes.fleet import EtcdctlFleet, ended, run_of
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings import snapshots
 
 NOW = datetime.now(UTC)
 
@@ -57,7 +57,7 @@ def test_unreadable_pki_directory_is_not_an_error(
         raise PermissionError(13, "Permission denied", str(directory))
 
     monkeypatch.setattr(ca_rollover, "current_stage", denied)
-    assert collect._ca_rotation(run_of(Fleet(ended("")))) is None
+    assert collect._ca_rotation(run_of(EtcdctlFleet(ended("")))) is None
 
 
 @pytest.mark.parametrize(

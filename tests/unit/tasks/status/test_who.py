@@ -21,9 +21,16 @@ from etcdops.tasks.status.who import (
     wal_script,
     writing_clients,
 )
-from tests.unit.build import config
-from tests.unit.shell import functions_of
-from tests.unit.wal_files import CLIENTS, NAMES, ZEROS, log, read, requests
+from tests.support.builders.cluster_state import config
+from tests.support.host_script_sources import functions_of
+from tests.support.recordings.wal_files import (
+    CLIENTS,
+    NAMES,
+    ZEROS,
+    log,
+    read,
+    requests,
+)
 
 pytestmark = pytest.mark.linux
 

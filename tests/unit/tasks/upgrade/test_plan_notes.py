@@ -5,7 +5,7 @@ from __future__ import annotations
 from etcdops.formats.etcd.known_bugs import STOPS_AFTER_PROMOTION
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.tasks.upgrade import plan_notes
-from tests.unit.build import config
+from tests.support.builders.cluster_state import config
 
 
 def test_only_the_step_to_an_affected_release_names_a_bug_and_its_fix():

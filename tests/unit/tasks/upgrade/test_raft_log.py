@@ -22,9 +22,9 @@ from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
 from etcdops.remote.hosts import apply
 from etcdops.tasks.upgrade import raft_log
 from etcdops.tasks.upgrade.raft_log import RaftLog
-from tests.unit.build import NAMES, view
-from tests.unit.fleet import Answering, FakeFleet
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import NAMES, view
+from tests.support.builders.runs import build_run
+from tests.support.fakes.fleet import FakeFleet, PresetFleet
 
 pytestmark = pytest.mark.linux
 
@@ -60,7 +60,7 @@ def test_member_that_logs_no_cluster_version_is_accepted_on_timeout(
 ) -> None:
     monkeypatch.setattr(raft_log, "VERSION_TIMEOUT", 0)
     logs = {"etcd01": USUAL, "etcd02": replace(USUAL, cluster_version="")}
-    run = build_run(fleet=Answering(logs))
+    run = build_run(fleet=PresetFleet(logs))
     raft_log.wait_for_cluster_version(run, "3.5")
     with pytest.raises(Unhealthy, match="timed out"):
         raft_log.wait_for_cluster_version(run, "3.6")
@@ -71,7 +71,7 @@ def test_current_member_marked_as_removed_is_refused() -> None:
         "etcd01": replace(USUAL, removed=("00000000000000aa", "00000000000000bb")),
         "etcd02": replace(USUAL, removed=("00000000000000cc",)),  # really removed
     }
-    run = build_run(fleet=Answering(logs))
+    run = build_run(fleet=PresetFleet(logs))
     (reason,) = raft_log.members_marked_removed(run, {0xAA, 0xDD})
     assert reason.host == "etcd01"
     assert reason.message.startswith("its data lists 00000000000000aa as removed")

@@ -35,9 +35,24 @@ from etcdops.remote.runs.steps import run_steps
 from etcdops.tasks.upgrade import raft_log, rolling_upgrade
 from etcdops.tasks.upgrade.raft_log import RaftLog
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
+from tests.support.builders.cluster_state import (
+    NAMES,
+    VERSION,
+    config,
+    path,
+    serving,
+    status,
+    three,
+    view,
+)
+from tests.support.fakes.fleet import (
+    EtcdctlFleet,
+    FakeFleet,
+    PresetFleet,
+    ended,
+    run_of,
+)
 from tests.support.releases import UNSUPPORTED, and_newer
-from tests.unit.build import NAMES, VERSION, config, path, serving, status, three, view
-from tests.unit.fleet import Answering, FakeFleet, Fleet, ended, run_of
 
 LAST = "etcd01"
 MUTE = HostError("cannot be reached")
@@ -183,7 +198,7 @@ def test_upgraded_members_do_not_hold_back_the_cluster_version(
 
 
 def rolling(change: VersionStep, facts: Mapping[str, HostFacts] = {}) -> RollingUpgrade:
-    run = Run(Path("config.yaml"), command="inv upgrade", _fleet=Answering(facts))
+    run = Run(Path("config.yaml"), command="inv upgrade", _fleet=PresetFleet(facts))
     run.config = config(change.start)
     return RollingUpgrade(run, change, run.config, facts)
 
@@ -405,7 +420,7 @@ def test_member_serving_the_new_release_is_not_rolled_back(
         rolling_restart, "roll_back", lambda *known: OpsError("given up")
     )
     run = Run(
-        Path("config.yaml"), command="inv upgrade", _fleet=Answering({LAST: answer})
+        Path("config.yaml"), command="inv upgrade", _fleet=PresetFleet({LAST: answer})
     )
     run.config = config(UP.start)
     with pytest.raises(OpsError, match=expected):
@@ -448,7 +463,7 @@ def test_member_that_reports_no_version_fails_verification(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     step = VersionStep("3.5.35", "3.6.16")
-    rolling = RollingUpgrade(run_of(Fleet(ended(""))), step, config(), {})
+    rolling = RollingUpgrade(run_of(EtcdctlFleet(ended(""))), step, config(), {})
     monkeypatch.setattr(rolling_upgrade, "query_member", lambda host: View())
     with pytest.raises(HostError, match=r"^it does not report its version$"):
         rolling._verify(LAST)

@@ -24,8 +24,7 @@ from etcdops.remote.runs.steps import Step
 from etcdops.tasks.upgrade import downgrade_state, upgrade
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
 from etcdops.tasks.upgrade.target_release import facts_with_release
-from tests.support.releases import NEWEST
-from tests.unit.build import (
+from tests.support.builders.cluster_state import (
     NAMES,
     VERSION,
     config,
@@ -36,8 +35,9 @@ from tests.unit.build import (
     three,
     view,
 )
-from tests.unit.clock import FakeClock
-from tests.unit.fleet import Answering, FakeFleet, run_of
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import FakeFleet, PresetFleet, run_of
+from tests.support.releases import NEWEST
 
 DOWN = serving(
     "etcd02",
@@ -154,7 +154,7 @@ def next_release(in_config: str, installed: list[str]) -> str:
         f"etcd0{number}": SimpleNamespace(installed_version=version)
         for number, version in enumerate(installed)
     }
-    run = run_of(Answering(facts))  # type: ignore[arg-type]
+    run = run_of(PresetFleet(facts))  # type: ignore[arg-type]
     run.config = config(in_config)
     return upgrade._next_release(run)
 

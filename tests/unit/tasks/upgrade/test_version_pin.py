@@ -8,8 +8,8 @@ import pytest
 
 from etcdops.remote.runs.steps import plan_lines, run_steps
 from etcdops.tasks.upgrade import version_pin
-from tests.unit.fakes import given_run
-from tests.unit.runs import build_run
+from tests.support.builders.runs import build_run
+from tests.support.fakes.task_steps import given_run
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,15 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.upkeep.due_jobs import UpkeepState
-from tests.unit.build import NAMES, config, examined, serving, with_certificates
-from tests.unit.snapshots import NOW, manifest
-from tests.unit.stored_log import ID, health
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    examined,
+    serving,
+    with_certificates,
+)
+from tests.support.builders.wal_archives import ID, health
+from tests.support.recordings.snapshots import NOW, manifest
 
 HOUR, MIB = timedelta(hours=1), 1 << 20
 

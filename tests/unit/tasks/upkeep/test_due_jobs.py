@@ -34,9 +34,16 @@ from etcdops.tasks.upkeep.due_jobs import (
     drill_due,
     expired_data_names,
 )
-from tests.unit.build import NAMES, config, examined, serving, status, view
-from tests.unit.fleet import FakeFleet, run_of
-from tests.unit.snapshots import NOW, manifest
+from tests.support.builders.cluster_state import (
+    NAMES,
+    config,
+    examined,
+    serving,
+    status,
+    view,
+)
+from tests.support.fakes.fleet import FakeFleet, run_of
+from tests.support.recordings.snapshots import NOW, manifest
 from tests.unit.tasks.upkeep.quiet_cluster import HOUR, MIB, at, look
 
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"

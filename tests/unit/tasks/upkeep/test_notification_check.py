@@ -14,7 +14,7 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.upkeep.notification_check import TEST_MESSAGE, send_test_notification
-from tests.unit.fleet import Answering
+from tests.support.fakes.fleet import PresetFleet
 
 CONFIG = """
 cluster: {name: prod, version: 3.6.16}
@@ -53,7 +53,7 @@ def service() -> Iterator[Service]:
 def run_with(**notify: str) -> Run:
     path = Path("config.yaml").absolute()
     path.write_text(CONFIG + (f"notify: {json.dumps(notify)}" if notify else ""))
-    return Run(path, _fleet=Answering({}))
+    return Run(path, _fleet=PresetFleet({}))
 
 
 def test_both_channels_get_a_failure_and_the_user_is_warned(

@@ -23,11 +23,11 @@ import pytest
 from etcdops.config.settings import NotifySection
 from etcdops.remote.runs import notify
 from etcdops.remote.ssh.background import in_background
+from tests.support.builders.cluster_state import config
 from tests.support.chat import chat
+from tests.support.fakes.fleet import EtcdctlFleet, ended, run_of
 from tests.support.hosts import install
 from tests.support.programs import marks_for
-from tests.unit.build import config
-from tests.unit.fleet import Fleet, ended, run_of
 
 URL = "https://h.example/SECRET"
 TEXT = 'it\'s "full": $(touch ran) `id`\nGröße\udcff\x1b 100 %'
@@ -39,7 +39,7 @@ HAS_ALL = all(map(shutil.which, FOR_CHAT))
 def tell(event: Any, job: Any = "upkeep", **section: str) -> list[str]:
     """Send a notification and return the warnings."""
     warnings: list[str] = []
-    run: Any = run_of(Fleet(ended("")))
+    run: Any = run_of(EtcdctlFleet(ended("")))
     run.config = config().model_copy(update={"notify": NotifySection(**section)})
     run.ui.warn = warnings.append
     notify.notify(run, event, TEXT, job=job)

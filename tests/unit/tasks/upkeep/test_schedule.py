@@ -16,9 +16,9 @@ from etcdops.remote.runs.local_units import LocalUnits
 from etcdops.tasks.backup.schedule import remaining_writers_warning
 from etcdops.tasks.upkeep import schedule
 from etcdops.tasks.upkeep.schedule import cron_line, unit_files
-from tests.unit.build import config
-from tests.unit.fleet import FakeFleet, run_of
-from tests.unit.snapshots import config as config_with
+from tests.support.builders.cluster_state import config
+from tests.support.fakes.fleet import FakeFleet, run_of
+from tests.support.recordings.snapshots import config as config_with
 
 COMMAND = ["/srv/100% of $HOME/inv", "-f", '/srv/a "b"\\c.yaml', "upkeep"]
 

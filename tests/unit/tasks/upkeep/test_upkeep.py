@@ -24,10 +24,10 @@ from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.space.space import STILL_FULL, StillFull
 from etcdops.tasks.upkeep import upkeep
 from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
-from tests.unit import snapshots
-from tests.unit.clock import FakeClock
-from tests.unit.runs import build_run
-from tests.unit.snapshots import NOW
+from tests.support.builders.runs import build_run
+from tests.support.fakes.clock import FakeClock
+from tests.support.recordings import snapshots
+from tests.support.recordings.snapshots import NOW
 from tests.unit.tasks.upkeep.quiet_cluster import look
 
 

@@ -19,7 +19,7 @@ from etcdops.recovery.store.archive.bundles import (
 )
 from etcdops.recovery.store.archive.file_names import parse_listing, ranges_of
 from etcdops.recovery.store.archive.segments import MAX_SIZE
-from tests.unit.stored_log import file
+from tests.support.builders.wal_archives import file
 
 FIRST, SECOND, PRESENT = file(1, 2, 2), file(3, 4, 1.5), file(5, 6, 0)
 BOTH = file(1, 4, 1.5, kind="tar")

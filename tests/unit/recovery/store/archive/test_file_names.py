@@ -21,9 +21,9 @@ from etcdops.recovery.store.archive.file_names import (
     unfinished_paths,
 )
 from etcdops.recovery.store.revision_times import RevisionTime
+from tests.support.builders.wal_archives import base, file, piece
+from tests.support.recordings.snapshots import NOW
 from tests.unit.recovery.plan.situations import ARCHIVE, TO_20, ago
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import base, file, piece
 
 NAME = "c1-000000000011-000000000020-20261122T200000Z-r17-5c1f09ab.gz.age"
 

@@ -16,8 +16,8 @@ from etcdops.recovery.store.archive.file_names import ArchiveFile
 from etcdops.recovery.store.archive.segments import Segment, unpack
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
-from tests.unit.snapshots import NOW
-from tests.unit.stored_log import ID, end_at, piece
+from tests.support.builders.wal_archives import ID, end_at, piece
+from tests.support.recordings.snapshots import NOW
 
 ENTRIES = [WalEntry(7, 2, b""), WalEntry(8, 3, b"a\nb")]
 SEGMENT = Segment(ID, end_at(8, 0), ENTRIES, [RevisionTime(NOW, 5, 8)])

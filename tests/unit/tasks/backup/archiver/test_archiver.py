@@ -35,10 +35,8 @@ from etcdops.tasks.backup.archiver import remote_wal, tail
 from etcdops.tasks.backup.archiver.archiver import Archiver
 from etcdops.tasks.backup.archiver.remote_wal import RemoteWal
 from etcdops.tasks.backup.archiver.tail import WalDiverged
-from tests.unit import build
-from tests.unit.clock import FakeClock
-from tests.unit.fake_host import FakeHosts
-from tests.unit.logs_on_hosts import (
+from tests.support.builders import cluster_state
+from tests.support.builders.host_wals import (
     CLUSTER,
     WAL,
     commit,
@@ -47,7 +45,9 @@ from tests.unit.logs_on_hosts import (
     snapshot,
     write,
 )
-from tests.unit.snapshots import NOW, make, no_progress
+from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.hosts import FakeHosts
+from tests.support.recordings.snapshots import NOW, make, no_progress
 
 DAMAGED = (wal.DAMAGED, put(3)[1])
 ETCDCTL = """
@@ -116,7 +116,7 @@ def cluster(
     fake_hosts: FakeHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Cluster:
     backup = BackupSection.model_validate({"continuous": {"keep": "7d"}})
-    config = build.config().model_copy(update={"backup": backup})
+    config = cluster_state.config().model_copy(update={"backup": backup})
     store = LocalStore(tmp_path / "store")
     cluster = Cluster(fake_hosts, tmp_path, store, fake_hosts.run(config))
     cluster.back_up(1)
@@ -374,9 +374,9 @@ def test_segments_record_the_release_and_occasionally_a_hash(
 def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
     """Make each of these hosts report that it is the only member of its cluster."""
     views = {
-        name: build.view(
-            status=build.status(name, leader=name, cluster_id=id_),
-            members=(build.member(name),),
+        name: cluster_state.view(
+            status=cluster_state.status(name, leader=name, cluster_id=id_),
+            members=(cluster_state.member(name),),
         )
         for name, id_ in cluster_ids.items()
     }

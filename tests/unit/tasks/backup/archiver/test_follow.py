@@ -20,10 +20,10 @@ from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.ssh.background import in_background
 from etcdops.tasks.backup.archiver import follow, notifications
 from etcdops.tasks.upkeep.due_jobs import archiver_due, archiving_due
-from tests.unit import build
-from tests.unit.clock import FakeClock
-from tests.unit.snapshots import config
-from tests.unit.stored_log import base, file, health
+from tests.support.builders import cluster_state
+from tests.support.builders.wal_archives import base, file, health
+from tests.support.fakes.clock import FakeClock
+from tests.support.recordings.snapshots import config
 from tests.unit.tasks.upkeep.quiet_cluster import look
 
 SECOND = 1 / 3600
@@ -31,7 +31,7 @@ SECOND = 1 / 3600
 
 def test_follow_requires_continuous_backup_to_be_enabled(tmp_path: Path) -> None:
     run = Run(tmp_path / "config.yaml")
-    run.config = build.config()
+    run.config = cluster_state.config()
     with pytest.raises(UsageError) as refused:
         follow.follow(run)
     assert refused.value.hint == "`inv config backup.continuous.keep DURATION`"

@@ -14,8 +14,8 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.store.store import DeletionRefused
 from etcdops.tasks.backup.archiver import maintenance
 from tests.stores.made_up_archive import Archive
+from tests.support.builders.wal_archives import ID
 from tests.unit.recovery.plan.situations import TO_20
-from tests.unit.stored_log import ID
 
 PART = ".0a1b2c3d.part"
 

@@ -17,8 +17,8 @@ from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver import follow, self_restart
 from etcdops.tasks.backup.archiver.self_restart import StartupState
-from tests.unit.clock import FakeClock
-from tests.unit.stored_log import file
+from tests.support.builders.wal_archives import file
+from tests.support.fakes.clock import FakeClock
 
 CONFIG = """
 cluster: {name: prod, version: 3.6.16}

@@ -25,8 +25,8 @@ from etcdops.tasks.keys.history.changes import (
     older_backup_hint,
 )
 from etcdops.tasks.keys.history.collect_changes import ChangeLog
-from tests.unit import snapshots
-from tests.unit.fleet import Answering
+from tests.support.fakes.fleet import PresetFleet
+from tests.support.recordings import snapshots
 
 
 def show(
@@ -39,7 +39,7 @@ def show(
 ) -> Any:
     run = Run(directory / "config.yaml", json=as_json)
     run.config = snapshots.config(directory)
-    run._fleet = Answering({})  # no WAL identifies the writers
+    run._fleet = PresetFleet({})  # no WAL identifies the writers
     path = snapshots.put(directory / "a.db", snapshots.content("3.6.16"))
     taken = datetime.fromisoformat("2026-11-22T14:40:00").astimezone()
     times = [

@@ -12,7 +12,7 @@ from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history import collect_changes
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 
 def written_by_its_own_client(revision: int) -> WalEntry:

@@ -22,10 +22,17 @@ from etcdops.tasks.keys.history.writers import (
     followers_first,
     member_names,
 )
-from tests.unit import snapshots
-from tests.unit.build import CLUSTER_ID, NAMES, config, member, status, view
-from tests.unit.fleet import FakeFleet
-from tests.unit.wal_files import CLIENTS, log, snapshot
+from tests.support.builders.cluster_state import (
+    CLUSTER_ID,
+    NAMES,
+    config,
+    member,
+    status,
+    view,
+)
+from tests.support.fakes.fleet import FakeFleet
+from tests.support.recordings import snapshots
+from tests.support.recordings.wal_files import CLIENTS, log, snapshot
 
 MEMBERS = {1: "etcd01", 2: "etcd02"}
 

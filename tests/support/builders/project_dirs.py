@@ -1,6 +1,7 @@
 """Project directories, records and a store in memory, for testing single decisions.
 
-An age key is identified by a letter. For complete scenarios on disk, see machines.py.
+An age key is identified by a letter. For complete scenarios on disk, see
+fakes/control_machines.py.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from etcdops.recovery.project_dir.records import (
 )
 from etcdops.recovery.project_dir.seals import Seal
 from etcdops.recovery.store.age_keys import AgeKeys
-from tests.unit.keystore import NOW, YEAR
+from tests.support.builders.keystore import NOW, YEAR
 
 IDENTITIES = {letter: pyrage.x25519.Identity.generate() for letter in "abc"}
 NOWHERE = Path("/nonexistent")

@@ -14,9 +14,9 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.execution import executor
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.runs.run import Run
-from tests.unit.build import NAMES
-from tests.unit.fake_host import FakeHost
-from tests.unit.probes import asked
+from tests.support.builders.cluster_state import NAMES
+from tests.support.builders.probes import asked
+from tests.support.fakes.hosts import FakeHost
 
 WAL = "/var/lib/etcd/default.etcd/member/wal"
 CLUSTER = 0xC1

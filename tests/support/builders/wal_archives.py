@@ -17,7 +17,7 @@ from etcdops.recovery.store.archive.file_names import ArchiveFile, WalPosition
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import RevisionTime
-from tests.unit.snapshots import NOW, manifest
+from tests.support.recordings.snapshots import NOW, manifest
 
 ID = "c1"
 HERE, THERE = "192.0.2.1", "198.51.100.1"

@@ -18,7 +18,7 @@ from etcdops.formats.etcd_files.wal_entries import (
     read_entries,
 )
 
-GOLDEN = Path(__file__).parents[1] / "golden" / "wal"
+GOLDEN = Path(__file__).parents[2] / "golden" / "wal"
 NAMES = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
 ZEROS = bytes(1 << 16)  # the padding after the last record
 CLIENTS = [name for name in NAMES if name.startswith("clients-")]

@@ -9,7 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.unit.keystore import NOW, YEAR
+from tests.support.builders.keystore import NOW, YEAR
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 IS_CA = x509.BasicConstraints(ca=True, path_length=None)

@@ -20,7 +20,7 @@ from etcdops.formats.etcd_files.verify import (
 )
 from etcdops.recovery.store.manifest import Manifest
 
-GOLDEN = Path(__file__).parent.parent / "golden" / "snapshots"
+GOLDEN = Path(__file__).parents[2] / "golden" / "snapshots"
 NAMES = sorted(path.name.removesuffix(".db.gz") for path in GOLDEN.glob("*.db.gz"))
 NOW = datetime(2026, 11, 22, 20, tzinfo=UTC)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from etcdops.config.settings import Config
 from etcdops.remote.runs.run import Run
-from tests.unit import build
+from tests.support.builders import cluster_state
 
 
 def build_run(
@@ -17,14 +17,14 @@ def build_run(
     timeout: float | None = None,
     **overrides: Any,
 ) -> Run:
-    """Return a run on the cluster from build.py, without reading a config.yaml.
+    """Return a run on the cluster from cluster_state.py, without a config.yaml.
 
     Args:
-        fleet: Takes the place of the hosts; see fleet.py.
+        fleet: Takes the place of the hosts; see fakes/fleet.py.
         timeout: How long to wait for etcd, which may be 0.
         overrides: Fields to set, or methods to replace. ``Run`` must have each of them.
     """
-    config = config or build.config()
+    config = config or cluster_state.config()
     if timeout is not None:
         ssh = config.ssh.model_copy(update={"command_timeout": timeout})
         config = config.model_copy(update={"ssh": ssh})

@@ -24,7 +24,7 @@ from etcdops.formats.kubernetes.encodings import PROTOBUF
 from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.formats.kubernetes.restore_order import ObjectGraph
 from etcdops.tasks.keys.history.historical_keys import live_keys
-from tests.unit import snapshots
+from tests.support.recordings import snapshots
 
 AFTER_THREE_DELETIONS = 609
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from etcdops.formats.etcd_files import bbolt
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_state.keys import encode_revision
-from tests.unit.snapshots import signed
+from tests.support.recordings.snapshots import signed
 
 SIZE = 4096
 

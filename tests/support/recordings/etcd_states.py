@@ -22,7 +22,7 @@ from etcdops.formats.etcd_state.operations import Transaction
 from etcdops.formats.etcd_state.state import State
 from etcdops.formats.etcd_state.users import UnsupportedRequest
 
-GOLDEN = Path(__file__).parents[1] / "golden" / "states"
+GOLDEN = Path(__file__).parents[2] / "golden" / "states"
 VERSIONS = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
 
 

@@ -30,7 +30,8 @@ from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.local import LocalStore
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.fetch import fetch_directory, report
-from tests.unit import keystore, snapshots
+from tests.support.builders import keystore
+from tests.support.recordings import snapshots
 
 CONFIG = """\
 # a comment

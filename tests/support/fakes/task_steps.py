@@ -9,7 +9,7 @@ from typing import Any
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
-from tests.unit.build import NAMES, member, view
+from tests.support.builders.cluster_state import NAMES, member, view
 
 
 def given_run(run: Run, fake: Callable[..., Any]) -> Callable[..., Any]:

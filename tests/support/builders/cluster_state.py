@@ -33,7 +33,7 @@ from etcdops.tasks.doctor.inspection import WRITE_SECONDS, HostInspection, Inspe
 from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS, SlowRequests
-from tests.unit.probes import asked
+from tests.support.builders.probes import asked
 
 NAMES = ("etcd01", "etcd02", "etcd03")
 VERSION = "3.6.16"

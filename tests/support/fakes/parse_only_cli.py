@@ -5,6 +5,6 @@ from __future__ import annotations
 from etcdops.cli.program import Inv
 
 
-class OnlyParses(Inv):
+class ParseOnlyInv(Inv):
     def execute(self) -> None:
         pass

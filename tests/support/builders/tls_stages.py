@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.tls_stage import TlsStage
-from tests.unit.build import address, member, serving, view
+from tests.support.builders.cluster_state import address, member, serving, view
 
 
 def urls(name: str, port: int, *schemes: str) -> str:

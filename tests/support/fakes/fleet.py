@@ -12,7 +12,7 @@ from etcdops.host_results import HostResults
 from etcdops.remote import ssh
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
-from tests.unit.build import NAMES, config
+from tests.support.builders.cluster_state import NAMES, config
 
 Answer = CommandResult | OpsError
 
@@ -52,7 +52,7 @@ class FakeFleet(ssh.Fleet):
         pass
 
 
-class Answering(FakeFleet):
+class PresetFleet(FakeFleet):
     """A fleet that returns preset results and errors without calling the work."""
 
     def __init__(self, results: Mapping[str, Any]) -> None:
@@ -73,7 +73,7 @@ class Answering(FakeFleet):
         )
 
 
-class Fleet(FakeFleet):
+class EtcdctlFleet(FakeFleet):
     """A fleet on which etcdctl returns ``answer``.
 
     If ``away`` is given, every host fails with that error instead.
@@ -98,7 +98,7 @@ class Fleet(FakeFleet):
         return HostResults(dict.fromkeys(NAMES if names is None else names, answer))
 
 
-def run_of(fleet: Fleet) -> Run:
+def run_of(fleet: EtcdctlFleet) -> Run:
     run = Run(Path("config.yaml"))
     run.config = config()
     run._fleet = fleet  # type: ignore[assignment]

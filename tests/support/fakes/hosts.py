@@ -33,7 +33,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult, sudo
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.connection import OutputReader, Relay
-from tests.unit import build
+from tests.support.builders import cluster_state
 
 # Local programs that a command may call. They operate only on files.
 REAL = """
@@ -42,7 +42,7 @@ REAL = """
     sha256sum sleep sort stat tac tail tar timeout touch tr true truncate uname wc
 """
 DO_NOTHING = ("chown", "getent", "journalctl", "logger", "sync", "useradd")
-PROGRAMS = Path(__file__).parent / "fake_programs"
+PROGRAMS = Path(__file__).parent / "programs"
 FOLDERS = (
     "/etc/etcd",
     "/etc/systemd/system/multi-user.target.wants",
@@ -242,7 +242,7 @@ class FakeHosts(dict[str, FakeHost]):
     def run(self, config: Config | None = None, **options: Any) -> Run:
         """Return a ``Run`` with these options, for etcd01 to etcd03 by default."""
         run = Run(self._folder / "config.yaml", **options)
-        run.config = config or build.config()
+        run.config = config or cluster_state.config()
         return run
 
     def connect(self, member: Member) -> FakeLink:
