@@ -50,6 +50,25 @@ def test_nothing_is_imported_from_a_test_file() -> None:
     assert not places, "move these to a module that is named by its subject"
 
 
+def test_nothing_is_imported_from_a_conftest() -> None:
+    places = [
+        f"{place}: {name}"
+        for place, node in imports_and_fixtures()
+        for name in imported(node)
+        if "conftest" in name.split(".")
+    ]
+    assert not places, "move these to a module, from which conftest.py can import them"
+
+
+def test_top_of_unit_tier_has_no_helper_module() -> None:
+    helpers = [
+        source.name
+        for source in sorted((TESTS / "unit").glob("*.py"))
+        if source.name != "conftest.py" and not source.name.startswith("test_")
+    ]
+    assert not helpers, "move these to tests/support/"
+
+
 def test_no_fixture_is_a_copy_of_another() -> None:
     """A single statement may be duplicated, since it is no longer than an import."""
     places = defaultdict(list)
