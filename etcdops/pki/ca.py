@@ -30,6 +30,7 @@ from etcdops.pki.ca_validation import (
     unsupported_curve,
     why_invalid_issuer,
 )
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.pem_file import CERTIFICATE, explain, normalize_pem
 from etcdops.pki.read_certificate import (
     PARSE_ERRORS,
@@ -285,7 +286,7 @@ class CA:
             "certificate",
             f"the CA {validity_error(last, now)}",
             "if the clocks on the hosts and the control machine are correct, replace"
-            " the CA, after which every client needs new files: `inv rotate-ca`; for a"
+            f" the CA, after which {CLIENTS_NEED_NEW_CA}: `inv rotate-ca`; for a"
             " restore or a new cluster, instead move *ca.pem and *ca-key.pem into a"
             " subdirectory of pki.dir named expired, then run the same command again",
         )

@@ -86,9 +86,9 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     3. Every member trusts only the new CAs.
 
     Members restart one at a time. You are asked to confirm any step that locks
-    out clients that do not have the new CA or a new certificate yet. If the run
-    is interrupted, run the same command again; inv status shows the current
-    stage.
+    out clients that do not have the new CA or a new certificate yet. Restart
+    each application after you copy its files. If the run is interrupted, run the
+    same command again; inv status shows the current stage.
     """
     from etcdops.tasks.certificates.rotate_ca import rotate_ca
 

@@ -83,9 +83,9 @@ def renew(run: Run, name: str = "", password: bool = False) -> None:
         inv client.renew patroni
 
     Without a name, renews the certificates that expire soon or were signed by an
-    old CA. Afterward, copy the files to the application's host. The old
-    certificate works until it expires, but an old password stops working
-    immediately.
+    old CA. Afterward, copy the files to the application's host, and restart the
+    application if the task says so. The old certificate works until it expires,
+    but an old password stops working immediately.
     """
     from etcdops.tasks.clients.certificate import renew
     from etcdops.tasks.clients.password import renew_password

@@ -19,6 +19,7 @@ from pathlib import Path
 from etcdops import atomic_file, local_files, paths
 from etcdops.formats.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.pki import inherited, revocation
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.layout import MEMBERS, REVOKED
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.cluster.host_changes import Changes
@@ -30,7 +31,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 
 ROTATE_CA_HINT = (
-    "only new CAs can revoke that access, and every client will then need new files:"
+    f"only new CAs can revoke that access, after which {CLIENTS_NEED_NEW_CA}:"
     " `inv rotate-ca`"
 )
 

@@ -219,8 +219,8 @@ def _check_certificate(
             f"{path} was issued by the CA {leaf.issuer.rfc4514_string()}: deploy would"
             " replace it and lock out anything that trusts only that CA",
             (
-                "to move to that CA, after which all other clients need new files:"
-                " `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
+                "to move to that CA, after which all other clients need new files and"
+                " a restart: `inv rotate-ca --ca-cert=FILE --ca-key=FILE`"
             ),
             facts.name,
         )

@@ -31,6 +31,7 @@ from etcdops.pki.ca_rollover import (
     RolloverStage,
     is_generated_ca,
 )
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA, RESTART_APPLICATION
 from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.cluster import (
     certificates,
@@ -77,11 +78,12 @@ LOCAL_CHANGES: Mapping[RolloverStage, str] = {
 CLIENT_REQUIREMENTS: Mapping[RolloverStage, str] = {
     "leaves": (
         "from now on every client must trust both CAs: give it {pki}/ca.pem, which has"
-        " both; {renew}"
+        " both, and {restart}; {renew}"
     ),
     "retire": (
-        "from now on every client must use a certificate from the new CA; {renew}; to"
-        " sign others: `openssl x509 -req -in CLIENT.csr -CA {pki}/next/ca.pem -CAkey"
+        "from now on every client must use a certificate from the new CA: give it its"
+        " new files, and {restart}; {renew}; to sign others:"
+        " `openssl x509 -req -in CLIENT.csr -CA {pki}/next/ca.pem -CAkey"
         " {pki}/ca-key.pem`"
     ),
 }
@@ -223,13 +225,14 @@ class Rotation:
             run.confirm(
                 f"the CAs of cluster {cluster} have expired, so its members accept no"
                 " connections: all members will get new CAs and restart at the same"
-                " time"
+                f" time, and {CLIENTS_NEED_NEW_CA}"
             )
         elif not self.files.stage:
             run.confirm(
                 f"cluster {cluster} will get new CAs: its members will restart twice,"
                 " one at a time; every client needs the new ca.pem before the second"
-                " stage, and a certificate from the new CA before the third",
+                " stage, and a certificate from the new CA before the third; each"
+                f" time, {RESTART_APPLICATION}",
                 hint=INTERACTIVE_HINT,
             )
 
@@ -289,7 +292,9 @@ class Rotation:
     def _start_stage(self, stage: RolloverStage) -> None:
         """Ask for confirmation, then update pki.dir for ``stage``."""
         pki = shlex.quote(str(self.run.keystore.directory))
-        need = CLIENT_REQUIREMENTS[stage].format(pki=pki, renew=RENEW_HINT)
+        need = CLIENT_REQUIREMENTS[stage].format(
+            pki=pki, renew=RENEW_HINT, restart=RESTART_APPLICATION
+        )
         self._confirm_stage(
             stage, f"{connected_clients.describe(self.run.fleet)}; {need}"
         )
@@ -341,6 +346,7 @@ class Rotation:
             run, self.files.add_new_cas(run.now(), self.external)
         )
         self.files.issue_with_new_cas()
+        run.ui.line(f"clients: {CLIENTS_NEED_NEW_CA}; {RENEW_HINT}")
         self._restart_with_new_files("new CAs")
         self.expired = False
         health_gate.wait_healthy(run)

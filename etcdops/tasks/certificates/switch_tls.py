@@ -22,6 +22,7 @@ from etcdops.formats.etcd.quorum_and_leader import leader_last
 from etcdops.formats.etcd.releases import serves_http_and_https
 from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
+from etcdops.pki.client_advice import RESTART_APPLICATION
 from etcdops.remote.cluster import (
     auth_state,
     certificates,
@@ -218,6 +219,7 @@ def _apply_change(change: TlsChange) -> None:
                 "                certificate  one per client; to issue one:"
                 " `inv client.add NAME`"
             )
+            ui.result(f"then {RESTART_APPLICATION}")
         ui.result(unfinished.hint)
 
     if tls and not is_done:

@@ -9,6 +9,7 @@ from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import passwords
+from etcdops.pki.client_advice import RESTART_APPLICATION
 from etcdops.pki.layout import APPLICATION
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates, host_changes
@@ -53,6 +54,7 @@ def add(
     _require_matching_pki_dir(run, member)
     now = run.now()
     planned = certificate.plan(keystore, wanted, now, request)
+    must_restart = certificate.needs_restart(keystore, name, is_new=not existing)
     if not existing:
         preflight.refuse(users_and_roles.conflict_refusals(wanted, access))
 
@@ -96,6 +98,8 @@ def add(
     section = wanted.kind.section
     copy_note = f"; {section} explains where to copy them" if section else ""
     run.ui.result(f"the files that {name} needs are in {shown}{copy_note}")
+    if must_restart:
+        run.ui.result(f"after you copy them, {RESTART_APPLICATION}")
     run.ui.result(wanted.describe(access.on))
 
 

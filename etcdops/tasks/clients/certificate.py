@@ -12,6 +12,8 @@ from etcdops.atomic_file import NewFile
 from etcdops.errors import Refused
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest
+from etcdops.pki.ca_rollover import current_stage
+from etcdops.pki.client_advice import RESTART_APPLICATION
 from etcdops.pki.keystore import MISSING, FileAction, Keystore
 from etcdops.pki.layout import CLIENT_CA, CLIENTS
 from etcdops.pki.read_certificate import PemError, inspect
@@ -41,9 +43,12 @@ def renew(run: Run, name: str = "") -> None:
     pki = run.config.display_path(run.config.pki.dir)
 
     def renew_one(client: Application) -> None:
+        must_restart = needs_restart(keystore, client.name)
         issue(keystore, client, now)
         directory = application.display_dir(run.config, client.name)
         run.ui.result(f"renewed {client.name}: copy {directory}/*.pem to its host")
+        if must_restart:
+            run.ui.result(f"then {RESTART_APPLICATION}")
         run.ui.line(
             "the old key stays valid until its certificate expires; if it has leaked,"
             " revoke the application and then add it again:"
@@ -108,6 +113,19 @@ def issue(keystore: Keystore, wanted: Application, now: datetime) -> None:
         revocation.record_serials(directory)
         ca = NewFile(directory / f"{CLIENT_CA}.pem", _ca_pem(keystore), 0o644)
         atomic_file.write([ca])
+
+
+def needs_restart(keystore: Keystore, name: str, *, is_new: bool = False) -> bool:
+    """Return whether the files that ``issue`` is about to write have a new CA file.
+
+    During a CA rotation they always count as new, because an earlier run may have
+    written a CA file that the application has not loaded yet. A missing file counts
+    too, unless the application ``is_new``.
+    """
+    if current_stage(keystore.directory):
+        return True
+    current = keystore.read(f"{CLIENTS}/{name}/{CLIENT_CA}.pem")
+    return not is_new if current is None else current != _ca_pem(keystore)
 
 
 def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:

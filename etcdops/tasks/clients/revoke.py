@@ -11,6 +11,7 @@ from etcdops import local_files, paths
 from etcdops.errors import HostError, HostsFailed, Refused, UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS
 from etcdops.pki import revocation
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.layout import REVOKED
 from etcdops.remote.cluster import certificates, handshake, revoke_member, tls_checks
@@ -134,8 +135,8 @@ def _serials(keystore: Keystore, name: str) -> frozenset[int]:
     # Prometheus has a certificate but no application record.
     if name != PROMETHEUS or not revocation.serials_in(directory):
         hint = (
-            "to lock out a person who had a copy of pki/, after which every client"
-            " needs new files: `inv rotate-ca`"
+            "to lock out a person who had a copy of pki/, after which"
+            f" {CLIENTS_NEED_NEW_CA}: `inv rotate-ca`"
         )
         application.find(keystore, name, hint)
     return revocation.serials_in(directory)

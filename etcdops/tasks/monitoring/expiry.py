@@ -17,6 +17,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.runtime import Runtime
 from etcdops.pki import extra_cas
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.layout import CLIENT_CA, CLIENTS, PEER_CA
 from etcdops.pki.read_certificate import CertInfo, PemError, inspect, to_pem
 from etcdops.pki.renewal import issuers_of, near_expiry_from, renew_from
@@ -37,7 +38,7 @@ PROBES: Probes = (STAGE, CERTIFICATES, api_server.API_SERVER)
 CA_OF_ROLE = {"server": CLIENT_CA, "peer": PEER_CA, "client": CLIENT_CA}
 
 RENEW_HINT = "to issue a new one: `inv distribute`; no restart is needed"
-CA_HINT = "to replace the CA, after which every client needs new files: `inv rotate-ca`"
+CA_HINT = f"to replace the CA, after which {CLIENTS_NEED_NEW_CA}: `inv rotate-ca`"
 EXTERNAL_CA_HINT = (
     "put the CA's key into pki.dir, or have your CA sign requests:"
     " `inv gen-server-cert --requests`; then `inv deploy`"

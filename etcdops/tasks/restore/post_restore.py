@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from etcdops import paths
 from etcdops.errors import OpsError, Reason, reason_lines
 from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import Repository
@@ -151,7 +152,7 @@ def _renewals(run: Run, views: Views) -> list[Reason]:
 def _follow_ups(run: Run, *, were_empty: bool) -> Iterator[Reason]:
     if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
         yield Reason(
-            "the CAs are new, so clients cannot connect with their old certificates",
+            f"the CAs are new, so {CLIENTS_NEED_NEW_CA}",
             "for each application: `inv client.add NAME`",
         )
     # A restore in place does not affect upkeep. With empty hosts, the machine that ran

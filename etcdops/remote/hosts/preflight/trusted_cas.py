@@ -15,6 +15,7 @@ from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.pki.ca_rollover import cas_created_after
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.hosts.facts import HostFacts, fingerprints
 from etcdops.remote.hosts.preflight import tls
@@ -29,8 +30,8 @@ SINGLE_CA_HINT = (
     " peer-ca-key.pem out of the pki directory"
 )
 ROTATION_UNDONE_HINT = (
-    "if the old CAs have expired, replace them, after which every client needs new"
-    " files: `inv rotate-ca`; if someone used an older copy of the pki directory:"
+    f"if the old CAs have expired, replace them, after which {CLIENTS_NEED_NEW_CA}:"
+    " `inv rotate-ca`; if someone used an older copy of the pki directory:"
     " docs/certificates.md#undo-a-ca-rotation"
 )
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from etcdops import paths
 from etcdops.errors import NoForwarding, Reason
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.pki.read_certificate import PemError, general_name, inspect, san_texts
 from etcdops.remote.hosts import preflight, tls_stage
@@ -125,7 +126,7 @@ def trust(cluster: Inspection) -> FindingsAndSummary:
             "clients and members share one CA, so the peer ports also accept client"
             " certificates",
             hint=(
-                "to create separate CAs, after which every client needs new files:"
+                f"to create separate CAs, after which {CLIENTS_NEED_NEW_CA}:"
                 " `inv rotate-ca`"
             ),
         )

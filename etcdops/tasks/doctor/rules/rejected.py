@@ -10,6 +10,7 @@ from datetime import timedelta
 
 from etcdops.formats.etcd.releases import logs_json_by_default
 from etcdops.output import count, format_duration
+from etcdops.pki.client_advice import RESTART_APPLICATION
 from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
@@ -34,8 +35,8 @@ HINTS_BY_ERROR = {
     ),
     "remote error: .*certificate|bad record MAC": (
         "that client does not accept the member's certificate: give it the current"
-        " ca.pem, or extend pki.names with the name that it connects to, then"
-        " `inv deploy`"
+        f" ca.pem, and {RESTART_APPLICATION}; or extend pki.names with the name that it"
+        " connects to, then `inv deploy`"
     ),
     "does not look like a TLS handshake": (
         "that client needs https:// in its endpoints, and a certificate:"

@@ -86,8 +86,8 @@ def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
     words = (
         "etcd03 had a certificate that etcdops did not issue for it and that others may"
         " use, so it is not revoked, and still grants access until it expires or its CA"
-        " is replaced; only new CAs can revoke that access, and every client will then"
-        " need new files: `inv rotate-ca`"
+        " is replaced; only new CAs can revoke that access, after which every client"
+        " needs new files and a restart: `inv rotate-ca`"
     )
     assert run.ui.said == [words]
     revoke_member.revoke(run, "etcd01")  # the last member that has it

@@ -21,6 +21,7 @@ from etcdops.host_results import HostResults
 from etcdops.pki import revocation
 from etcdops.pki.ca import CA, CertPair, LeafRequest
 from etcdops.pki.ca_rollover import STAGES, RolloverStage
+from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA, RESTART_APPLICATION
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.pki.layout import CaFiles
 from etcdops.remote.cluster import compare_data, health_gate, host_changes, tls_checks
@@ -601,6 +602,22 @@ def test_declined_stage_changes_nothing(single: Hosts) -> None:
     assert str(keystore.certificate("ca")) in question
     assert rotate_ca.RENEW_HINT in question
     assert "1 of 3" in options["otherwise"]
+
+
+def test_every_prompt_says_to_restart_the_applications(single: Hosts) -> None:
+    single.run.confirm = Mock()
+    rotate_ca.rotate_ca(single.run)
+    questions = [call.args[0] for call in single.run.confirm.mock_calls]
+    assert [RESTART_APPLICATION in question for question in questions] == [True] * 3
+
+
+def test_expired_cas_are_reported_to_need_a_restart_even_with_yes(
+    single: Hosts,
+) -> None:
+    single.run.ui = Mock()
+    run_steps(Rotation(single.run, expired=True).steps(single.facts()))
+    lines = [call.args[0] for call in single.run.ui.line.mock_calls]
+    assert any(CLIENTS_NEED_NEW_CA in line for line in lines)
 
 
 def test_certificates_from_another_copy_are_recorded_before_they_are_replaced(

@@ -385,7 +385,10 @@ def scheduled(name: str, armed: str = "active") -> HostFacts:
 
 BOTH = frozenset({address("etcd01"), address("etcd02")})
 RENEW = "to issue a new one: inv distribute; no restart is needed"
-REPLACE = "to replace the CA, after which every client needs new files: inv rotate-ca"
+REPLACE = (
+    "to replace the CA, after which every client needs new files and a restart:"
+    " inv rotate-ca"
+)
 PUT_BACK = (
     "use the newest copy of this cluster's pki directory; if it is lost:"
     " docs/certificates.md#recover-a-lost-pki"
@@ -1423,7 +1426,7 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         [
             "note -: clients and members share one CA, so the peer ports also accept"
             " client certificates; to create separate CAs, after which every client"
-            " needs new files: inv rotate-ca"
+            " needs new files and a restart: inv rotate-ca"
         ],
     ),
     "a paused Patroni without a node": (
