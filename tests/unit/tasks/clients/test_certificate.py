@@ -18,9 +18,9 @@ from etcdops.tasks.clients import users_and_roles
 from etcdops.tasks.clients.add import add
 from etcdops.tasks.clients.certificate import renew
 from etcdops.tasks.clients.users_and_roles import Access
-from tests.unit.build import config, serving
-from tests.unit.keystore import make_ca
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.keystore import make_ca
+from tests.support.builders.runs import build_run
 
 Task = Callable[[Run], None]
 RENEW_ONE = pytest.param(lambda run: renew(run, "shop"), id="renew one")
