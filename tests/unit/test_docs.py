@@ -156,12 +156,14 @@ def test_readme_commands_are_part_of_the_tutorial() -> None:
     assert [line for line in lines if line not in typed] == [], (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
-    assert lines[-3].startswith("etcdops init --from="), (
+    assert lines[-4].startswith("etcdops init --from="), (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
-    assert lines[-2:] == ["./inv restore latest", "./inv upkeep.schedule"], (
-        "make README.md, docs/tutorial.md and docs/install.md agree"
-    )
+    assert lines[-3:] == [
+        "./inv restore latest",
+        'sudo loginctl enable-linger "$USER"',
+        "./inv upkeep.schedule",
+    ], "make README.md, docs/tutorial.md and docs/install.md agree"
 
 
 @pytest.mark.parametrize(

@@ -6,13 +6,22 @@ import re
 
 import pytest
 
+from etcdops.paths import ROOT
 from tests.vagrant.machines import Machines
+
+
+def readme_tasks() -> list[list[str]]:
+    """Return the arguments of the commands that follow `vagrant up` in the README."""
+    readme = (ROOT / "README.md").read_text()
+    block = readme.partition("    vagrant up\n")[2].partition("\n\n")[0]
+    return [task.split() for task in re.findall(r"\./inv ([^#\n]+)", block)]
 
 
 @pytest.fixture(scope="session")
 def cluster(machines: Machines) -> Machines:
     """The machines, with the cluster deployed on them."""
-    machines.inv("deploy").ok()
+    deploy, _, _ = readme_tasks()
+    machines.inv(*deploy).ok()
     return machines
 
 
@@ -62,11 +71,12 @@ def test_writes_through_each_member_reach_all_members(cluster: Machines) -> None
 
 
 def test_backup_and_restore(cluster: Machines) -> None:
+    _, backup, restore = readme_tasks()
     cluster.healthy()
     cluster.inv("put", "/kept", "before").ok()
-    cluster.inv("backup").ok()
+    cluster.inv(*backup).ok()
     cluster.inv("put", "/kept", "after").ok()
-    cluster.inv("restore", "latest", "--yes").ok()
+    cluster.inv(*restore, "--yes").ok()
     cluster.healthy()
     assert cluster.inv("get", "/kept").ok().lines == ["before"]
 

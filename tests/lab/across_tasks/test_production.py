@@ -161,15 +161,16 @@ def test_two_commands_recover_every_key_after_a_store_outage(
 
     The same archiver process must survive the outage, and its memory must not grow.
     """
-    ((mkdir, init, *deploy),) = readme_commands("Deploy, back up and restore")
-    # test_tutorial.py runs the last command, which schedules upkeep again.
-    production, (init_from, restore, _) = readme_commands("Go to production")
-    *settings, schedule_backups, schedule_upkeep, status = production
+    ((mkdir, init, *deploy),) = readme_commands("Deploy on your own hosts")
+    # test_tutorial.py runs the last commands, which schedule upkeep again.
+    production, (init_from, restore, *_) = readme_commands("Go to production")
+    *settings, schedule_backups, linger, schedule_upkeep, status = production
     run(reader, mkdir, init)
     reader.uses_local_archive()
     run(reader, *deploy, *settings)
     run(reader, *(f"./inv config {k} {v}" for k, v in SHORTER_INTERVALS.items()))
-    run(reader, schedule_backups, schedule_upkeep, status)
+    run(reader, schedule_backups, linger, schedule_upkeep, status)
+    assert hosts.sh(OPERATOR, "ls /var/lib/systemd/linger") == "root"
     pki = shutil.copytree(home(hosts) / "prod/pki", tmp_path / "pki")
 
     samples = []

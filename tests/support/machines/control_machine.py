@@ -51,7 +51,12 @@ class Reader:
         script = f'exec 2>&1; cd "$(cat ~/.folder)"; {line} && pwd >~/.folder'
         return subprocess.run(
             [*enter, "bash", "-c", script],
-            env={"HOME": "/root", "LANG": "C.UTF-8", "PATH": "/usr/local/bin:/usr/bin"},
+            env={
+                "HOME": "/root",
+                "USER": "root",
+                "LANG": "C.UTF-8",
+                "PATH": "/usr/local/bin:/usr/bin",
+            },
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
