@@ -7,8 +7,8 @@ The baseline is the manual procedure, measured in the same run. A manual backup 
 restore` on all hosts in parallel, followed by a stop, two renames and a start.
 
 The first part uses data that compresses to an eighth of its size, and measures each
-operation once. The second part uses incompressible data, and compares the medians of
-ROUNDS rounds with etcdops 0.1.0, which did not compress its transfers.
+operation once. The second part uses incompressible data, and reports the medians of
+ROUNDS rounds.
 """
 
 from __future__ import annotations
@@ -38,7 +38,6 @@ from etcdops.output import MIB  # noqa: E402
 from etcdops.tasks.lab import lab_tasks  # noqa: E402
 from etcdops.tasks.lab.network import BRIDGE  # noqa: E402
 
-RELEASED = "254640c6"  # 0.1.0
 # tc limits only outgoing traffic, so incoming traffic is redirected through this
 # device.
 INCOMING = "etcdops-in"
@@ -173,7 +172,7 @@ class BackupBench(Bench):
         self.all("systemctl stop etcd", self.names[0])
         self.all(f"{SWAP} && systemctl start etcd")
 
-    def project(self, name: str, code: Path = ROOT) -> Project:
+    def project(self, name: str) -> Project:
         """Create a project directory for these hosts, with its own store."""
         directory = self._work_dir / name
         directory.mkdir()
@@ -184,7 +183,7 @@ class BackupBench(Bench):
         )
         for file in ("id_ed25519", "known_hosts"):
             (directory / file).symlink_to(paths.LAB / file)
-        return Project(directory / "config.yaml", code)
+        return Project(directory / "config.yaml")
 
     def measure(self, work: Callable[[], float | None]) -> Cost:
         """Run ``work`` and return its cost.
@@ -230,10 +229,9 @@ class BackupBench(Bench):
 
 @dataclass(frozen=True)
 class Project:
-    """A config.yaml and the etcdops checkout to run it with."""
+    """A config.yaml, and the tasks to measure with it."""
 
     config: Path
-    code: Path
 
     def inv(self, *arguments: str) -> float | None:
         """Run a task, and return when it reported a completed restore, if it did.
@@ -246,7 +244,7 @@ class Project:
         output = ""
         with subprocess.Popen(
             argv,
-            cwd=self.code,
+            cwd=ROOT,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -314,13 +312,6 @@ def limited_link(megabits: int) -> Iterator[None]:
             subprocess.run(command.split(), check=False)
 
 
-def released_code(directory: Path) -> Path:
-    directory.mkdir()
-    archive = subprocess.check_output(["git", "archive", RELEASED], cwd=ROOT)
-    subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
-    return directory
-
-
 def heading(title: str) -> None:
     print(f"\n{title:<42} seconds  serves        CPU MiB sent", flush=True)
 
@@ -371,27 +362,21 @@ def measure_compressible(bench: BackupBench, size: int) -> None:
     )
 
 
-def measure_incompressible(
-    bench: BackupBench, size: int, rounds: int, released: Path
-) -> None:
-    ours = bench.project("noise")
-    projects = {"inv": ours, "0.1.0": bench.project("released", released)}
-    ours.inv("deploy")
+def measure_incompressible(bench: BackupBench, size: int, rounds: int) -> None:
+    project = bench.project("noise")
+    project.inv("deploy")
     bench.fill_with_noise(size)
-    costs: dict[str, list[Cost]] = {}
-    for _, (name, project) in itertools.product(range(rounds), projects.items()):
-        costs.setdefault(f"{name} backup", []).append(bench.measure(project.backup))
-        costs.setdefault(f"{name} restore", []).append(bench.measure(project.restore))
+    backups, restores = [], []
+    for _ in range(rounds):
+        backups.append(bench.measure(project.backup))
+        restores.append(bench.measure(project.restore))
         bench.all("rm -rf /var/lib/etcd/aside-*")
     heading("incompressible data")
-    medians = {what: print_medians(what, *costs[what]) for what in costs}
+    print_medians("inv backup", *backups)
+    print_medians("inv restore", *restores)
     print_medians("backup by hand", bench.measure(bench.manual_backup))
     print_medians("restore by hand", bench.measure(bench.manual_restore))
-    for task in ("backup", "restore"):
-        now, then = medians[f"inv {task}"], medians[f"0.1.0 {task}"]
-        ratio(f"seconds: {task} / 0.1.0", now.seconds / then.seconds, 1.15)
-        ratio(f"CPU: {task} / 0.1.0", now.cpu / then.cpu, 1.15)
-    downtime(bench, ours)
+    downtime(bench, project)
 
 
 def downtime(bench: BackupBench, project: Project) -> None:
@@ -415,11 +400,10 @@ def main() -> None:
     size = (int(sys.argv[2]) if len(sys.argv) > 2 else 300) * MIB
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as name:
-        released = released_code(Path(name, "code"))
         bench = BackupBench(Path(name), 3)
         measure_compressible(bench, size)
         bench.reset()
-        measure_incompressible(bench, size, rounds, released)
+        measure_incompressible(bench, size, rounds)
         bench.reset()
 
 

@@ -1,6 +1,6 @@
 """snapshot.rebuild without a base, after simulated power cuts (see power_cuts.py).
 
-With -s, each test prints its outcomes. docs/rebuild.md has results of a larger run.
+With -s, each test prints its outcomes. BENCHMARKS.md has results of a larger run.
 """
 
 from __future__ import annotations
