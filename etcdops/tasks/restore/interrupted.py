@@ -25,7 +25,7 @@ from etcdops.remote.runs import time_args
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
-from etcdops.tasks.restore import old_cluster, post_restore, swap_data
+from etcdops.tasks.restore import leases, old_cluster, post_restore, swap_data
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.rescue import save_last_snapshot
@@ -107,6 +107,8 @@ def _undo_hint(run: Run, old: OldCluster) -> str:
 
 def _undo_and_report(run: Run, old: OldCluster) -> None:
     names, start_error = _undo(run, old.unfinished)
+    if names and old.may_have_served:  # clients may have taken locks in the meantime
+        leases.request_restart(run)
     if start_error:
         raise start_error
     done = "the old data is back" if old.unfinished_swap else "etcd is running again"

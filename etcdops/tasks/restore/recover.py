@@ -46,6 +46,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
 from etcdops.tasks.restore import (
     host_steps,
+    leases,
     member_copy,
     old_cluster,
     post_restore,
@@ -177,6 +178,7 @@ class Recovery:
     damaged: Sequence[MemberCopy] = ()
     chosen: Candidate | None = None  # set before the confirmation if none survives
     unused: Sequence[Reason] = ()  # the data that may have later writes than ``chosen``
+    is_complete: bool = False  # whether ``chosen`` has all writes of all sources
     started_at: float = 0.0  # monotonic time of the confirmation
     cutover: ApplicationCutover = field(init=False)  # set once the data is chosen
 
@@ -239,7 +241,8 @@ class Recovery:
     def _use(self, chosen: Candidate, damaged: Sequence[MemberCopy]) -> None:
         self.chosen = chosen
         self.unused = member_copy.announce(self.run.ui, chosen, damaged)
-        if not (self.unused or chosen.warnings or self.hosts.split):
+        self.is_complete = not (self.unused or chosen.warnings or self.hosts.split)
+        if self.is_complete:
             self.run.ui.line("only writes that reached no survivor are lost")
 
     def confirm(self) -> None:
@@ -310,6 +313,9 @@ class Recovery:
         self.run.left_to_do += [
             replace(reason, message=reason.message + where) for reason in self.unused
         ]
+        if not self.is_complete or leases.may_have_leases(self.cutover.snapshot.path):
+            has_patroni = bool(self.cutover.postgres)
+            leases.request_restart(self.run, may_have_patroni=has_patroni)
 
     def finish_cutover(self) -> list[Reason]:
         return self.cutover.finish()
@@ -421,6 +427,8 @@ def _resolve_interrupted_swap(run: Run, reachable_run: Run, hosts: OldCluster) -
         nonlocal is_serving
         if is_blocked:
             reachable_run.fleet.all(lambda host: host_steps.step(host, "undo", id_))
+            if hosts.may_have_served:
+                leases.request_restart(run)
         else:
             is_serving = _keep_restored_data(run, reachable_run, hosts)
 

@@ -18,6 +18,7 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots import create
 from etcdops.remote.hosts.facts import views_of
+from etcdops.tasks.restore import leases
 from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
 
 SAVE_LAST_SNAPSHOT = "save a final snapshot of the current cluster"
@@ -28,13 +29,15 @@ SAVE_LAST_SNAPSHOT = "save a final snapshot of the current cluster"
 RETRYABLE_ERRORS = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
 
 
-def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
+def save_last_snapshot(backups: Backups, old: OldCluster) -> bool:
     """Store a rescue backup of the running cluster, or of each after a split brain.
 
-    Without a quorum, the snapshot comes from the most up-to-date member.
+    Without a quorum, the snapshot comes from the most up-to-date member. Return whether
+    the cluster may have leases, which only a complete snapshot can rule out.
     """
     run = backups.run
     parts = find_subclusters(views_of(old.facts))
+    without_leases = []
     for part in parts:
         views = HostResults({name: old.facts[name].view for name in part.names})
         path = backups.work / "last-snapshot.db"
@@ -42,6 +45,9 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
         run.ui.step(f"Take a final snapshot of {what}")
         try:
             manifest = create.snapshot_best_effort(run, views, path)
+            is_complete = create.can_take_complete_snapshot(views)
+            if is_complete and not leases.may_have_leases(path):
+                without_leases.append(part)
             backups.repository.add_rescue(path, manifest)
         except OpsError as error:
             # A full disk or damaged data may be the very reason for the restore.
@@ -58,3 +64,4 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
         finally:
             # This run may save another snapshot to the same path.
             path.unlink(missing_ok=True)
+    return not parts or without_leases != list(parts)

@@ -30,6 +30,7 @@ from etcdops.remote.runs.steps import Step, execute_plan, host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import (
     interrupted,
+    leases,
     old_cluster,
     post_restore,
     restore_preflight,
@@ -182,6 +183,7 @@ class Restoration:
     snapshot: Snapshot
     cutover: ApplicationCutover
     started_at: float = 0.0  # monotonic time of the confirmation
+    may_replace_leases: bool = True  # until the final snapshot shows otherwise
 
     def confirm(self) -> None:
         run = self.backups.run
@@ -242,6 +244,18 @@ class Restoration:
         seconds = time.monotonic() - self.started_at
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
         old_cluster.warn_abandoned_members(run, self.old)
+        if self._may_affect_locks():
+            leases.request_restart(run, may_have_patroni=bool(self.cutover.postgres))
+
+    def _may_affect_locks(self) -> bool:
+        old = self.old
+        if self.cutover.is_copy and not any(fact.data for fact in old.facts.values()):
+            return False  # a new copy, which no application has used yet
+        return (
+            self.may_replace_leases
+            or old.may_have_served  # with the data of an interrupted restore
+            or leases.may_have_leases(self.snapshot.path)
+        )
 
     def _save_old_cluster(self) -> OldCluster:
         """Inspect the old cluster again, take its last snapshot, and return its state.
@@ -256,5 +270,5 @@ class Restoration:
                 run, current.facts, "status"
             )
         )
-        save_last_snapshot(self.backups, current)
+        self.may_replace_leases = save_last_snapshot(self.backups, current)
         return current
