@@ -81,7 +81,8 @@ def test_stopped_member_is_reported_and_blocks_restart(
 ) -> None:
     hosts.sh("etcd02", "systemctl stop etcd")
     health = cluster.inv("health", "--json").failed(5, "etcd02: ")
-    assert "inv start" in health.stderr
+    assert "inv status" in health.stderr
+    cluster.inv("health").failed(5, "inv start")
     assert [row["healthy"] for row in health.json()] == [True, False, True]
     status = cluster.inv("status", "--json").failed(5, "etcd02: ").json()
     assert not status["healthy"]

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from etcdops.errors import HostError, OpsError, Unhealthy, Unreachable
-from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.etcdctl_output import RestoreState, View
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
 from etcdops.output.terminal import TerminalInfo
+from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import doctor, inspection
 from etcdops.tasks.doctor.rules.rule import Finding
@@ -18,10 +20,13 @@ from tests.support.builders.cluster_state import (
     NAMES,
     config,
     examined,
+    hanging,
+    member,
     serving,
     silent,
     view,
 )
+from tests.support.builders.cluster_state import status as status_of
 from tests.support.builders.probes import asked
 from tests.support.fakes.fleet import PresetFleet
 from tests.support.recordings import snapshots
@@ -114,6 +119,70 @@ def test_every_task_ends_with_the_same_plan(run_with, capsys, task):
         "  3. later, for each new host: inv add-member ADDRESS",
     ]
     assert sum("etcd03" in names for names in run.fleet.round_trips) == 1
+
+
+def alone(name: str) -> View:
+    """Return the view of a member that is a cluster of its own."""
+    return view(status=status_of(name, leader=name), members=(member(name),))
+
+
+OK = view()
+ONE_MORE = view("etcd03", members=(*OK.members, member("etcd04")))
+NOSPACE = view(healthy=False, error="Active Alarm(s): NOSPACE")
+RESTORING = replace(silent(), restore=RestoreState(running="restore by ann"))
+# The members' views, and the exit code.
+STATES = {
+    "healthy": ([OK, OK, OK], 0),
+    "member list is changing": ([OK, view("etcd02"), ONE_MORE], 0),
+    "split brain": ([*map(alone, NAMES)], 5),
+    "split brain, one unreachable": ([*map(alone, NAMES[:2]), AWAY], 4),
+    "stopped": ([OK, OK, silent()], 5),
+    "frozen": ([OK, OK, hanging()], 5),
+    "no quorum": ([WAITING, silent(), silent()], 5),
+    "alarm": ([NOSPACE] * 3, 5),
+    "running restore": ([RESTORING] * 3, 5),
+    "not deployed": ([silent(is_new=True)] * 3, 5),
+    "one unreachable": ([OK, OK, AWAY], 4),
+    "outage, one unreachable": (OUTAGE, 4),
+    "all unreachable": ([AWAY] * 3, 4),
+}
+
+
+@pytest.mark.parametrize("as_json", [True, False], ids=["json", "text"])
+@pytest.mark.parametrize(("answers", "code"), STATES.values(), ids=STATES)
+def test_health_has_the_same_exit_code_in_both_modes(
+    run_with, monkeypatch, answers, code, as_json
+):
+    monkeypatch.setattr(collect, "find_split_brain", lambda views: None)  # needs facts
+    run = run_with(*answers, json=as_json)
+    if code:
+        assert fail(health.health, run).exit_code == code
+    else:
+        health.health(run)
+
+
+@pytest.mark.parametrize("state", [name for name in STATES if STATES[name][1]])
+def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, state):
+    """Differing member lists need the status, which decides the exit code."""
+    requests = []
+    query_members = health.query_members
+
+    def record(run, names=None, queries="health status members", also=()):
+        requests.append((queries, also))
+        return query_members(run, names)
+
+    monkeypatch.setattr(health, "query_members", record)
+    monkeypatch.setattr(Repository, "__init__", lambda *_: pytest.fail("uses a store"))
+    run = run_with(*STATES[state][0], json=True)
+    assert not fail(health.health, run).procedures
+    expected = [("health members", ())]
+    if state.startswith("split brain"):
+        expected.append(("health status members", ()))
+    assert requests == expected
+    assert len(run.fleet.round_trips) == len(expected)
+    document, errors = capsys.readouterr()
+    assert not all(row["healthy"] for row in json.loads(document))
+    assert errors.endswith("inv status\n")
 
 
 def test_status_json_has_no_plan_for_a_healthy_cluster(run_with, capsys):
