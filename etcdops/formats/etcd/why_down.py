@@ -2,7 +2,7 @@
 
 etcd-status.sh collects the facts. All tasks use this module, so that they describe a
 failure in the same words. It knows only what to correct on that host. Whether a member
-is then started or replaced depends on the others; see tasks/status/repair_plan.py.
+is then started or replaced depends on the others; see tasks/repair/plan.py.
 """
 
 from __future__ import annotations

@@ -33,9 +33,9 @@ from etcdops.tasks.doctor.rules import (
     rejected,
     releases,
 )
+from etcdops.tasks.repair.plan import RepairPlan
 from etcdops.tasks.space.defrag import databases
 from etcdops.tasks.status.collect import collect_situation
-from etcdops.tasks.status.repair_plan import RepairPlan
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
 from etcdops.tasks.status.verdict import evaluate
 

@@ -21,7 +21,7 @@ from etcdops.tasks.doctor.inspection import Inspection
 from etcdops.tasks.doctor.rules.latency import TOO_FEW_SAMPLES
 from etcdops.tasks.doctor.rules.members import one_cluster
 from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
-from etcdops.tasks.status.repair_plan import RepairPlan
+from etcdops.tasks.repair.plan import RepairPlan
 from etcdops.tasks.status.report_problems import final_error
 
 Row = dict[str, Any]  # a member's entry in the JSON output

@@ -18,10 +18,10 @@ from etcdops.formats.etcd.split_brain import SplitBrain
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster.membership import Membership
 from etcdops.remote.hosts import preflight, runtime_support
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.repair.membership import Membership
 
 
 @dataclass(frozen=True)

@@ -33,7 +33,7 @@ def health(run: Run) -> None:
         _show(run, views)
         return
     # Imported late, because they are slow and a healthy cluster does not need them.
-    from etcdops.tasks.status.repair_plan import RepairPlan
+    from etcdops.tasks.repair.plan import RepairPlan
     from etcdops.tasks.status.report_problems import final_error
 
     if run.json:

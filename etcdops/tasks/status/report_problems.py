@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.tasks.status.repair_plan import RepairPlan
+from etcdops.tasks.repair.plan import RepairPlan
 
 
 def final_error(

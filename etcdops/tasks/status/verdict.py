@@ -45,10 +45,10 @@ from etcdops.remote.hosts.preflight.restart_safety import Risk, lack_of_space
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.time_args import show
+from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
+from etcdops.tasks.repair.plan import RepairPlan, plan_repair
 from etcdops.tasks.status import quota
-from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.status.collect import Situation
-from etcdops.tasks.status.repair_plan import RepairPlan, plan_repair
 from etcdops.tolerated import report_tolerated
 
 Row = dict[str, Any]  # one member, as printed by --json

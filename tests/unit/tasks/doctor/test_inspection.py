@@ -22,7 +22,7 @@ from etcdops.tasks.doctor.inspection import (
     parse,
 )
 from etcdops.tasks.doctor.rules.rule import Finding
-from etcdops.tasks.status.repair_plan import RepairPlan
+from etcdops.tasks.repair.plan import RepairPlan
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
 from tests.support.builders.cluster_state import NAMES, config, examined, fresh, serving
 from tests.support.builders.runs import build_run

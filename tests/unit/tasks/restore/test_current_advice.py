@@ -12,8 +12,8 @@ from etcdops.formats.etcd.running_restore import refuse_during_restore
 from etcdops.host_results import HostResults
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
-from etcdops.tasks.status.cluster_state import ClusterState
-from etcdops.tasks.status.repair_plan import plan_repair
+from etcdops.tasks.repair.cluster_state import ClusterState
+from etcdops.tasks.repair.plan import plan_repair
 from tests.support.builders.cluster_state import config, silent
 from tests.support.builders.wal_archives import HOUR, ID, base, health, record
 from tests.support.recordings.snapshots import NOW

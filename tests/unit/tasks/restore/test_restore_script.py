@@ -14,10 +14,10 @@ from etcdops.host_results import HostResults
 from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.ssh import Host
 from etcdops.tasks.members.clean_host import remove_member
+from etcdops.tasks.repair.cluster_state import ClusterState
+from etcdops.tasks.repair.plan import plan_repair
 from etcdops.tasks.restore import set_aside
 from etcdops.tasks.restore.host_steps import step
-from etcdops.tasks.status.cluster_state import ClusterState
-from etcdops.tasks.status.repair_plan import plan_repair
 from tests.support.builders.cluster_state import config
 from tests.support.fakes.hosts import FakeHost, FakeHosts
 

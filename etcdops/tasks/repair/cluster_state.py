@@ -8,8 +8,8 @@ from functools import cached_property
 
 from etcdops.errors import Reason
 from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
-from etcdops.remote.cluster.membership import Membership
 from etcdops.remote.firewall.closed_ports import ClosedPort
+from etcdops.tasks.repair.membership import Membership
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""Order the steps of one route of a repair plan; see repair_plan.py."""
+"""Order the steps of one route of a repair plan; see plan.py."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE
 from etcdops.formats.etcd.quorum_and_leader import statuses_of
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
 from etcdops.formats.etcd.why_down import FREE_SPACE, Fault
-from etcdops.remote.cluster.membership import WITHOUT_DATA
 from etcdops.remote.hosts.runtime_support import is_supported
-from etcdops.tasks.status import repair_steps as steps
-from etcdops.tasks.status.cluster_state import ClusterState
-from etcdops.tasks.status.repair_steps import RepairStep, join_names, task
+from etcdops.tasks.repair import steps
+from etcdops.tasks.repair.cluster_state import ClusterState
+from etcdops.tasks.repair.membership import WITHOUT_DATA
+from etcdops.tasks.repair.steps import RepairStep, join_names, task
 
 NEEDING_START = (
     Fault.STOPPED,

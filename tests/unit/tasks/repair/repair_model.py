@@ -19,9 +19,9 @@ from etcdops.formats.etcd.why_down import ServiceFacts
 from etcdops.host_results import HostResults
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.tasks.monitoring.expiry import RENEW_HINT
+from etcdops.tasks.repair.cluster_state import ClusterState
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import quorum_not_lost
-from etcdops.tasks.status.cluster_state import ClusterState
 from etcdops.tasks.status.other_causes import with_causes
 from tests.support.builders import cluster_state
 

@@ -1,6 +1,6 @@
 """The steps of a repair plan, worded for the runtime of the members concerned.
 
-repair_plan.py decides which steps are needed, and in which order. Where a task does not
+plan.py decides which steps are needed, and in which order. Where a task does not
 support the runtime, the step names the manual procedure instead.
 """
 
@@ -26,7 +26,7 @@ from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
 from etcdops.output.markup import clauses, recommended_tasks
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts.runtime_support import RESTORE_CONTAINERS
-from etcdops.tasks.status.cluster_state import RestoreSource
+from etcdops.tasks.repair.cluster_state import RestoreSource
 
 KUBEADM_REJOIN = "docs/kubernetes.md#repair-a-member-that-is-down"
 # The command that lists etcd's container, for each tool that can run it.

@@ -20,10 +20,10 @@ from etcdops.formats.etcd.quorum_and_leader import has_quorum
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.why_down import Fault
 from etcdops.remote.cluster.health_gate import ALARM_HINTS
-from etcdops.tasks.status import repair_steps as steps
-from etcdops.tasks.status.cluster_state import ClusterState
-from etcdops.tasks.status.repair_route import Route, Scenario
-from etcdops.tasks.status.repair_steps import join_names, task
+from etcdops.tasks.repair import steps
+from etcdops.tasks.repair.cluster_state import ClusterState
+from etcdops.tasks.repair.route import Route, Scenario
+from etcdops.tasks.repair.steps import join_names, task
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.host_results import HostResults
-from etcdops.remote.cluster.membership import NOT_IN_CONFIG, Membership
+from etcdops.tasks.repair.membership import NOT_IN_CONFIG, Membership
 from tests.support.builders.cluster_state import (
     NAMES,
     config,

@@ -1,6 +1,6 @@
 """The exact steps of repair plans.
 
-test_repair_combinations.py checks the common faults against a model. This table pins
+test_combinations.py checks the common faults against a model. This table pins
 the choice of task, and covers the runtimes and faults that the model does not have.
 """
 
@@ -25,11 +25,11 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
 from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.runs.time_args import show
+from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
+from etcdops.tasks.repair.plan import plan_repair
+from etcdops.tasks.repair.steps import reconnect
 from etcdops.tasks.status import verdict
-from etcdops.tasks.status.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.status.other_causes import with_causes
-from etcdops.tasks.status.repair_plan import plan_repair
-from etcdops.tasks.status.repair_steps import reconnect
 from tests.support.builders.cluster_state import (
     NAMES,
     address,
@@ -45,7 +45,7 @@ from tests.support.builders.cluster_state import (
     view,
 )
 from tests.support.builders.wal_archives import HOUR, base, health
-from tests.unit.tasks.status.repair_model import OLD_RELEASE
+from tests.unit.tasks.repair.repair_model import OLD_RELEASE
 
 OK = view()
 WAITING = view(healthy=False, members=None)

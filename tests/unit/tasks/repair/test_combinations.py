@@ -8,9 +8,9 @@ from itertools import combinations_with_replacement, product
 
 import pytest
 
-from etcdops.tasks.status.repair_plan import plan_repair
+from etcdops.tasks.repair.plan import plan_repair
 from tests.support.builders.cluster_state import VERSION
-from tests.unit.tasks.status.repair_model import OLD_RELEASE, STATES, Model, names_in
+from tests.unit.tasks.repair.repair_model import OLD_RELEASE, STATES, Model, names_in
 
 
 def assuming(condition: str, model: Model) -> Model:
