@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from etcdops.errors import Reason, Refused, Unhealthy, join_reasons
-from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
+from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE, ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     member_list,
@@ -27,6 +27,10 @@ from etcdops.formats.etcd.why_unhealthy import (
 )
 
 NOT_HEALTHY = "the cluster is not healthy"
+ALARM_HINTS = {
+    NOSPACE: "to free space and clear the alarm: `inv space`",
+    CORRUPT: "to find the member whose data differs: `inv check-data`",
+}
 LAG_LIMIT = 1000  # the most Raft entries that a healthy member may lag by
 
 # A cluster reaches revisions this high only through a restore or recovery.

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.formats.etcd import etcdctl_output
-from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.cluster_health import ALARM_HINTS, check_health
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_lost_quorum
 from etcdops.formats.etcd.why_unhealthy import no_member_error
@@ -24,10 +24,6 @@ POLL_INTERVAL = 0.2  # default polling interval, in seconds
 # To go easy on busy hosts, the interval grows to match the duration of the last poll,
 # up to this many seconds.
 MAX_POLL_INTERVAL = 1.0
-ALARM_HINTS = {
-    etcdctl_output.NOSPACE: "to free space and clear the alarm: `inv space`",
-    etcdctl_output.CORRUPT: "to find the member whose data differs: `inv check-data`",
-}
 MESSAGE_DELAY = 2.0  # seconds before the first "waiting" message
 MESSAGE_INTERVAL = 5.0  # minimum seconds between "waiting" messages
 # How many seconds the cluster must stay healthy, since a member can crash right after

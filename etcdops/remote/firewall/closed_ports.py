@@ -7,11 +7,11 @@ itself. But no client can reach it, and two such members cannot reach each other
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
 
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import Reason
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.remote.firewall.host_ports import HostPorts, Target
 from etcdops.remote.firewall.rules import (
     Firewall,
@@ -22,30 +22,6 @@ from etcdops.remote.firewall.rules import (
 
 Hosts = Mapping[str, HostPorts]  # reachable hosts only
 LISTED_HOSTS = "each host listed"
-
-
-@dataclass(frozen=True)
-class ClosedPort:
-    """A port that the members in ``sources`` cannot reach.
-
-    Attributes:
-        is_harmful: False for a client port that may be intentionally closed to members
-            but open to clients.
-        opened_by_deploy: Whether the host is missing a rule that etcdops would add.
-        rule_hint: How to add the rule that the host's firewall is missing, or '' if
-            the cause is unknown.
-    """
-
-    target: Target
-    reason: Reason
-    is_for_peers: bool
-    sources: Collection[str]
-    is_harmful: bool
-    opened_by_deploy: bool
-    rule_hint: str = ""
-
-    def concerns(self, name: str) -> bool:
-        return name == self.reason.host or (self.is_for_peers and name in self.sources)
 
 
 def find(config: Config, hosts: Hosts) -> Iterator[ClosedPort]:

@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, Reason, Refused, reason_lines
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.host_results import HostResults
 from etcdops.remote.firewall import closed_ports, host_ports, rules_in_use
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.firewall.host_ports import HostPorts
 from etcdops.remote.firewall.rules import RuleCommands, pending_commands
 from etcdops.remote.firewall.rules_in_use import KEEP_CLIENTS_HINT, RuleInUse

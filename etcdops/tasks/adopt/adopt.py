@@ -20,12 +20,12 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.formats.etcd.cluster_health import ALARM_HINTS
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.output.markup import plain_document
 from etcdops.pki.revocation import SERIALS
-from etcdops.remote.cluster.health_gate import ALARM_HINTS
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import QUERIES, RESPONSE_TIMEOUT
 from etcdops.remote.hosts.preflight import refuse

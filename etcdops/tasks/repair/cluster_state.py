@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from etcdops.errors import Reason
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.tasks.repair.membership import Membership
 
 

@@ -15,11 +15,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from etcdops.errors import Reason
+from etcdops.formats.etcd.cluster_health import ALARM_HINTS
 from etcdops.formats.etcd.etcdctl_output import CORRUPT
 from etcdops.formats.etcd.quorum_and_leader import has_quorum
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.why_down import Fault
-from etcdops.remote.cluster.health_gate import ALARM_HINTS
 from etcdops.tasks.repair import steps
 from etcdops.tasks.repair.cluster_state import ClusterState
 from etcdops.tasks.repair.route import Route, Scenario

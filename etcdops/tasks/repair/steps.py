@@ -15,6 +15,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.errors import Reason
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.runtime import (
     MANUAL_REJOIN,
     REPAIR_BEFORE_ADOPTING,
@@ -24,7 +25,6 @@ from etcdops.formats.etcd.runtime import (
 )
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
 from etcdops.output.markup import clauses, recommended_tasks
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts.runtime_support import RESTORE_CONTAINERS
 from etcdops.tasks.repair.cluster_state import RestoreSource
 

@@ -8,6 +8,7 @@ of this helps if the current keys alone fill the quota.
 from __future__ import annotations
 
 from etcdops.errors import HostError, Refused, Unhealthy
+from etcdops.formats.etcd.cluster_health import ALARM_HINTS
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, Alarm
 from etcdops.formats.etcd.quota_and_defrag import (
     NEARLY_FULL,
@@ -162,5 +163,5 @@ def _disarm_nospace(host: Host) -> None:
         raise HostError(
             "the CORRUPT alarm was raised at the same moment, and was cleared together"
             " with NOSPACE",
-            hint=health_gate.ALARM_HINTS[CORRUPT],
+            hint=ALARM_HINTS[CORRUPT],
         )

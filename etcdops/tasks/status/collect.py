@@ -17,6 +17,7 @@ from etcdops.errors import (
     Reason,
     UsageError,
 )
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
@@ -41,7 +42,6 @@ from etcdops.recovery.store.factory import wait_for_store
 from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts
 from etcdops.remote.hosts.probe import Probes

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from etcdops.config.settings import Config
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.formats.etcd.why_down import Cause, Fault
 from etcdops.formats.etcd.why_unhealthy import diagnose
 from etcdops.host_results import HostResults
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.host import HAS_FOREIGN_DATA, RUNS_FOREIGN_ETCD

@@ -11,6 +11,7 @@ from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.errors import Reason
 from etcdops.formats.etcd import messages, restore_state, runtime
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.cluster_health import (
     check_health,
     has_missed_election,
@@ -38,7 +39,6 @@ from etcdops.recovery.plan.recovery_window import (
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts import preflight, runtime_support, tls_stage
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
 from etcdops.remote.hosts.preflight.restart_safety import Risk, lack_of_space

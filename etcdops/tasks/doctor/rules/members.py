@@ -6,7 +6,6 @@ from etcdops import paths
 from etcdops.formats.etcd import cluster_health, quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.why_down import STATUS_HINT, drop_in_reason
 from etcdops.output import count
-from etcdops.remote.cluster import health_gate
 from etcdops.remote.hosts import (
     config_drift,
     desired,
@@ -164,7 +163,7 @@ def alarms(cluster: Inspection) -> FindingsAndSummary:
         yield Finding(
             "error",
             f"alarm {alarm.kind}, raised{by}",
-            hint=health_gate.ALARM_HINTS.get(alarm.kind, "`inv alarms`"),
+            hint=cluster_health.ALARM_HINTS.get(alarm.kind, "`inv alarms`"),
         )
     if cluster.statuses:
         yield "none"

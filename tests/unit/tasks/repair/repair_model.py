@@ -14,10 +14,10 @@ from functools import cache
 from types import SimpleNamespace
 
 from etcdops.errors import Reason, Unreachable
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_down import ServiceFacts
 from etcdops.host_results import HostResults
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.tasks.monitoring.expiry import RENEW_HINT
 from etcdops.tasks.repair.cluster_state import ClusterState
 from etcdops.tasks.restore.old_cluster import OldCluster

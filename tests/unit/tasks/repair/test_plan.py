@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import HostError, OpsError, Reason, Unreachable
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.etcdctl_output import RestoreState, View
 from etcdops.formats.etcd.runtime import (
     REPAIR_BEFORE_ADOPTING,
@@ -23,7 +24,6 @@ from etcdops.formats.etcd.runtime import (
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, FREE_SPACE, Cause, Fault
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.runs.time_args import show
 from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import plan_repair

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from etcdops.errors import Reason
+from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.runtime import AdoptedUnit
 from etcdops.formats.etcd.why_down import Fault
 from etcdops.host_results import HostResults
-from etcdops.remote.firewall.closed_ports import ClosedPort
 from etcdops.remote.hosts.facts import Listener
 from etcdops.tasks.status.other_causes import with_causes
 from tests.support.builders.cluster_state import (
