@@ -1,6 +1,7 @@
 # Dependents are the units that systemd stops together with etcd, for example because
-# they have Requires=etcd.service. It does not start them again, so we record them
-# before each stop. Nothing here may fail the calling script. It needs member.sh.
+# they have Requires=etcd.service. It does not start them again; runs/dependents.py has
+# the rule by which we do. Before each stop, they are also recorded here for a later
+# run. Nothing here may fail the calling script. It needs member.sh.
 # shellcheck disable=SC2154 # common.sh and member.sh set them
 
 # The record has two kinds of lines:
@@ -91,13 +92,6 @@ remember_dependents() {
     record_action ''
 }
 
-# UNIT: unless it has After= and Requires=, our restart of etcd restarts it even while
-# etcd is down, and it may fail for that reason
-failed_in_restart() {
-    grep -q '^etcd\.service .* restart ' "$stopped_dependents" &&
-        [ "$(unit_property "$1" ActiveState)" = failed ]
-}
-
 # UNIT: waits for a start that systemd has queued. Otherwise, a rolling restart could
 # take a slow application down on all hosts at once.
 wait_for_job() {
@@ -107,10 +101,9 @@ wait_for_job() {
     done
 }
 
-# STOPPED_BY, or "any": prints the recorded units, except those that the operator has
-# started or disabled since
-waiting_dependents() {
-    record_applies || return 0
+# STOPPED_BY, or "any": prints the recorded units, except those that have been started
+# or disabled since
+recorded_dependents() {
     while read -r dependent since stopped_by file_state; do
         [ "$dependent" != etcd.service ] || continue
         case $1 in any | "$stopped_by") ;; *) continue ;; esac
@@ -119,9 +112,12 @@ waiting_dependents() {
         esac
         case $(unit_property "$dependent" ActiveEnterTimestampMonotonic) in
         0 | "$since") printf '%s\n' "$dependent" ;;
-        *) ! failed_in_restart "$dependent" || printf '%s\n' "$dependent" ;;
         esac
     done <"$stopped_dependents"
+} 2>/dev/null
+
+waiting_dependents() { # STOPPED_BY, or "any"
+    ! record_applies || recorded_dependents "$1"
 } 2>/dev/null
 
 # STOPPED_BY UNIT ...: starts the recorded units and these, and ends the record
@@ -130,6 +126,7 @@ start_dependents() {
     for marker in /var/lib/etcd/restore-*/swapping; do
         [ ! -e "$marker" ] || return 0 # the restored data may not be verified yet
     done
+    report ready yes
     recorded=$(waiting_dependents "$1")
     shift
     units=$(printf '%s\n' "$recorded" "$@" | sort -u)
@@ -139,6 +136,10 @@ start_dependents() {
         if [ "$(dependent_state "$dependent")" = running ]; then
             wait_for_job "$dependent" &
         else
+            # It may have reached its start limit while etcd was down. A transient unit
+            # would be deleted, though.
+            [ -e "/run/systemd/transient/$dependent" ] ||
+                systemctl reset-failed -- "$dependent"
             set -- "$@" "$dependent"
         fi
     done
@@ -158,8 +159,16 @@ report_dependents() { # UNIT ...: these, in addition to the current dependents
     for dependent in "$@" $(dependents); do
         report "dependent$tab$dependent" "$(dependent_state "$dependent")"
     done
-    for dependent in $(waiting_dependents any); do
+    if record_applies; then recorded_state=waiting; else recorded_state=stopped; fi
+    for dependent in $(recorded_dependents any); do
         [ "$(dependent_state "$dependent")" = running ] ||
-            report "dependent$tab$dependent" waiting
+            report "dependent$tab$dependent" $recorded_state
+    done
+} 2>/dev/null
+
+report_running_dependents() {
+    for dependent in $(dependents); do
+        [ "$(dependent_state "$dependent")" != running ] ||
+            report "running$tab$dependent" "$(unit_property "$dependent" UnitFileState)"
     done
 } 2>/dev/null

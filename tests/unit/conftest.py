@@ -15,6 +15,7 @@ from etcdops.formats.etcd import known_bugs, releases
 from etcdops.host_results import HostResults
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.remote.firewall import ports
+from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Fleet
 from tests.support.fakes.clock import FakeClock
 from tests.support.fakes.hosts import FakeHosts
@@ -59,6 +60,12 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
     fake = FakeClock()
     fake.install(monkeypatch)
     return fake
+
+
+@pytest.fixture
+def no_dependents(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Skip the query for dependent services, which a fake fleet cannot answer."""
+    monkeypatch.setattr(Run, "note_dependents", lambda *_, **__: None)
 
 
 @pytest.fixture

@@ -92,23 +92,19 @@ def test_queued_start_stays_unfinished(fake_hosts, action, state, job, is_finish
 
 
 @pytest.mark.parametrize(
-    ("action", "state", "is_waiting"),
+    ("boot", "active_since", "state"),
     [
-        ("restart", "failed", True),
-        ("restart", "inactive", False),
-        ("stop", "failed", False),
+        ("boot-of-etcd01", 7, "waiting"),
+        ("earlier-boot", 0, "stopped"),
+        ("boot-of-etcd01", 8, None),  # it has run since, so its stop was not ours
     ],
 )
-def test_unit_that_ran_again_waits_only_if_it_failed_in_our_restart(
-    fake_hosts, action, state, is_waiting
-):
-    record = f"a.service 7 task\netcd.service boot-of-etcd01 {action} 5\n"
-    fake_hosts["etcd01"].put(RECORD, record)
-    waiting = run(
+def test_unit_of_an_ended_record_is_only_listed(fake_hosts, boot, active_since, state):
+    fake_hosts["etcd01"].put(RECORD, f"a.service 7 task\netcd.service {boot} stop 5\n")
+    report = run(
         fake_hosts,
-        "waiting_dependents any",
-        "a.service ActiveEnterTimestampMonotonic=8",
-        f"a.service ActiveState={state}",
+        "report_dependents",
+        f"a.service ActiveEnterTimestampMonotonic={active_since}",
         "etcd.service InactiveExitTimestampMonotonic=5",
     )
-    assert waiting == ["a.service"] * is_waiting
+    assert report == (["dependent", "a.service", state] if state else [])

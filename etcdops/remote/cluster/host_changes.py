@@ -182,6 +182,7 @@ def push(
     run.sync.checkpoint()  # no host may depend on a key that only this machine has
     archives = fetch_archives(run, facts, changes)
     version = "" if conf_is_tested else run.config.cluster.version
+    run.note_dependents(name for name in names if apply.takes_over(changes[name]))
     with run.ui.transfer("send to") as progress:
         run.fleet.all(
             lambda host: apply.push(

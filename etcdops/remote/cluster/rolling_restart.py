@@ -15,7 +15,7 @@ from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, ca
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.cluster import compare_data, health_gate, leader
-from etcdops.remote.hosts import apply
+from etcdops.remote.cluster.service import control_members
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
@@ -223,9 +223,7 @@ def _require_quorum_without(run: Run, views: Views, name: str) -> None:
 
 def restart_and_wait(run: Run, name: str) -> None:
     run.restarted.add(name)
-    is_ready = run.fleet.on(
-        name, lambda host: apply.control_etcd(host, "restart", seconds=run.timeout)
-    )
+    is_ready = control_members(run, {name: "restart"})[name]
     health_gate.wait_healthy(
         run,
         poll=health_gate.query_ignoring_nospace,

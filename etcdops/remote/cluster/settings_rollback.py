@@ -29,6 +29,7 @@ from etcdops.remote.cluster.host_changes import Changes
 from etcdops.remote.cluster.pending_settings import PendingSettings
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback, UnrelatedFailure, roll_back
+from etcdops.remote.cluster.service import control_members
 from etcdops.remote.cluster.start_order import begin_members, start_without_rollback
 from etcdops.remote.hosts import apply
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
@@ -241,8 +242,7 @@ def _put_new_files_back(run: Run, members: Members, with_new_files: Facts) -> No
 
 def _restart_without_waiting(run: Run, names: Sequence[str]) -> None:
     # Otherwise, systemd delays the start until its own next attempt.
-    stop = partial(apply.control_etcd, action="stop", seconds=run.timeout)
-    run.fleet.all(stop, names)
+    control_members(run, dict.fromkeys(names, "stop"))
     for name in names:  # members that start together delay each other
         begin_members(run, [name])
 

@@ -41,6 +41,8 @@ def start_members(
             start_without_rollback(run, verbs, with_data, size)
         else:
             begin_members(run, verbs)
+    if run.dependents.scope == "any":  # a restore has to verify the data first
+        run.resume_dependents()
 
 
 def restart_unresponsive(

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 
 from etcdops import host_scripts
 from etcdops.config.settings import Config
-from etcdops.remote.hosts import apply
+from etcdops.remote.cluster.service import control_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import timeout_for_size
 
@@ -36,7 +36,6 @@ def start_without_rollback(
         size: The database size in bytes, if known. It extends the timeout.
     """
     run.announce_stop(name for name, verb in verbs.items() if verb == "restart")
-    run.dependents.started.update(verbs)
     # An upgrade that was killed may have left behind its temporary setting, which slows
     # etcd down.
     run.fleet.all(lambda host: host.run(host_scripts.RAFT_SNAPSHOT, "end"), verbs)
@@ -45,19 +44,12 @@ def start_without_rollback(
     seconds = run.timeout + timeout_for_size(size)
     wait_message = f"waiting: etcd is not ready yet; the timeout is {seconds} s"
     with run.ui.line_after(MESSAGE_DELAY, wait_message):
-        run.fleet.all(
-            lambda host: apply.control_etcd(host, verbs[host.name], seconds=seconds),
-            verbs,
-        )
+        control_members(run, verbs, seconds)
 
 
 def begin_members(run: Run, names: Collection[str]) -> None:
     """Start members without waiting for a quorum."""
-    run.dependents.started.update(names)
-    run.fleet.all(
-        lambda host: apply.control_etcd(host, "begin", seconds=PEER_RESPONSE_TIMEOUT),
-        names,
-    )
+    control_members(run, dict.fromkeys(names, "begin"), PEER_RESPONSE_TIMEOUT)
 
 
 def start_first(

@@ -43,7 +43,7 @@ def push(
         progress: Called with the bytes sent and the total size of the archive.
     """
     limit = TimeoutPolicy()
-    if any(isinstance(change.resource, Takeover) for change in changes):
+    if takes_over(changes):
         limit = TimeoutPolicy(TAKEOVER_SECONDS, is_transfer=True)
     elif archive:
         limit = TimeoutPolicy.for_transfer(MAX_EXPANSION_FACTOR * archive.size)
@@ -54,6 +54,11 @@ def push(
             timeout=limit,
         )
     )
+
+
+def takes_over(changes: Sequence[Change]) -> bool:
+    """Return whether applying ``changes`` stops an adopted member."""
+    return any(isinstance(change.resource, Takeover) for change in changes)
 
 
 def _tar_stream(

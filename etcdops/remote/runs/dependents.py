@@ -1,12 +1,16 @@
-"""Keep track of the services that systemd stops together with etcd.
+"""Bring back the services that go down together with etcd.
 
-A *dependent* has ``Requires=etcd.service`` or a similar setting. The host scripts
-record the running ones before they stop etcd (see dependents.sh). This module names
-them beforehand, starts the recorded ones once, and reports any others that are down.
-It never starts those, because the operator may have stopped them on purpose.
+A *dependent* has ``Requires=etcd.service`` or a similar setting. One rule applies to
+every task. Just before a member is stopped, restarted, removed or rebooted, the task
+notes which dependents are running. Once that member serves again, the task starts those
+that are no longer running, once, however they ended. Any other dependent that is down
+is only listed, because the operator may have stopped it on purpose.
 
-A host reports each one as "running", "stopped", "idle" if it is not expected to run, or
-"waiting" if a task has stopped it.
+The note ends with the task. For `stop` and for killed runs, the hosts keep a record of
+the units that systemd has stopped with etcd (see dependents.sh).
+
+A host reports each dependent as "running", "stopped", "idle" if it is not expected to
+run, or "waiting" if it is in that record.
 """
 
 from __future__ import annotations
@@ -22,6 +26,7 @@ from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Fleet, Host
 
+NOTE = host_scripts.DEPENDENTS.then("find_member; report_running_dependents")
 START = host_scripts.DEPENDENTS.then('find_member; start_dependents "$@"')
 START_TIMEOUT = 90  # seconds; dependents.sh waits for up to 30
 CHECK = host_scripts.DEPENDENTS.then(
@@ -38,52 +43,35 @@ class Dependents:
     """The dependents that one run has seen.
 
     Attributes:
-        scope: Which recorded units the run may start: those that any task has stopped,
-            those that a restore has stopped, or none. After a restore, applications
-            such as Patroni may have to start in a particular order.
-        states: The state of each unit before its member was stopped, by member name.
-        stopped: The members that this run stops or restarts.
-        started: The members that this run starts.
+        scope: Which units of the hosts' record the run may start: those that any task
+            has stopped, or those that a restore has stopped. With "none", it starts
+            nothing, not even what it has noted. After a restore, applications such as
+            Patroni may have to start in a particular order.
+        states: The state of each unit before its member was touched, by member name.
+        announced: The members whose dependents have been named in a warning.
+        touched: The members that this run has stopped or started.
     """
 
     scope: Literal["any", "restore", "none"] = "any"
     states: dict[str, dict[str, str]] = field(default_factory=dict)
-    stopped: set[str] = field(default_factory=set)
-    started: set[str] = field(default_factory=set)
-    _left_running: dict[str, set[str]] = field(default_factory=dict)
+    announced: set[str] = field(default_factory=set)
+    touched: set[str] = field(default_factory=set)
+    _notes: dict[str, list[str]] = field(default_factory=dict)
     _boot_ids: dict[str, str] = field(default_factory=dict)
-
-    @property
-    def affected(self) -> set[str]:
-        return self.stopped | self.started
 
     def observe(self, facts: HostFacts) -> None:
         # replace-member also inspects the old host, under the same name.
         boot_id = self._boot_ids.setdefault(facts.name, facts.boot_id)
-        if boot_id == facts.boot_id and facts.name not in self.affected:
+        if boot_id == facts.boot_id and facts.name not in self.touched:
             self.states[facts.name] = dict(facts.dependents)
-
-    def leave_running(self, hosts: Iterable[HostFacts]) -> None:
-        """Note the units that are running just before a restore stops only etcd.
-
-        If one exits in the meantime, systemd cannot restart it, because the restore
-        blocks etcd. The hosts do not record these units: a later run could not tell
-        such an exit from a stop by the operator.
-        """
-        for facts in hosts if self.scope != "none" else ():
-            self._left_running.setdefault(facts.name, set()).update(
-                unit for unit, state in facts.dependents.items() if state == "running"
-            )
 
     def _units(self, name: str, *states: str) -> list[str]:
         return [unit for unit, state in self.states[name].items() if state in states]
 
     def warnings(self, names: Iterable[str]) -> Iterator[Reason]:
-        """Note that the members ``names`` will stop, and name their dependents once."""
-        for name in sorted(names):
-            if name in self.stopped or name not in self.states:
-                continue
-            self.stopped.add(name)
+        """Name the dependents of the members that will stop, once per member."""
+        for name in sorted((self.states.keys() & names) - self.announced):
+            self.announced.add(name)
             units = ", ".join(self._units(name, "running"))
             if units and self.scope == "any":
                 message = f"systemd stops {units} together with etcd"
@@ -92,24 +80,47 @@ class Dependents:
                 message = f"etcd will be unavailable to {units}"
                 yield Reason(message, BINDS_TO_HINT, name)
 
+    def note(self, fleet: Fleet, names: list[str], *, reboots: bool) -> None:
+        """Note the running units of members that are about to go down.
+
+        A member that has not served since its last note keeps that note. A reboot ends
+        a unit that is not enabled, with or without etcd, so such a unit is only listed.
+        """
+
+        def running_units(host: Host) -> dict[str, str]:
+            return dict(Report(host.run(NOTE).stdout).of_kind("running"))
+
+        self.touched.update(names)
+        names = [name for name in names if not self._notes.get(name)]
+        for name, units in fleet.try_all(running_units, names).items():
+            self.states.setdefault(name, {}).update(dict.fromkeys(units, "running"))
+            self._notes[name] = [
+                unit
+                for unit, file_state in units.items()
+                if self.scope != "none" and (file_state == "enabled" or not reboots)
+            ]
+
     @property
     def to_resume(self) -> list[str]:
         """The members whose dependents may be down because etcd was."""
         return [
             name
             for name, units in self.states.items()
-            if (units and name in self.affected) or self._units(name, "waiting")
+            if (units and name in self.touched) or self._units(name, "waiting")
         ]
 
     def start(self, fleet: Fleet, names: list[str]) -> Iterator[Reason]:
-        """Start the recorded units wherever etcd is ready, and name them."""
+        """Start the noted and recorded units wherever etcd is ready, and name them."""
 
         def start_units(host: Host) -> str:
-            units = sorted(self._left_running.pop(host.name, ()))
+            units = self._notes.get(host.name, ())
             result = host.run(START, self.scope, *units, timeout=START_TIMEOUT)
-            return ", ".join(sorted(dict(Report(result.stdout).of_kind("started"))))
+            report = Report(result.stdout)
+            if "ready" in report:
+                self._notes.pop(host.name, None)
+            return ", ".join(sorted(dict(report.of_kind("started"))))
 
-        self.started.update(names)
+        self.touched.update(names)
         for name, units in fleet.try_all(start_units, names).items():
             if units:
                 yield Reason(f"started {units}, which had stopped with etcd", host=name)
@@ -118,7 +129,7 @@ class Dependents:
         """Yield the units that are down although etcd is running."""
 
         def stopped_units(host: Host) -> list[str]:
-            expected = self._units(host.name, "running", "waiting")
+            expected = self._units(host.name, "running", "waiting", "stopped")
             report = Report(host.run(CHECK, *expected).stdout)
             return [
                 unit

@@ -409,7 +409,7 @@ class Run:
         """
         # A task that has not named the members that stop affects all of them.
         stops = ClientImpact.RESTARTS in effects or ClientImpact.OUTAGE in effects
-        if stops and not self.dependents.stopped:
+        if stops and not self.dependents.announced:
             self.announce_stop([*self.dependents.states])
         if self.listener and effects:
             self.listener.announce(self, {*effects})
@@ -419,15 +419,20 @@ class Run:
         for line in reason_lines(self.dependents.warnings(names)):
             self.ui.warn(line)
 
+    def note_dependents(self, names: Iterable[str], *, reboots: bool = False) -> None:
+        """Note the services that are running on members that are about to go down."""
+        if names := list(names):
+            self.dependents.note(self.fleet, names, reboots=reboots)
+
     def resume_dependents(self, *, is_final: bool = False) -> None:
-        """Start the services that etcdops has stopped, wherever etcd is ready again.
+        """Start the services that went down with etcd, wherever it is ready again.
 
         Only a run that holds the lock does so, and a failure is merely a warning. The
         final call, which follows every task, also reports the services that stay down.
         It does nothing unless the task has stopped or started a member.
         """
         names = [name for name in self.dependents.to_resume if name in self.names]
-        is_unrelated = is_final and not self.dependents.affected
+        is_unrelated = is_final and not self.dependents.touched
         if not names or not self.operation or is_unrelated:
             return
         with tolerate(OpsError):

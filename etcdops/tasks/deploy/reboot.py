@@ -185,9 +185,11 @@ class RebootPlan:
         if reasons := [*preflight.restart_safety.unsafe_reboot(facts, [name])]:
             raise HostsFailed(reasons, hint=f"once that is fixed: `{run.command}`")
         wait_until_safe(run, name)  # the --before command may have taken hours
+        run.note_dependents([name], reboots=True)
         _reboot_host(run, name, pending_settings.find(run.config, fact).names)
         with settings_rollback.starting(run, facts, [name]):
             _wait_until_serving(run, name)
+        run.resume_dependents()
         self.rebooted.append(name)
 
 

@@ -29,9 +29,10 @@ from etcdops.remote.cluster import (
 )
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.rolling_restart import require_third_member
+from etcdops.remote.cluster.service import control_members
 from etcdops.remote.cluster.settings_rollback import restart_all
 from etcdops.remote.cluster.start import restart_unresponsive, start_members
-from etcdops.remote.hosts import apply, desired, preflight
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -108,6 +109,7 @@ def start(run: Run, members: Collection[str] = ()) -> bool:
     record_plan(run, plan)
     if run.dry_run:
         return False
+    run.dependents.touched.update(facts)  # to list the services that are down
     change_hosts(run, plan)
     start_stopped_members(run, plan)
     plan.firewall.remove.do()
@@ -207,8 +209,8 @@ def start_existing_members(
     steps = [
         Step.on(stopped, "systemctl start etcd", start_stopped),
         Step.on(hanging, RESTART, lambda: restart_unresponsive(run, facts, hanging)),
-        Step([], run.resume_dependents),
     ]
+    run.dependents.touched.update(wanted)  # to list the services that are down
     started = ", ".join([*stopped, *hanging])
     if execute_plan(run, steps, effects=[ClientImpact.START]) is not None and started:
         run.ui.result(f"etcd is running on {started}")
@@ -290,10 +292,8 @@ def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:
     # Stop the leader last. It tries to transfer leadership, and waits 7 s if the target
     # is stopping too. Once it is alone, it skips the transfer.
     for leads in (False, True):
-        run.fleet.all(
-            lambda host: apply.control_etcd(host, "stop", seconds=run.timeout),
-            [name for name in names if facts[name].view.is_leader == leads],
-        )
+        group = [name for name in names if facts[name].view.is_leader == leads]
+        control_members(run, dict.fromkeys(group, "stop"))
 
 
 def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> None:

@@ -28,8 +28,9 @@ from etcdops.remote.cluster import (
     revoke_member,
 )
 from etcdops.remote.cluster.query_members import query_members
+from etcdops.remote.cluster.service import control_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import apply, desired, preflight, tls_stage
+from etcdops.remote.hosts import desired, preflight, tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.remote.hosts.resources import Change, Enabled, diff
 from etcdops.remote.runs.run import Run
@@ -231,6 +232,7 @@ class Join:
                     run, [*self.others, name], self._is_voter, f"{name} is a voter"
                 ),
             ),
+            Step([], run.resume_dependents),
             *self._scheduled_backups(),
             *member_list.propagation_steps(
                 run, self.other_hosts, self.edit, f"{name} at {self.member.address}"
@@ -257,6 +259,8 @@ class Join:
         entry = self.entry
         via = self.others[0]
         steps = [Step([], self._warn_known_bugs)]
+        if entry.remove_first or entry.clean_first:
+            steps.append(Step([], lambda: run.note_dependents([name])))
         if entry.remove_first:
             steps.append(
                 member_list.removal(run, self.others, entry.remove_first, name)
@@ -330,8 +334,7 @@ class Join:
         name = self.name
         self._add()
         run.ui.step(f"Start {name} and wait until it is in sync")
-        run.dependents.started.add(name)
-        run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
+        control_members(run, {name: "begin"}, seconds=0)
         started_at = last_progress_at = time.monotonic()
         copied = (0, 0)
         exit_count = 0  # polls that found etcd not running
@@ -418,9 +421,7 @@ class Join:
 
     def _require_start(self, seconds: int) -> None:
         """Raise ``HostError`` with etcd's error unless it starts within ``seconds``."""
-        self.run.fleet.on(
-            self.name, lambda host: apply.control_etcd(host, "start", seconds=seconds)
-        )
+        control_members(self.run, {self.name: "start"}, seconds)
 
     def _identity_changes(self, fact: HostFacts) -> Sequence[Change]:
         return diff([*desired.identity_file(self._desired(fact)), Enabled()], fact)

@@ -101,6 +101,8 @@ class Replacement:
         if not replaces_keys:
             steps.append(join.certificates(replaces_keys=False))
         steps.append(join.download())
+        # The old member exits once it is removed, and may be on the same host.
+        steps.append(Step([], lambda: run.note_dependents([join.name])))
         if self.listed:
             steps += leave_steps(
                 run, self.old_run, join.survey, self.listed, old.name, old_host_facts

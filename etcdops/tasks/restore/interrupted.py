@@ -144,6 +144,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
     # Defer Ctrl-C: once the data is back, nothing on the hosts records that etcd still
     # has to be started.
     with run.interrupts.rolling_back(ROLLBACK_ACTIVITY):
+        run.note_dependents(run.names)
         undone = swap_data.roll_back_data(run, id_)
         try:
             facts = run.fleet.all(read_facts, list(undone))

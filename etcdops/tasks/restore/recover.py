@@ -351,11 +351,6 @@ class Recovery:
         run = self.run
         reachable_run = self.reachable_run
         hosts = self.hosts
-        # The survivors stop before the swap. Inspect their services again, because the
-        # operator may have stopped one while the prompt was open.
-        if names := [name for name in hosts.survivors if hosts.facts[name].dependents]:
-            facts = reachable_run.fleet.all(read_facts, names)
-            run.dependents.leave_running(facts.values())
         snapshot = self._newest_data()
         preflight.refuse(exceeds_quota(run.config, snapshot.info.size))
         run_steps(new_keys)

@@ -95,6 +95,7 @@ def save_stopped(
     """
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)} and save the data")
+    run.note_dependents(names)
     run.fleet.all(lambda host: host_steps.step(host, "halt", paths.RECOVERY), names)
     with run.ui.transfer("fetch the WAL from") as progress:
         wals = run.fleet.try_all(

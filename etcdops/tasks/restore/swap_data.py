@@ -324,7 +324,7 @@ class DataSwap:
             if running
             else "Block etcd from starting (no member is running)"
         )
-        run.dependents.leave_running(self.old.facts.values())
+        run.note_dependents(run.names)
         leader = running[-1:]
         for names in ([name for name in run.names if name not in leader], leader):
             run.fleet.all(lambda host: host_steps.step(host, "halt", self.id), names)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 
 from etcdops.config.settings import Config
-from etcdops.errors import HostError, OpsError, Refused, cause
+from etcdops.errors import HostError, HostsFailed, OpsError, Refused, cause
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
@@ -40,7 +40,8 @@ from etcdops.remote.cluster.rolling_restart import (
     restart_member,
     rolling_step,
 )
-from etcdops.remote.hosts import apply, desired, preflight
+from etcdops.remote.cluster.service import control_members
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
@@ -55,6 +56,7 @@ from etcdops.tasks.upgrade.target_release import (
     facts_with_release,
     write_version,
 )
+from etcdops.tolerated import tolerate
 
 
 def failed_step(config: Config, facts: Facts) -> VersionStep | None:
@@ -416,16 +418,13 @@ class RollingUpgrade:
             return ""
         others = [other for other in run.names if other != name]
         run.ui.step(f"Stop {name} and query the others for the cluster version")
-        stopped = run.fleet.try_all(
-            lambda host: apply.control_etcd(host, "stop", seconds=run.timeout), [name]
-        )
-        logs = run.fleet.try_all(raft_log.read, others)
-        all_old = all(log.cluster_version == minor(step.start) for log in logs.values())
-        if all_old and not logs.errors and not stopped.errors:
-            return ""
-        run.fleet.try_all(
-            lambda host: apply.control_etcd(host, "start", seconds=run.timeout), [name]
-        )
+        with tolerate(HostsFailed):
+            control_members(run, {name: "stop"})
+            logs = run.fleet.all(raft_log.read, others)
+            if all(log.cluster_version == minor(step.start) for log in logs.values()):
+                return ""
+        with tolerate(HostsFailed):
+            control_members(run, {name: "start"})
         return f"the cluster version may already be {minor(step.end)}"
 
     def _revert(self, name: str) -> None:

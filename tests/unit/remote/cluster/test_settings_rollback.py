@@ -247,6 +247,7 @@ CRASHED = View(service=ServiceFacts("activating", "exit-code"))
         (WAITING, HostError("timed out"), False),
     ],
 )
+@pytest.mark.usefixtures("no_dependents")
 def test_new_files_return_unless_the_previous_ones_may_have_helped(
     monkeypatch: pytest.MonkeyPatch, with_new: View, with_previous: Any, keeps_new: bool
 ) -> None:
@@ -272,12 +273,13 @@ def test_new_files_return_unless_the_previous_ones_may_have_helped(
 
 def test_only_these_modules_start_a_member_without_start_members() -> None:
     bare_start = re.compile(
-        r"start_without_rollback\(|begin_members\(|control_etcd\(host, (?!\"stop)"
+        r"start_without_rollback\(|begin_members\(|control_members\((?!.*\"stop)"
     )
     sources = Path(paths.__file__).parent.rglob("*.py")
     assert {file.stem for file in sources if bare_start.search(file.read_text())} == {
         "start",
         "start_order",
+        "service",
         "settings_rollback",
         "rolling_restart",  # its callers pass a rollback
         "rolling_upgrade",  # its own rollback

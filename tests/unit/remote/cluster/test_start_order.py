@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.remote.cluster import start_order
+from etcdops.remote.cluster import service, start_order
 from tests.support.builders.cluster_state import NAMES, config
 from tests.support.fakes.fleet import FakeFleet, run_of
 
@@ -23,7 +23,7 @@ def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
     )
     run = run_of(fleet)
     monkeypatch.setattr(
-        start_order.apply, "control_etcd", lambda host, verb, seconds: done.append(verb)
+        service.apply, "control_etcd", lambda host, verb, seconds: done.append(verb)
     )
     start_order.start_without_rollback(run, {"etcd02": "start"}, ["etcd02"])
     assert done[0] == "end"

@@ -1,21 +1,34 @@
-"""Which dependent services a run names, starts and reports."""
+"""Which dependent services a run names, notes, starts and reports."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import pytest
+
+import etcdops
+from etcdops.cli.tasks import ns
+from etcdops.errors import Unreachable
+from etcdops.formats.etcd.runtime import Container
+from etcdops.remote.cluster.service import control_members
+from etcdops.remote.hosts.runtime_support import ROWS
 from etcdops.remote.runs.dependents import (
     CHECK,
+    NOTE,
     START,
     START_TIMEOUT,
     WANTS_HINT,
     Dependents,
 )
 from tests.support.builders.cluster_state import serving
+from tests.support.builders.runs import build_run
 from tests.support.fakes.fleet import FakeFleet
+from tests.support.scenarios.dependents import LEAVE_ETCD_RUNNING, SCENARIOS
 
 UNITS = {"up.service": "running", "off.service": "stopped", "job.service": "idle"}
+READY = "ready\tyes"
 
 
 def observed(**units_by_member):
@@ -25,21 +38,33 @@ def observed(**units_by_member):
     return dependents
 
 
-def resume(dependents, response=""):
-    """Return the arguments of each host's start script, and the resulting advice."""
-    started = {}
+def responding(*lines):
+    """Return a fleet whose hosts print ``lines``, and the mock that runs scripts."""
+    run = Mock(return_value=SimpleNamespace(stdout="\n".join(lines)))
+    return FakeFleet(lambda name: SimpleNamespace(name=name, run=run)), run
 
-    def host(name):
-        def run(script, *arguments, **_):
-            if script is START:
-                started[name] = arguments
-            return SimpleNamespace(stdout=response)
 
-        return SimpleNamespace(name=name, run=run)
+def note(dependents, *, reboots=False, **file_states):
+    """Take a note on etcd01, where these units are running."""
+    fleet, _ = responding(*(f"running\t{u}\t{s}" for u, s in file_states.items()))
+    dependents.note(fleet, ["etcd01"], reboots=reboots)
 
-    fleet = FakeFleet(host)
+
+def start(dependents, response=READY):
+    """Return the arguments of the start script, or None if no host runs it."""
+    fleet, run = responding(response)
     assert not [*dependents.start(fleet, dependents.to_resume)]
-    return started, [*dependents.find_stopped(fleet, dependents.to_resume)]
+    if not run.called:
+        return None
+    script, *arguments = run.call_args.args
+    assert script is START
+    return arguments
+
+
+def listed(dependents, **states):
+    fleet, _ = responding(*(f"dependent\t{u}\t{s}" for u, s in states.items()))
+    advice = dependents.find_stopped(fleet, dependents.to_resume)
+    return [reason.message.split()[0] for reason in advice]
 
 
 def test_only_running_services_of_stopped_members_are_named():
@@ -47,42 +72,71 @@ def test_only_running_services_of_stopped_members_are_named():
     (warning,) = dependents.warnings(["etcd01", "etcd03"])
     assert warning.message == "systemd stops up.service together with etcd"
     assert not [*dependents.warnings(["etcd01"])]
-    dependents.observe(serving("etcd01", dependents=dict.fromkeys(UNITS, "stopped")))
-    assert resume(dependents) == ({"etcd01": ("any",)}, [])
+    assert start(dependents) is None  # the task may still be refused
+
+
+def test_note_is_what_runs_just_before_the_stop():
+    dependents = observed(etcd01={"early": "running"})
+    note(dependents, late="disabled")
+    dependents.observe(serving("etcd01", dependents={}))
+    assert start(dependents) == ["any", "late"]
+
+
+def test_note_finds_a_service_that_was_not_loaded_at_first():
+    dependents = observed(etcd01={})
+    note(dependents, new="disabled")
+    assert start(dependents) == ["any", "new"]
+    assert listed(dependents, new="idle") == ["new"]
+
+
+def test_note_lasts_until_the_member_serves_and_is_used_once():
+    dependents = observed(etcd01=UNITS)
+    note(dependents, app="enabled")
+    assert start(dependents, response="") == ["any", "app"]
+    note(dependents)  # a rollback restarts the member again
+    assert start(dependents) == ["any", "app"]
+    assert start(dependents) == ["any"]
+    note(dependents, other="enabled")  # the next stage of the task
+    assert start(dependents) == ["any", "other"]
+
+
+def test_service_that_is_not_enabled_is_only_listed_after_a_reboot():
+    dependents = observed(etcd01={})
+    note(dependents, reboots=True, a="enabled", b="disabled", c="enabled-runtime")
+    assert start(dependents) == ["any", "a"]
+    assert listed(dependents, a="running", b="idle", c="idle") == ["b", "c"]
+
+
+def test_services_are_still_listed_if_the_note_fails():
+    dependents = observed(etcd01={"app": "running"})
+    fleet, run = responding()
+    run.side_effect = Unreachable("timed out")
+    dependents.note(fleet, ["etcd01"], reboots=False)
+    assert listed(dependents, app="idle") == ["app"]
 
 
 def test_service_of_an_earlier_run_is_started_and_checked():
-    dependents = observed(etcd01={**UNITS, "left.service": "waiting"})
-    response = "dependent\tleft.service\tidle\ndependent\tjob.service\tidle"
-    started, (advice,) = resume(dependents, response)
-    assert started == {"etcd01": ("any",)}
-    assert "systemctl start left.service" in advice.hint
+    dependents = observed(etcd01={"left": "waiting", "job": "idle"})
+    assert start(dependents) == ["any"]
+    assert listed(dependents, left="idle", job="idle") == ["left"]
 
 
-def test_restore_starts_the_units_that_it_left_running_once_or_never():
-    for scope, units in (("restore", ["up.service"]), ("none", [])):
-        dependents = observed(etcd01=dict.fromkeys(UNITS, "running"))
-        dependents.scope = scope
-        (warning,) = dependents.warnings(["etcd01"])
-        assert warning.message.startswith("etcd will be unavailable to ")
-        dependents.leave_running([serving("etcd01", dependents=UNITS)])
-        # recover stops etcd twice, and the unit may exit in between.
-        dependents.leave_running([serving("etcd01", dependents={"up.service": "idle"})])
-        assert resume(dependents)[0] == {"etcd01": (scope, *units)}
-        assert resume(dependents)[0] == {"etcd01": (scope,)}
+@pytest.mark.parametrize(("scope", "units"), [("restore", ["app"]), ("none", [])])
+def test_restore_starts_the_noted_services_unless_told_not_to(scope, units):
+    dependents = observed(etcd01={"app": "running"})
+    dependents.scope = scope
+    (warning,) = dependents.warnings(["etcd01"])
+    assert warning.message == "etcd will be unavailable to app"
+    note(dependents, app="enabled")
+    assert start(dependents) == [scope, *units]
 
 
 def test_services_of_a_replaced_host_are_not_started_on_the_new_one():
     dependents = observed(etcd01={})
     dependents.observe(serving("etcd01", boot_id="old host", dependents=UNITS))
     assert not [*dependents.warnings(["etcd01"])]
-    assert resume(dependents) == ({}, [])
-
-
-def responding(*lines):
-    """Return a fleet whose hosts print ``lines``, and the mock that runs scripts."""
-    run = Mock(return_value=SimpleNamespace(stdout="\n".join(lines)))
-    return FakeFleet(lambda name: SimpleNamespace(name=name, run=run)), run
+    note(dependents)
+    assert start(dependents) is None
 
 
 def test_warning_and_start_name_each_service_and_its_member():
@@ -90,20 +144,54 @@ def test_warning_and_start_name_each_service_and_its_member():
     (warning,) = dependents.warnings(["etcd01", "etcd03"])
     assert warning.hint == WANTS_HINT
     fleet, run = responding("started\tb\t", "started\ta\t")
-    (note,) = dependents.start(fleet, ["etcd03"])
+    (started,) = dependents.start(fleet, ["etcd03"])
     assert run.call_args.kwargs["timeout"] == START_TIMEOUT
-    for reason in (warning, note):
+    for reason in (warning, started):
         assert reason.host == "etcd03"
         assert " a, b" in reason.message
 
 
 def test_services_that_should_run_are_reported_unless_they_do():
-    dependents = observed(
-        etcd01={"back": "running", "gone": "running", "off": "stopped"}
-    )
+    before = {"back": "running", "gone": "running", "left": "stopped", "job": "idle"}
+    dependents = observed(etcd01=before)
     fleet, run = responding(
-        "dependent\tback\trunning", "dependent\tgone\tidle", "dependent\toff\tstopped"
+        "dependent\tback\trunning",
+        "dependent\tgone\tidle",
+        "dependent\tleft\tidle",
+        "dependent\tnew\tstopped",
     )
     advice = dependents.find_stopped(fleet, ["etcd01"])
-    assert [reason.message.split()[0] for reason in advice] == ["gone", "off"]
-    run.assert_called_once_with(CHECK, "back", "gone")
+    assert [reason.hint.split()[-1] for reason in advice] == ["gone`", "left`", "new`"]
+    run.assert_called_once_with(CHECK, "back", "gone", "left")
+
+
+@pytest.mark.parametrize(
+    ("verb", "is_noted"),
+    [("stop", True), ("restart", True), ("start", False), ("begin", False)],
+)
+def test_member_is_noted_before_it_goes_down(monkeypatch, verb, is_noted):
+    fleet, script = responding()
+    monkeypatch.setattr(
+        "etcdops.remote.hosts.apply.control_etcd", lambda *_, **__: script(verb)
+    )
+    run = build_run(fleet=fleet)
+    control_members(run, {"etcd02": verb})
+    assert [call.args[0] for call in script.mock_calls] == [NOTE] * is_noted + [verb]
+    assert run.dependents.touched == {"etcd02"}
+
+
+def test_only_control_members_controls_the_service():
+    sources = Path(etcdops.__file__).parent.rglob("*.py")
+    users = {file.stem for file in sources if "control_etcd(" in file.read_text()}
+    assert users == {"apply", "service"}
+
+
+def test_every_task_that_could_stop_etcd_is_in_the_matrix():
+    """A task that supports etcd in another tool's container cannot stop a member."""
+    could_stop = {
+        name
+        for name in ns.task_names
+        if not name.startswith("lab.") and Container not in ROWS.get(name, ())
+    }
+    tested = {command.split()[0] for command in (*SCENARIOS, *LEAVE_ETCD_RUNNING)}
+    assert could_stop == tested, "update tests/support/scenarios/dependents.py"

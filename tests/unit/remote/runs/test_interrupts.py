@@ -264,6 +264,7 @@ def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
 
 
 @pytest.mark.parametrize("presses", [1, 2])
+@pytest.mark.usefixtures("no_dependents")
 def test_restore_undo_starts_the_members_despite_one_ctrl_c(
     undo: Run, monkeypatch: pytest.MonkeyPatch, presses: int
 ) -> None:

@@ -22,6 +22,7 @@ from tests.support.fakes.fleet import PresetFleet
         (True, 1, "error: the run stopped after it had restarted etcd01"),
     ],
 )
+@pytest.mark.usefixtures("no_dependents")
 def test_refusal_after_a_restart_is_an_error(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

@@ -146,8 +146,10 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
         lambda run, names, done: ((name, ()) for name in names),
     )
     monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run: None)
+    monkeypatch.setattr(run, "note_dependents", lambda *_, **__: done.append("note"))
+    monkeypatch.setattr(run, "resume_dependents", lambda: done.append("resume"))
     reboot.reboot(run, "etcd02", if_needed=False, before="apt-get upgrade")
-    assert done == ["check", "apt-get upgrade", "check", "reboot", "wait"]
+    assert " ".join(done) == "check apt-get upgrade check note reboot wait resume"
 
 
 def test_plan_shows_that_a_reboot_depends_on_the_before_command() -> None:

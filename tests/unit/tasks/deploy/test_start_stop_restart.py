@@ -56,8 +56,7 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Start:
             lambda run, verbs, *_: done.append(("until ready", [*verbs])),
         )
         monkeypatch.setattr(
-            start_stop_restart.apply,
-            "control_etcd",
+            "etcdops.remote.hosts.apply.control_etcd",
             lambda host, action, seconds: done.append((action, [host.name])),
         )
         start_stop_restart.start_existing_members(run, {*NAMES} - {*facts})

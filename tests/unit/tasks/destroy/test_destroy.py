@@ -38,6 +38,8 @@ from tests.support.builders.cluster_state import (
 )
 from tests.support.fakes.fleet import FakeFleet
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 OURS = replace(serving(), unit_text="# Written by etcdops\n")
 CASES = {
     "an empty host": (fresh(), False),

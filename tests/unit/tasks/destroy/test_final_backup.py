@@ -44,6 +44,8 @@ from tests.support.builders.wal_archives import at
 from tests.support.fakes.fleet import FakeFleet
 from tests.support.recordings import snapshots
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 
 class StoppedCluster:
     """Three stopped members and a directory store. Only the hosts are faked."""

@@ -675,9 +675,9 @@ def test_certificates_are_issued_only_for_the_new_member(
         (JoinState(), "prepare start"),
         (JoinState(LEARNER), "prepare start"),
         (JoinState(plain("etcd04")), "prepare"),
-        (JoinState(clean_first="its data"), "clean prepare start"),
-        (JoinState(remove_first=LEARNER), "remove prepare start"),
-        (JoinState(None, LEARNER, "", "its data"), "remove clean prepare start"),
+        (JoinState(clean_first="its data"), "note clean prepare start"),
+        (JoinState(remove_first=LEARNER), "note remove prepare start"),
+        (JoinState(None, LEARNER, "", "its data"), "note remove clean prepare start"),
     ],
 )
 def test_host_is_cleaned_and_learner_removed_only_if_planned(
@@ -697,8 +697,10 @@ def test_host_is_cleaned_and_learner_removed_only_if_planned(
     monkeypatch.setattr(f"{JOIN}.clean_host.remove_member", done.clean)
     monkeypatch.setattr(Join, "changes", lambda join: ["change"])
     monkeypatch.setattr(Join, "_start_and_promote", done.start)
+    monkeypatch.setattr(run, "note_dependents", done.note)
     join._run_or_roll_back(join._join_steps(), "")
     calls = {
+        "note": call.note(["etcd04"]),
         "remove": call.remove(run, [*NAMES], LEARNER, "etcd04"),
         "clean": call.clean(run, "etcd04"),
         "prepare": call.prepare(run, {"etcd04": ["change"]}, join.survey.facts),

@@ -22,6 +22,8 @@ from tests.support.builders.cluster_state import (
 from tests.support.builders.runs import build_run
 from tests.support.fakes.fleet import FakeFleet, run_of
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 HEALTHY = {name: view(name) for name in NAMES}
 
 

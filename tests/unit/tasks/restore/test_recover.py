@@ -46,6 +46,8 @@ from tests.support.recordings.snapshots import info, manifest
 from tests.unit.tasks.restore.failing_hosts import Fleet as FakeFleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 AWAY = Unreachable("no answer within 10 s", host="etcd01")
 
 

@@ -62,6 +62,8 @@ from tests.support.recordings import snapshots
 from tests.unit.tasks.restore.failing_hosts import Fleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
 SHA = "0badcafe"
 ID = f"20261128T160450Z-{SHA}"

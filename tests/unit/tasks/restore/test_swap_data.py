@@ -41,6 +41,8 @@ from tests.support.recordings import snapshots
 from tests.support.recordings.snapshots import info
 from tests.unit.tasks.restore.failing_hosts import Fleet
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 ID = "20261128T160450Z-0badcafe"
 
 

@@ -26,7 +26,7 @@ from tests.support.builders.cluster_state import NAMES, view
 from tests.support.builders.runs import build_run
 from tests.support.fakes.fleet import FakeFleet, PresetFleet
 
-pytestmark = pytest.mark.linux
+pytestmark = [pytest.mark.linux, pytest.mark.usefixtures("no_dependents")]
 
 STEP = VersionStep("3.6.16", "3.7.3")
 USUAL = RaftLog(

@@ -54,6 +54,8 @@ from tests.support.fakes.fleet import (
 )
 from tests.support.releases import UNSUPPORTED, and_newer
 
+pytestmark = pytest.mark.usefixtures("no_dependents")
+
 LAST = "etcd01"
 MUTE = HostError("cannot be reached")
 
