@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from etcdops import paths
@@ -25,10 +25,12 @@ from etcdops.remote.cluster import (
     excluded_hosts,
     health_gate,
     host_changes,
+    rolling_restart,
     settings_rollback,
 )
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback
 from etcdops.remote.cluster.start import restart_unresponsive, start_members
 from etcdops.remote.firewall import ports
@@ -36,11 +38,15 @@ from etcdops.remote.hosts import desired, preflight, tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import unused_settings
+from etcdops.remote.runs.steps import run_steps
+from etcdops.tasks.deploy import client_access, unused_settings
 from etcdops.tasks.deploy.plan import (
     DeployPlan,
+    TimerUpdate,
     is_untouched,
     plan_deploy,
+    skipped_comparisons,
+    timer_steps,
     uses_certificates,
 )
 
@@ -74,6 +80,28 @@ def inspect_and_check(
     return facts
 
 
+def confirm_data(run: Run, facts: Facts, before_first: Callable[[Run], None]) -> bool:
+    """Ask before continuing with stray data, or call ``before_first`` if there is none.
+
+    Return whether no host has data.
+    """
+    client_access.confirm_stray_data(run, facts.values())
+    is_new = not any(fact.has_data for fact in facts.values())
+    if is_new:
+        before_first(run)
+    return is_new
+
+
+def plan_changes(
+    run: Run, facts: Facts, timers: Mapping[str, TimerUpdate]
+) -> DeployPlan:
+    """Return the plan for the hosts' files, members, firewalls and timers."""
+    plan = plan_deploy(run, facts)
+    excluded_hosts.refuse_if_unsafe(run, facts, plan.restart)
+    plan = check_ports(run, plan, may_lock_out=True)
+    return replace(plan, timers=timer_steps(run, facts, timers))
+
+
 def check_ports(
     run: Run, plan: DeployPlan, *, may_lock_out: bool = False
 ) -> DeployPlan:
@@ -99,7 +127,22 @@ def issue_certificates(
     if not certificates.issue(issuing, facts, is_new=is_untouched(facts)):
         return plan
     sending = plan_deploy(run, facts, *groups)
-    return replace(sending, certificates=plan.certificates, firewall=plan.firewall)
+    return replace(
+        sending,
+        certificates=plan.certificates,
+        firewall=plan.firewall,
+        timers=plan.timers,
+    )
+
+
+def confirm_plan(run: Run, plan: DeployPlan) -> None:
+    """Warn, ask or refuse if the plan could cause harm, and then record it."""
+    plan = replace(plan, not_compared=[*skipped_comparisons(run, plan.facts)])
+    rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
+    confirm_overwrites(run, plan)
+    client_access.confirm_restrictions(run, plan.configured, plan.firewall.in_use)
+    announce_restarts(run, plan)
+    record_plan(run, plan)
 
 
 def confirm_overwrites(run: Run, plan: DeployPlan) -> None:
@@ -220,17 +263,31 @@ def start_stopped_members(run: Run, plan: DeployPlan) -> None:
     run.resume_dependents()  # an interrupted run may have started only etcd
 
 
+def require_all_hosts(run: Run, facts: Facts) -> None:
+    """Raise ``Unhealthy`` if the inspection skipped any hosts for having no data.
+
+    Now that the other members are serving, the health check can report what those hosts
+    need.
+    """
+    if len(facts) < len(run.names):
+        views = query_members(run)
+        raise check_health(run.config.names, views).error()
+
+
 def restart_members(
     run: Run, plan: DeployPlan, rollbacks: Mapping[str, Rollback]
 ) -> None:
-    """Restart the members that run with outdated files, one at a time."""
-    if not plan.restart:
-        return
-    warn_of_drop_ins(run, plan.facts)
-    with running_canary(run):
-        settings_rollback.restart_all(
-            run, plan.facts, plan.restart, plan.deferred_changes, rollbacks
-        )
+    """Restart the members that run with outdated files, one at a time.
+
+    Obsolete firewall rules are removed afterward, when no member depends on them.
+    """
+    if plan.restart:
+        warn_of_drop_ins(run, plan.facts)
+        with running_canary(run):
+            settings_rollback.restart_all(
+                run, plan.facts, plan.restart, plan.deferred_changes, rollbacks
+            )
+    plan.firewall.remove.do()
 
 
 def warn_of_drop_ins(run: Run, facts: Facts) -> None:
@@ -263,6 +320,14 @@ def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) ->
             plan.joining,
             keep_settings=keep_settings,
         )
+
+
+def finish(run: Run, plan: DeployPlan, started: float) -> None:
+    """Update the hosts' timers, and report the result of a whole deployment."""
+    run_steps(plan.timers)
+    report(run, plan, started, is_checked=True)
+    warn_of_config(run, plan.facts)
+    excluded_hosts.report_excluded(run)
 
 
 def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> None:

@@ -333,7 +333,7 @@ def require_matching_pki_dir(
     )
 
 
-def update_timers(
+def timer_steps(
     run: Run, facts: Facts, updates: Mapping[str, TimerUpdate]
 ) -> list[Step]:
     """Return the steps that update the timers already installed on the hosts.
