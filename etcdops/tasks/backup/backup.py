@@ -1,24 +1,24 @@
-"""The ``backup`` task: store a snapshot, and delete expired backups."""
+"""The ``backup`` task: store a snapshot, and delete expired backups.
+
+``backup`` lists the phases, which are described under "The path of backup" in
+DESIGN.md. Nothing is deleted until the new backup is verified and stored.
+"""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from etcdops import local_files
-from etcdops.atomic_file import file_errors, sync
-from etcdops.errors import (
-    NeedsAttention,
-    OpsError,
-    UsageError,
-)
+from etcdops.errors import NeedsAttention, OpsError
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.releases import unsupported_release_reason
 from etcdops.formats.etcd.running_restore import refuse_during_restore, running_restore
 from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository.expire import effective_retention, expire
 from etcdops.recovery.repository.freshness_metric import record_recovery_point
 from etcdops.recovery.repository.last_seen import MOUNT_HINT
@@ -34,12 +34,8 @@ from etcdops.recovery.snapshots.record_metrics import exporting_members, record
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.output_file import require_new_file
+from etcdops.tasks.backup.output_file import backup_copy_path
 from etcdops.tasks.backup.save import StoreAttempt, save
-
-
-class NotStored(NeedsAttention):
-    """The backup is complete, but only on the control machine."""
 
 
 def backup(
@@ -62,18 +58,52 @@ def backup(
     Raises:
         NotStored: The store failed, and the backup was saved locally.
     """
-    copy = _resolve_output_path(run, file) if file else None
+    copy = backup_copy_path(run, file) if file else None
     started = time.monotonic()
+    views = inspect_members(run)
+    repository = Repository(run, quorum_and_leader.cluster_id_of(views))
+    attempt = StoreAttempt(is_required=not (copy or for_repair))
+    check_store(repository, views, attempt, new_store, new_timeline)
+    manifest, local = save(repository, views, attempt, copy)
+
+    if attempt.error:
+        assert local
+        document = {"file": str(local), "store": "", "stored": False, "pruned": []}
+        _emit(run, views, manifest, document, f"saved as {local}", started)
+        raise _not_stored_error(attempt.error, local)
+
+    try:
+        update_records(repository, manifest, new_store, new_timeline)
+        pruning = delete_expired(repository, views, manifest)
+        record_metrics(run, views, manifest, pruning.catalog)
+        report(repository, views, manifest, pruning, copy, started)
+    except OpsError as error:
+        if not for_repair:
+            raise
+        run.ui.warn(f"{error}; the repair continues, because its backup is stored")
+
+
+def inspect_members(run: Run) -> Views:
+    """Query the members, and raise ``Unhealthy`` if they form several clusters."""
     run.announce_inspection()
     views = query_members(run, also=rollback.PROBES)
     require_one_cluster(views)
-    id_ = quorum_and_leader.cluster_id_of(views)
-    attempt = StoreAttempt(is_required=not (copy or for_repair))
-    repository = Repository(run, id_)
+    return views
+
+
+def check_store(
+    repository: Repository,
+    views: Views,
+    attempt: StoreAttempt,
+    new_store: bool,
+    new_timeline: bool,
+) -> None:
+    """List the store, and check that it is the usual one and follows this cluster."""
+    id_ = repository.id_
     # Check for lost writes first: the previous backup may be the only evidence of
     # them, and the new one may replace it.
     if missing := rollback.find(repository, views):
-        run.ui.warn(missing.reason.text)
+        repository.run.ui.warn(missing.reason.text)
     with attempt.trying():
         # List the store first, so that the snapshot is newer than the listing.
         listing = repository.listing()
@@ -86,46 +116,39 @@ def backup(
         if not repository.catalog().history.accepts(id_):
             refuse_during_restore(views)
         require_chosen(repository.catalog(), id_)
-    manifest, local = save(repository, views, attempt, copy)
-    if attempt.error:
-        assert local
-        document = {"file": str(local), "store": "", "stored": False, "pruned": []}
-        _report(run, views, manifest, document, f"saved as {local}", started)
-        raise _not_stored_error(attempt.error, local)
-    try:
-        if new_timeline:
-            choose_timeline(repository, manifest.cluster_id)
-        if new_store:
-            repository.forget_window()
-        _finish(repository, views, manifest, copy, started)
-    except OpsError as error:
-        if not for_repair:
-            raise
-        run.ui.warn(f"{error}; the repair continues, because its backup is stored")
 
 
-def _not_stored_error(error: OpsError, local: Path) -> NotStored:
-    retry = "when the store works again: `inv backup`"
-    return NotStored(
-        f"the backup is only in {local}, because the store failed: {error}",
-        hint="; ".join(filter(None, [error.hint, retry])),
-    )
-
-
-def _finish(
-    repository: Repository,
-    views: Views,
-    manifest: Manifest,
-    copy: Path | None,
-    started: float,
+def update_records(
+    repository: Repository, manifest: Manifest, new_store: bool, new_timeline: bool
 ) -> None:
-    """Delete expired backups, and report the backup that was just stored."""
-    run = repository.run
+    """Record what the flags have decided, and store any unsent timeline records."""
+    if new_timeline:
+        choose_timeline(repository, manifest.cluster_id)
+    if new_store:
+        repository.forget_window()
     send_records(repository)
+
+
+@dataclass
+class Pruning:
+    """The outcome of deleting expired backups.
+
+    Attributes:
+        catalog: The store's contents before any deletion.
+        error: What stopped the deletion. It is raised once the backup is reported.
+    """
+
+    catalog: Catalog
+    deleted: list[str] = field(default_factory=list)
+    error: OpsError | None = None
+
+
+def delete_expired(repository: Repository, views: Views, manifest: Manifest) -> Pruning:
+    """Delete the backups that backup.keep does not retain, if that is safe."""
+    run = repository.run
     health = repository.health({manifest.member: manifest.cluster_id})
     catalog = health.catalog
-    deleted: list[str] = []
-    prune_error = None
+    pruning = Pruning(catalog)
     if not catalog.history.accepts(manifest.cluster_id):
         reason = running_restore(views) or unchosen_reason(catalog, repository.id_)
         run.ui.warn(
@@ -142,32 +165,50 @@ def _finish(
             retention = effective_retention(run.config, health, run.config.backup.keep)
             for name in expire(repository, retention, manifest.name):
                 # Append one at a time, so that an error keeps the names so far.
-                deleted.append(name)
+                pruning.deleted.append(name)
                 run.ui.line(f"{name} deleted according to backup.keep")
         except OpsError as error:
-            prune_error = error
+            pruning.error = error
+    return pruning
+
+
+def record_metrics(
+    run: Run, views: Views, manifest: Manifest, catalog: Catalog
+) -> None:
+    """Record the backup's time on the hosts that export metrics."""
     record(run, "backup", manifest.taken, names=exporting_members(views))
     if catalog.history.chosen == [manifest.cluster_id]:
         record_recovery_point(run, manifest.taken, exporting_members(views))
+
+
+def report(
+    repository: Repository,
+    views: Views,
+    manifest: Manifest,
+    pruning: Pruning,
+    copy: Path | None,
+    started: float,
+) -> None:
+    """Report the stored backup, then fail if it is unreadable or the pruning failed."""
     store = repository.store.where
-    document = {"store": store, "stored": True, "pruned": deleted}
+    document = {"store": store, "stored": True, "pruned": pruning.deleted}
     where = f"{store} and {copy}" if copy else store
-    _report(run, views, manifest, document, f"stored in {where}", started)
-    keys = catalog.listing.keys
+    _emit(repository.run, views, manifest, document, f"stored in {where}", started)
+    keys = pruning.catalog.listing.keys
     if keys.mismatch and manifest.name in keys.undecryptable_backups:
         raise OpsError(
             "the backup is stored, but backup.age.identity cannot read it",
             hint=keys.mismatch.hint,
         )
-    if prune_error:
+    if pruning.error:
         raise OpsError(
             "the backup is complete, but old backups could not be deleted:"
-            f" {prune_error}",
-            hint=prune_error.hint,
+            f" {pruning.error}",
+            hint=pruning.error.hint,
         )
 
 
-def _report(
+def _emit(
     run: Run,
     views: Views,
     manifest: Manifest,
@@ -187,29 +228,13 @@ def _report(
     )
 
 
-def _resolve_output_path(run: Run, name: str) -> Path:
-    """Return the path to write for ``backup FILE``.
+class NotStored(NeedsAttention):
+    """The backup is complete, but only on the control machine."""
 
-    If ``name`` is a directory, generate a file name in it. A name that ends with a
-    slash or has no suffix is treated as a directory, and created if necessary. Raise
-    ``UsageError`` if the file exists or its parent directory does not.
-    """
-    if "://" in name:
-        raise UsageError(
-            f"{name} is not a local file",
-            hint="to store all backups in a bucket: `inv config backup.s3.bucket NAME`",
-        )
-    path = Path(name)
-    with file_errors(path):
-        if name.endswith("/") or not path.suffix:
-            path.mkdir(mode=0o700, exist_ok=True)
-            sync(path.parent)
-        if local_files.is_dir(path):
-            path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
-        if run.config.backup.age:  # use the suffixes of the encrypted file in the store
-            stem = path.name.removesuffix(".age")
-            if run.config.backup.compress and not stem.endswith(".gz"):
-                stem += ".gz"
-            path = path.with_name(f"{stem}.age")
-        require_new_file(path, "choose a different file name")
-    return path
+
+def _not_stored_error(error: OpsError, local: Path) -> NotStored:
+    retry = "when the store works again: `inv backup`"
+    return NotStored(
+        f"the backup is only in {local}, because the store failed: {error}",
+        hint="; ".join(filter(None, [error.hint, retry])),
+    )

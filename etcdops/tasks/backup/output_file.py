@@ -15,6 +15,7 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import temporary_dir
+from etcdops.remote.runs.run import Run
 
 
 def new_snapshot_path(to: str) -> Path:
@@ -27,6 +28,34 @@ def new_snapshot_path(to: str) -> Path:
     if to == "-" or to.endswith("/"):
         raise UsageError(f"{to} is not a file name", hint=hint)
     return target
+
+
+def backup_copy_path(run: Run, name: str) -> Path:
+    """Return the path to write for ``backup FILE``.
+
+    If ``name`` is a directory, generate a file name in it. A name that ends with a
+    slash or has no suffix is treated as a directory, and created if necessary. Raise
+    ``UsageError`` if the file exists or its parent directory does not.
+    """
+    if "://" in name:
+        raise UsageError(
+            f"{name} is not a local file",
+            hint="to store all backups in a bucket: `inv config backup.s3.bucket NAME`",
+        )
+    path = Path(name)
+    with atomic_file.file_errors(path):
+        if name.endswith("/") or not path.suffix:
+            path.mkdir(mode=0o700, exist_ok=True)
+            atomic_file.sync(path.parent)
+        if local_files.is_dir(path):
+            path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
+        if run.config.backup.age:  # use the suffixes of the encrypted file in the store
+            stem = path.name.removesuffix(".age")
+            if run.config.backup.compress and not stem.endswith(".gz"):
+                stem += ".gz"
+            path = path.with_name(f"{stem}.age")
+        require_new_file(path, "choose a different file name")
+    return path
 
 
 def require_new_file(path: Path, hint_if_exists: str) -> None:

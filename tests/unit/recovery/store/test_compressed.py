@@ -21,7 +21,7 @@ from etcdops.recovery.store.fetch_file import MIN_FREE
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.backup import _resolve_output_path
+from etcdops.tasks.backup.output_file import backup_copy_path
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
 from tests.support.fakes.fleet import PresetFleet
@@ -166,4 +166,4 @@ def test_fetch_requires_space_for_the_decompressed_snapshot(
 def test_output_file_suffix_reflects_its_format(
     kind: str, typed: str, written: str
 ) -> None:
-    assert _resolve_output_path(run_with(**KINDS[kind]), typed) == Path(written)
+    assert backup_copy_path(run_with(**KINDS[kind]), typed) == Path(written)
