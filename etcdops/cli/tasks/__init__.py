@@ -22,6 +22,7 @@ from etcdops.cli.tasks import (
     certificates,
     client,
     cluster,
+    config,
     health,
     keys,
     lab,
@@ -103,6 +104,7 @@ def build_collection(
 
 MODULES = (
     cluster,
+    config,
     health,
     members,
     access,

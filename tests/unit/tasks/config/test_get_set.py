@@ -14,7 +14,7 @@ import pytest
 from invoke.exceptions import Exit
 
 from etcdops.cli.task import error_boundary
-from etcdops.cli.tasks import cluster
+from etcdops.cli.tasks import ns
 from etcdops.config import keys, security
 from etcdops.config.load import load_config
 from etcdops.config.settings import EXAMPLE_RECIPIENT
@@ -76,7 +76,7 @@ class User:
         flags = {"--unset", "--dry-run", "--json", "--yes", "--"}
         key, value, *_ = [*(word for word in words if word not in flags), None, None]
         run = Run(self.path, json="--json" in words)
-        task = inspect.unwrap(cluster.config.body)
+        task = inspect.unwrap(ns["config"].body)
         code = 0
         try:
             with error_boundary(run):
