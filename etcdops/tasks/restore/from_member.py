@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.formats.etcd.restore_state import NO_RESTORE
@@ -16,18 +14,14 @@ from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import views_of
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.survivors import restart_survivors, save_newest, store_rescue
 
 
-def restore_from_member(
-    run: Run, old: OldCluster, name: str, work: Callable[[], None]
-) -> None:
-    """Run ``work``, which saves the data of member ``name`` and restores it everywhere.
+def record_plan(run: Run, old: OldCluster, name: str) -> None:
+    """Record the plan for restoring the data of member ``name``, or print it.
 
-    A dry run does not call ``work``, because taking the snapshot may require stopping
-    etcd.
+    It is only an outline, because the details depend on the member's snapshot.
     """
     other = old.restores.get(name, NO_RESTORE).blocked_by
     # Saving the member's data would lift the block that keeps it from starting.
@@ -44,7 +38,7 @@ def restore_from_member(
     lines = [f"{name}  {change}" for change in _pod_preparation_lines(run, old, name)]
     lines += [f"{name}  save its data and restore it on all hosts"]
     lines += [f"{host}  {replace_data}" for host in run.names]
-    execute_plan(run, [Step(lines, work)], effects=())
+    run.record_plan(lines)
 
 
 def _pod_preparation_lines(run: Run, old: OldCluster, name: str) -> list[str]:

@@ -7,7 +7,7 @@ of the next restore.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from etcdops import paths
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
@@ -28,6 +28,7 @@ from etcdops.remote.runs.steps import Step, execute_plan
 from etcdops.tasks.restore import leases, old_cluster, post_restore, swap_data
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.request import RestoreRequest
 from etcdops.tasks.restore.rescue import save_last_snapshot
 from etcdops.tasks.restore.source import Source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
@@ -48,7 +49,7 @@ def undo(run: Run) -> None:
     run.dependents.scope = "restore"
     old = old_cluster.read(run)
     if _is_sealed(old):
-        finish(run, old)
+        complete_swap(run, old)
         if not run.dry_run:
             repository = Repository(run, is_optional=True)
             start_timeline(repository, "restore")
@@ -191,13 +192,13 @@ def refuse_relative_time(old: OldCluster, source: Source) -> None:
         )
 
 
-def finish(run: Run, old: OldCluster) -> str:
+def complete_swap(run: Run, old: OldCluster) -> bool:
     """Complete a restore that was interrupted after it had succeeded.
 
-    Return its ID, or '' if there is no such restore.
+    Return whether there is such a restore.
     """
     if not (_is_sealed(old) or _is_recorded(run, old)):
-        return ""
+        return False
     id_ = old.unfinished_swap
     names = [name for name, restore in old.restores.items() if restore.unfinished]
     step = Step.on(
@@ -209,7 +210,7 @@ def finish(run: Run, old: OldCluster) -> str:
         run.ui.result(
             f"restore {id_} was interrupted in its last step and is now complete"
         )
-    return id_
+    return bool(id_)
 
 
 def _is_sealed(old: OldCluster) -> bool:
@@ -246,26 +247,20 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
     return True
 
 
-def run_remaining_steps(
-    backups: Backups,
-    old: OldCluster,
-    source: Source,
-    plan: Callable[[], ApplicationCutover],
-    stale: StaleDirectory,
-) -> None:
+def run_remaining_steps(request: RestoreRequest, stale: StaleDirectory) -> None:
     """Run the post-restore steps for an interrupted restore that this run completed.
 
     Clients may have been writing to the restored cluster for hours, so its data is not
     replaced again. If the command refers to a different snapshot, refuse and explain.
     """
-    repository = backups.repository
+    repository = request.backups.repository
     restored = None
     try:
-        cutover = plan()
-        _require_restored(cutover, source)
+        cutover = request.plan_cutover(request.fetch_snapshot(), stale)
+        _require_restored(cutover, request.source)
         restored = cutover.snapshot
         _wait_for_quorum(
-            backups.run,
+            repository.run,
             "`inv status`; do not repeat this command, because it would restore the"
             " snapshot again and lose newer writes",
         )
@@ -273,7 +268,9 @@ def run_remaining_steps(
     finally:
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
         start_timeline(repository, "restore", *fork)
-    post_restore.finish_interrupted(repository, old.facts, cutover.finish, stale.timers)
+    post_restore.finish_interrupted(
+        repository, request.old.facts, cutover.finish, stale.timers
+    )
     stale.require_access(cutover)
 
 

@@ -1,7 +1,8 @@
 """The ``restore`` task: replace the data of every member with one snapshot.
 
-swap_data.py performs the swap, and rolls back if it fails. interrupted.py deals with an
-earlier restore that was interrupted.
+``restore`` lists the phases, which are described under "The path of restore" in
+DESIGN.md. The old cluster keeps serving until the snapshot is staged on every host, and
+is started again with its old data if the new one fails.
 """
 
 from __future__ import annotations
@@ -9,19 +10,8 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass, replace
 
-from etcdops.recovery.execution.restored_snapshot import (
-    latest_in_store,
-    snapshot_at,
-    without_wal,
-)
 from etcdops.recovery.lost_writes import diverged_member
-from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
-from etcdops.recovery.repository import find
-from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.source_cluster import open_source_backups
-from etcdops.recovery.repository.take_over import check_take_over
-from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
+from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.remote.cluster import certificates
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
@@ -29,6 +19,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan, host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import (
+    from_member,
     interrupted,
     leases,
     old_cluster,
@@ -37,14 +28,13 @@ from etcdops.tasks.restore import (
     swap_data,
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
-from etcdops.tasks.restore.from_member import restore_from_member, snapshot_member
 from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.request import RestoreRequest
 from etcdops.tasks.restore.rescue import SAVE_LAST_SNAPSHOT, save_last_snapshot
-from etcdops.tasks.restore.set_aside_source import read_set_aside
 from etcdops.tasks.restore.source import MemberSource, Source, parse_source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.summary import show_summary, swap_plan_lines
-from etcdops.tasks.restore.swap_data import RESTORE_ID, DataSwap
+from etcdops.tasks.restore.swap_data import DataSwap
 
 
 def restore(
@@ -66,122 +56,68 @@ def restore(
     """
     source = parse_source(run, which, at, revision, raw, timeline)
     run.dependents.scope = "none" if as_it_is else "restore"
+    old = inspect_cluster(run, source)
+    is_restored = interrupted.complete_swap(run, old)
+    if is_restored and run.dry_run:
+        return
+    with open_backups(
+        run, old.recorded_id, trusts_wal=trusts_wal, takes_over=takes_over
+    ) as backups:
+        request = RestoreRequest(backups, old, source, of_cluster, as_it_is)
+        stale = request.inspect_store(is_restored=is_restored)
+        if is_restored:
+            interrupted.run_remaining_steps(request, stale)
+            return
+        if isinstance(source, MemberSource):
+            from_member.record_plan(run, old, source.name)
+            if run.dry_run:  # taking the member's snapshot may require stopping it
+                return
+
+        snapshot = request.fetch_snapshot()
+        cutover = request.plan_cutover(snapshot, stale)
+        restoration = run_preflight(request, cutover, stale)
+        show_summary(request, cutover)
+
+        follow_up = restoration.follow_up()
+        steps = [*restoration.prepare_hosts(), restoration.replace_data(), *follow_up]
+        # No effects are declared, because the cutover checks the applications itself.
+        execute_plan(run, steps, restoration.confirm, effects=())
+        if not run.dry_run:
+            restoration.check_access()
+
+
+def inspect_cluster(run: Run, source: Source) -> OldCluster:
+    """Return the state of the cluster whose data will be replaced."""
     old = old_cluster.read(run)
     if old.with_quorum and not isinstance(source, MemberSource):
         diverged_member.warn(run, old.stopped)
     interrupted.refuse_relative_time(old, source)
-    finished = interrupted.finish(run, old)
-    if finished and run.dry_run:
-        return
-    is_copy = of_cluster not in ("", run.config.cluster.name)
-    with find.open_backups(
-        run, old.recorded_id, trusts_wal=trusts_wal, takes_over=takes_over
-    ) as backups:
-        if isinstance(source, Latest) and not (is_copy or finished):
-            # Fail now, before any step continues without the store.
-            backups.repository.require_store()
-        stale = StaleDirectory.find(backups.repository)
-
-        def plan() -> ApplicationCutover:
-            snapshot = _resolve_snapshot(backups, old, source, of_cluster)
-            return ApplicationCutover.plan(
-                run,
-                old,
-                snapshot,
-                as_it_is=as_it_is,
-                is_copy=is_copy,
-                old_passwords=stale.old_passwords,
-            )
-
-        def replace_data() -> None:
-            is_member_source = isinstance(source, MemberSource)
-            _replace_data(
-                backups, plan(), stale, of_cluster, is_member_source=is_member_source
-            )
-
-        if finished:
-            interrupted.run_remaining_steps(backups, old, source, plan, stale)
-        elif isinstance(source, MemberSource):
-            restore_from_member(run, old, source.name, replace_data)
-        else:
-            replace_data()
+    return old
 
 
-def _resolve_snapshot(
-    own: Backups, old: OldCluster, source: Source, of_cluster: str
-) -> Snapshot:
-    if isinstance(source, MemberSource):
-        return without_wal(own, snapshot_member(own, old, source.name))
-    if isinstance(source, Backup) and RESTORE_ID.fullmatch(source.word):
-        return without_wal(own, read_set_aside(own, old, source.word))
-    with open_source_backups(of_cluster, own) as backups:
-        match source:
-            case LocalFile() | Backup():
-                return without_wal(backups, backups.find(source))
-            case Latest():
-                return latest_in_store(backups, source)
-            case AtTime() | AtRevision():
-                return snapshot_at(backups, source)
-
-
-def _replace_data(
-    backups: Backups,
-    cutover: ApplicationCutover,
-    stale: StaleDirectory,
-    of_cluster: str,
-    *,
-    is_member_source: bool,
-) -> None:
-    """Run the preflight checks, show what will be lost, confirm, and restore."""
-    run = backups.run
-    old = cutover.old
-    snapshot = cutover.snapshot
-    stale = stale.with_backup(snapshot.manifest)
+def run_preflight(
+    request: RestoreRequest, cutover: ApplicationCutover, stale: StaleDirectory
+) -> Restoration:
+    """Return the plan for the restore, or raise ``Refused`` if it cannot work."""
+    run = request.backups.run
+    old = request.old
+    stale = stale.with_backup(cutover.snapshot.manifest)
     stale.warn()
-    restore_preflight.check(run, old, snapshot, of_cluster)
+    restore_preflight.check(run, old, cutover.snapshot, request.of_cluster)
     preflight.refuse(cutover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
-    repository = backups.repository
-    show_summary(repository, old, snapshot)
-    if not is_member_source and (warning := old.newer_data_warning(snapshot.manifest)):
-        run.ui.warn(warning)
-    stored = repository.catalog()
-    check_take_over(repository)
-    for line in cutover.lines:
-        run.ui.line(f"it will {line}")
-    patroni.warn_of_lost_login(run, cutover.postgres)
-    if snapshot.coverage:  # last, because the operator's decision depends on it
-        run.ui.line(snapshot.coverage)
-    restoration = Restoration(backups, old, snapshot, cutover)
-    post_steps = post_restore.steps(
-        repository,
-        old.facts,
-        stored,
-        lambda: restoration.cutover.finish(),
-        stale.timers,
-    )
-    steps = [
-        firewall.add,
-        stale.revocation(),
-        *restoration.steps(),
-        *post_steps,
-        firewall.remove,
-    ]
-    # No effects are declared, because the cutover checks the applications itself.
-    execute_plan(run, steps, restoration.confirm, effects=())
-    if not run.dry_run:
-        stale.require_access(restoration.cutover)
-        patroni.require_resumed(run.without_password(), restoration.cutover.postgres)
+    return Restoration(request.backups, old, cutover, stale, firewall)
 
 
 @dataclass
 class Restoration:
-    """The plan for replacing all data in the cluster ``old`` with ``snapshot``."""
+    """The steps that replace all data in the cluster ``old``."""
 
     backups: Backups
     old: OldCluster
-    snapshot: Snapshot
     cutover: ApplicationCutover
+    stale: StaleDirectory
+    firewall: ports.RuleChanges
     started_at: float = 0.0  # monotonic time of the confirmation
     may_replace_leases: bool = True  # until the final snapshot shows otherwise
 
@@ -204,10 +140,11 @@ class Restoration:
         preflight.refuse(restore_preflight.data_cannot_be_replaced(run, old))
         self.started_at = time.monotonic()
 
-    def steps(self) -> list[Step]:
+    def prepare_hosts(self) -> list[Step]:
+        """Return the steps that must precede the start of the new cluster."""
         run = self.backups.run
         old = self.old
-        steps = []
+        steps = [self.firewall.add, self.stale.revocation()]
         if old.unfinished:
             undo = list(interrupted.undo_plan_lines(old))
             if old.may_have_served:
@@ -217,9 +154,13 @@ class Restoration:
             )
         if not old.is_kubeadm:  # kubeadm issues its members' certificates itself
             steps += certificates.for_new_cluster(run, old.facts.values())
+        return steps
+
+    def replace_data(self) -> Step:
+        """Return the step that stages the snapshot and swaps it for the old data."""
         lines = host_lines({"here": self.cutover.lines})
-        lines += swap_plan_lines(run, old, self.snapshot)
-        return [*steps, Step(lines, self._swap_data)]
+        lines += swap_plan_lines(self.backups.run, self.old, self.cutover.snapshot)
+        return Step(lines, self._swap_data)
 
     def _swap_data(self) -> None:
         run = self.backups.run
@@ -234,7 +175,7 @@ class Restoration:
         self.cutover = self.cutover.refreshed(old)
         with patroni.paused(run, self.cutover.postgres):
             data = self.cutover.data(self.backups.work)
-            swap = DataSwap.plan(run, old, self.snapshot, known_revision, data)
+            swap = DataSwap.plan(run, old, self.cutover.snapshot, known_revision, data)
             swap.prepare()
             with swap.discard_on_error():
                 swap = replace(swap, old=self._save_old_cluster())
@@ -272,3 +213,21 @@ class Restoration:
         )
         self.may_replace_leases = save_last_snapshot(self.backups, current)
         return current
+
+    def follow_up(self) -> list[Step]:
+        """Return the steps that run once the new cluster is serving."""
+        repository = self.backups.repository
+        steps = post_restore.steps(
+            repository,
+            self.old.facts,
+            repository.catalog(),
+            lambda: self.cutover.finish(),  # the swap replaces self.cutover
+            self.stale.timers,
+        )
+        return [*steps, self.firewall.remove]
+
+    def check_access(self) -> None:
+        """Fail if applications are locked out, or if Patroni is still paused."""
+        run = self.backups.run
+        self.stale.require_access(self.cutover)
+        patroni.require_resumed(run.without_password(), self.cutover.postgres)

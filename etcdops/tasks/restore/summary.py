@@ -9,6 +9,7 @@ from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count, format_size
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.take_over import check_take_over
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import describe_age
@@ -17,14 +18,39 @@ from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts import connected_clients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import host_lines
+from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import restore_preflight, swap_data
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.request import RestoreRequest
 from etcdops.tasks.restore.rescue import SAVE_LAST_SNAPSHOT
+from etcdops.tasks.restore.source import MemberSource
 from etcdops.tasks.restore.swap_data import DataSwap
 
 
-def show_summary(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
-    """Show what will be restored and lost, before asking for confirmation."""
+def show_summary(request: RestoreRequest, cutover: ApplicationCutover) -> None:
+    """Show what will be restored and lost, before asking for confirmation.
+
+    Raise ``Refused`` if this would take over the store of a running cluster.
+    """
+    repository = request.backups.repository
+    run = repository.run
+    old = request.old
+    snapshot = cutover.snapshot
+    _show_data(repository, old, snapshot)
+    is_member_source = isinstance(request.source, MemberSource)
+    if not is_member_source and (warning := old.newer_data_warning(snapshot.manifest)):
+        run.ui.warn(warning)
+    check_take_over(repository)
+    for line in cutover.lines:
+        run.ui.line(f"it will {line}")
+    patroni.warn_of_lost_login(run, cutover.postgres)
+    if snapshot.coverage:  # last, because the operator's decision depends on it
+        run.ui.line(snapshot.coverage)
+
+
+def _show_data(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
+    """Describe the snapshot, and compare it with the running cluster."""
     run = repository.run
     info = snapshot.info
     manifest = snapshot.manifest

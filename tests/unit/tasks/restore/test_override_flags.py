@@ -13,7 +13,7 @@ from etcdops.recovery.execution import plan_replay
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.source_cluster import open_source_backups
-from etcdops.tasks.restore import old_cluster, recover, restore
+from etcdops.tasks.restore import old_cluster, recover, request
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.support.builders.cluster_state import fresh, three
 from tests.support.builders.runs import build_run
@@ -33,8 +33,10 @@ def backups_of(monkeypatch: pytest.MonkeyPatch, tmp_path):
         monkeypatch.setattr(recover, name, MagicMock())
     monkeypatch.setattr(recover, "warn_of_new_settings", Mock())
     monkeypatch.setattr(recover.Executor, "of_store", stop)
-    monkeypatch.setattr(restore, "StaleDirectory", Mock())
-    monkeypatch.setattr(restore, "_resolve_snapshot", stop)
+    monkeypatch.setattr(request, "StaleDirectory", Mock())
+    monkeypatch.setattr(
+        request.RestoreRequest, "fetch_snapshot", lambda self: stop(self.backups)
+    )
 
     def start(task: str, **arguments: object) -> Backups:
         run = build_run(config=snapshots.config(tmp_path))

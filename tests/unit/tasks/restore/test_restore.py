@@ -40,6 +40,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import (
     interrupted,
     old_cluster,
+    request,
     rescue,
     restore,
     summary,
@@ -137,8 +138,8 @@ def restore_again(
             work=Path(),
             find=lambda stored: source,
         )
-        monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
-        monkeypatch.setattr(restore, "without_wal", lambda *_: source)
+        monkeypatch.setattr(request, "latest_in_store", lambda *_: source)
+        monkeypatch.setattr(request, "without_wal", lambda *_: source)
         monkeypatch.setattr(interrupted, "start_timeline", lambda *_: None)
         monkeypatch.setattr(
             restore.post_restore,
@@ -146,7 +147,7 @@ def restore_again(
             lambda *_: output.append("the last steps"),
         )
         monkeypatch.setattr(
-            restore.find, "open_backups", lambda *_, **__: nullcontext(backups)
+            restore, "open_backups", lambda *_, **__: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_preflight, "check", check)
         monkeypatch.setattr(restore.ApplicationCutover, "plan", NoApplications)

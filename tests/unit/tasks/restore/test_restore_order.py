@@ -8,6 +8,7 @@ import pytest
 
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.restore import restore
+from tests.support.builders.runs import build_run
 
 
 def test_revocations_and_firewall_rules_precede_the_new_cluster(
@@ -19,18 +20,28 @@ def test_revocations_and_firewall_rules_precede_the_new_cluster(
     def step(name: str) -> Step:
         return Step([name], lambda: done.append(name))
 
-    backups, cutover, stale = MagicMock(), MagicMock(), MagicMock()
-    backups.run.dry_run = False
-    cutover.reasons_against.return_value = []
-    stale.with_backup.return_value.revocation.return_value = step("revoke")
+    run = build_run(yes=True)
+    request = MagicMock()
+    request.inspect_store.return_value.with_backup().revocation = lambda: step("revoke")
+    request.backups.run = run
+    request.old.unfinished = ""
     firewall = MagicMock(add=step("add rules"), remove=step("remove old rules"))
-    restoration = MagicMock(steps=lambda: [step("swap the data")])
-    for name in ("restore_preflight", "show_summary", "check_take_over", "patroni"):
+    for name in (
+        "parse_source",
+        "inspect_cluster",
+        "open_backups",
+        "restore_preflight",
+        "show_summary",
+        "patroni",
+    ):
         monkeypatch.setattr(restore, name, MagicMock())
+    monkeypatch.setattr(restore.interrupted, "complete_swap", lambda *_: False)
+    monkeypatch.setattr(restore, "RestoreRequest", lambda *_: request)
     monkeypatch.setattr(restore.ports, "for_restore", lambda *_: firewall)
-    monkeypatch.setattr(restore, "Restoration", lambda *_: restoration)
+    monkeypatch.setattr(restore.Restoration, "confirm", lambda _: None)
+    monkeypatch.setattr(restore.Restoration, "replace_data", lambda _: step("swap"))
     monkeypatch.setattr(restore.post_restore, "steps", lambda *_: [])
 
-    restore._replace_data(backups, cutover, stale, "", is_member_source=False)
+    restore.restore(run, "latest", at=None, revision=None, raw=False, of_cluster="")
     assert sorted(done[:2]) == ["add rules", "revoke"]
-    assert done[2:] == ["swap the data", "remove old rules"]
+    assert done[2:] == ["swap", "remove old rules"]

@@ -1,0 +1,86 @@
+"""Turn what the operator asked to restore into a snapshot on the control machine."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from etcdops.recovery.execution.restored_snapshot import (
+    latest_in_store,
+    snapshot_at,
+    without_wal,
+)
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.source_cluster import open_source_backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
+from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.from_member import snapshot_member
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.set_aside_source import read_set_aside
+from etcdops.tasks.restore.source import MemberSource, Source
+from etcdops.tasks.restore.stale_directory import StaleDirectory
+from etcdops.tasks.restore.swap_data import RESTORE_ID
+
+
+@dataclass(frozen=True)
+class RestoreRequest:
+    """A request to replace the data of the cluster ``old`` with ``source``.
+
+    Attributes:
+        backups: The backups in this cluster's own store.
+        of_cluster: The name of the cluster whose backup to restore, or ''.
+        as_it_is: Whether to restore Patroni's keys unedited.
+    """
+
+    backups: Backups
+    old: OldCluster
+    source: Source
+    of_cluster: str
+    as_it_is: bool
+
+    @property
+    def is_copy(self) -> bool:
+        """Whether the source belongs to a different cluster."""
+        return self.of_cluster not in ("", self.backups.run.config.cluster.name)
+
+    def inspect_store(self, *, is_restored: bool) -> StaleDirectory:
+        """List the store, and return what the project directory is missing from it.
+
+        ``is_restored`` means that an interrupted run has already replaced the data.
+        """
+        repository = self.backups.repository
+        if isinstance(self.source, Latest) and not (self.is_copy or is_restored):
+            # Fail now, before any step continues without the store.
+            repository.require_store()
+        return StaleDirectory.find(repository)
+
+    def fetch_snapshot(self) -> Snapshot:
+        """Fetch or build the verified snapshot that the source refers to."""
+        own = self.backups
+        source = self.source
+        if isinstance(source, MemberSource):
+            return without_wal(own, snapshot_member(own, self.old, source.name))
+        if isinstance(source, Backup) and RESTORE_ID.fullmatch(source.word):
+            return without_wal(own, read_set_aside(own, self.old, source.word))
+        with open_source_backups(self.of_cluster, own) as backups:
+            match source:
+                case LocalFile() | Backup():
+                    return without_wal(backups, backups.find(source))
+                case Latest():
+                    return latest_in_store(backups, source)
+                case AtTime() | AtRevision():
+                    return snapshot_at(backups, source)
+
+    def plan_cutover(
+        self, snapshot: Snapshot, stale: StaleDirectory
+    ) -> ApplicationCutover:
+        """Plan what the applications need in order to work with ``snapshot``."""
+        return ApplicationCutover.plan(
+            self.backups.run,
+            self.old,
+            snapshot,
+            as_it_is=self.as_it_is,
+            is_copy=self.is_copy,
+            old_passwords=stale.old_passwords,
+        )
