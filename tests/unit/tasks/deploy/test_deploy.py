@@ -29,6 +29,7 @@ from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
 from etcdops.tasks.deploy import deploy, guide_steps, phases, start_stop_restart
 from etcdops.tasks.deploy.plan import members_to_restart, members_to_start, plan_deploy
 from tests.support.builders.cluster_state import (
@@ -168,6 +169,26 @@ def test_running_members_get_new_files_right_before_their_restart(log: Log) -> N
         paths.CONF in files(push[name]) for name, push in zip(order, sent, strict=True)
     )
     assert rest[-1] == ("compare", "")
+
+
+@pytest.mark.parametrize("host", [fresh, plain], ids=["start", "restart"])
+def test_old_rules_and_timers_come_last_even_if_certificates_change_the_plan(
+    log: Log, monkeypatch: pytest.MonkeyPatch, host: Any
+) -> None:
+    def step(name: str) -> Step:
+        return Step([name], lambda: log.append((name, "")))
+
+    rules = replace(phases.ports.NO_CHANGES, remove=step("remove rules"))
+    monkeypatch.setattr(phases.ports, "plan_rules", lambda *_, **__: rules)
+    monkeypatch.setattr(phases, "timer_steps", lambda *_: [step("timers")])
+    monkeypatch.setattr(phases, "uses_certificates", lambda *_: True)
+    monkeypatch.setattr(phases.certificates, "issue", lambda *_, **__: True)
+    deploy.deploy(run_with(three(host)))
+    actions = [what for what, _ in log if what not in ("push", "compare")]
+    assert actions[-3:] in (
+        ["start", "remove rules", "timers"],
+        ["restart", "remove rules", "timers"],
+    )
 
 
 def test_new_release_tests_the_config_before_the_first_restart(
