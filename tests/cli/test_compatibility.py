@@ -10,6 +10,7 @@ import json
 import signal
 import socket
 import subprocess
+import sys
 import tarfile
 from collections.abc import Callable
 from math import inf
@@ -18,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from etcdops.paths import ROOT
 from tests.compatibility import interface
 from tests.compatibility.stored import put_project
 
@@ -68,6 +70,31 @@ def test_every_task_is_still_there_with_its_arguments(then: Found, now: Found) -
             if today["arguments"][flag]["default"] is None
         ]
     assert not broken, "\n".join(broken)
+
+
+RUN_AS_TASKS_PY = """
+import sys
+names = {"__file__": sys.argv[1]}
+exec(sys.stdin.read(), names)
+print(*names["ns"].task_names)
+"""
+
+
+@pytest.mark.parametrize(
+    "released", sorted(HERE.glob("tasks-*.py.txt")), ids=lambda path: path.name
+)
+def test_released_tasks_py_still_loads_every_task(released: Path, now: Found) -> None:
+    """Users add their own tasks to a clone's tasks.py, and keep it when they update."""
+    done = subprocess.run(
+        [sys.executable, "-c", RUN_AS_TASKS_PY, ROOT / "tasks.py"],
+        input=released.read_text(),
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+    )
+    assert done.returncode == 0, done.stderr
+    built_in = {name for name in now["tasks"] if not name.startswith("dev.")}
+    assert built_in <= {*done.stdout.split()}
 
 
 @each_release
