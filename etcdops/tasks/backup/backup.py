@@ -1,7 +1,7 @@
 """The ``backup`` task: store a snapshot, and delete expired backups.
 
 ``backup`` lists the phases, which are described under "The path of backup" in
-DESIGN.md. Nothing is deleted until the new backup is verified and stored.
+DESIGN.md. No backup is deleted until the new one is verified and stored.
 """
 
 from __future__ import annotations
