@@ -6,7 +6,7 @@ The user sees these without a traceback. Any other exception is a bug in etcdops
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 class OpsError(Exception):
@@ -63,12 +63,16 @@ class OpsError(Exception):
 class Reason:
     """A problem that is reported rather than raised, with a hint for fixing it.
 
-    ``host`` is '' if the problem concerns the whole cluster.
+    Attributes:
+        host: The member, or '' if the problem concerns the whole cluster.
+        kind: An identifier, such as "disk-full", by which status recognizes a problem
+            that its repair plan covers, whatever the wording. It is not displayed.
     """
 
     message: str
     hint: str = ""
     host: str = ""
+    kind: str = field(default="", compare=False, kw_only=True)
 
     @property
     def text(self) -> str:

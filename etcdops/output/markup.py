@@ -43,6 +43,23 @@ class Clause(NamedTuple):
         return f"{self.text}`{self.command}`" if self.command else self.text
 
 
+class TaskHint(str):
+    """A hint that is a single task, and that keeps its parts for a repair plan.
+
+    A hint that is extended or adapted becomes a plain string, and thus a manual step.
+    """
+
+    label: str
+    command: str
+
+    @classmethod
+    def of(cls, label: str, command: str) -> TaskHint:
+        hint = cls(f"{label}: `{command}`" if label else f"`{command}`")
+        hint.label = label
+        hint.command = command
+        return hint
+
+
 def plain(message: str) -> str:
     """Return ``message`` without markup."""
     return re.sub(

@@ -25,11 +25,12 @@ from etcdops.formats.etcd.why_unhealthy import (
     NOT_A_MEMBER,
     unhealthy_members,
 )
+from etcdops.output.markup import TaskHint
 
 NOT_HEALTHY = "the cluster is not healthy"
 ALARM_HINTS = {
     NOSPACE: "to free space and clear the alarm: `inv space`",
-    CORRUPT: "to find the member whose data differs: `inv check-data`",
+    CORRUPT: TaskHint.of("to find the member whose data differs", "inv check-data"),
 }
 LAG_LIMIT = 1000  # the most Raft entries that a healthy member may lag by
 
@@ -151,7 +152,7 @@ def _differences_from_config(
     expected = set(names) - older
     started = {member.name for member in members if member.started}
     for name in sorted(expected - started):
-        yield Reason(NOT_A_MEMBER, host=name)
+        yield NOT_A_MEMBER.reason(name)
     for name in sorted(started - expected):
         yield Reason(f"member {name} is not in config.yaml")
 
@@ -167,6 +168,7 @@ def unfinished_members(
             yield Reason(
                 f"{member.name_or_id} is still a learner",
                 finish_learner_hint(names, member),
+                kind="joining",
             )
         elif not member.started and not missing:
             urls = ", ".join(member.peer_urls)
@@ -176,6 +178,7 @@ def unfinished_members(
                     "add it again, or remove it, which loses no data:"
                     f" `inv remove-member {id_}`"
                 ),
+                kind="joining",
             )
 
 

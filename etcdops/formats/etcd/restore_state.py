@@ -9,6 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from etcdops.output.markup import TaskHint
+
+UNFINISHED_RECOVERY_HINT = TaskHint.of("continue with", "inv recover")
 UNFINISHED_RESTORE_HINT = (
     "run the same restore again, or put the old data back: `inv restore-undo`; if it"
     " was a recovery, or a host is permanently lost, repeat: `inv recover`"

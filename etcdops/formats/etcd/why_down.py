@@ -20,6 +20,7 @@ from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.api_v2 import MOVE_CLIENTS_HINT
 from etcdops.formats.etcd.restore_state import (
     NO_RESTORE,
+    UNFINISHED_RECOVERY_HINT,
     UNFINISHED_RESTORE_HINT,
     RestoreState,
 )
@@ -73,6 +74,7 @@ class Cause:
         fix: What the operator must do by hand, whatever the other members' state.
         command: A command to run on the host after ``fix``.
         caution: A clause on when not to run ``command``.
+        kind: An identifier for its ``reason``, if ``fault`` is not specific enough.
     """
 
     fault: Fault
@@ -80,6 +82,11 @@ class Cause:
     fix: str = ""
     command: str = ""
     caution: str = ""
+    kind: str = ""
+
+    def reason(self, name: str, hint: str = "") -> Reason:
+        fault = self.fault.name.lower().replace("_", "-")
+        return Reason(self.message, hint, name, kind=self.kind or fault)
 
     @property
     def hint(self) -> str:
@@ -281,7 +288,7 @@ def _interrupted_restore(service: ServiceFacts, restore: RestoreState) -> Cause 
         return Cause(
             Fault.UNDECIDED,
             "recover was interrupted, so etcd cannot start",
-            "continue with: `inv recover`",
+            UNFINISHED_RECOVERY_HINT,
         )
     # The kubelet starts a pod as soon as its manifest is back, even if the restore is
     # unfinished.
@@ -318,7 +325,8 @@ def with_disk_fixes(cause: Cause, service: ServiceFacts) -> Cause:
         cause = replace(cause, fix=FREE_SPACE)
     if directory := service.read_only:
         message = f"{cause.message}, and {directory} is read-only"
-        cause = _with_remount(replace(cause, message=message), directory)
+        cause = replace(cause, message=message, kind="read-only")
+        cause = _with_remount(cause, directory)
     return cause
 
 

@@ -28,7 +28,7 @@ IN_OLD_CLUSTER = (
     "still belongs to the old cluster from before a restore or recovery, and clients"
     " may be writing to it"
 )
-NOT_A_MEMBER = "is not a member of the cluster"
+NOT_A_MEMBER = Cause(Fault.NOT_A_MEMBER, "is not a member of the cluster")
 WAITING = Cause(Fault.WAITING, "waiting for a quorum; leave it running")
 # These take precedence over the error of a query, even while etcd has a process.
 ROOT_CAUSES = {Fault.BAD_DISK, Fault.UNDECIDED, Fault.MISCONFIGURED}
@@ -53,7 +53,7 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
         return None
     # Without its hint, a timeout would read as if the host were powered off.
     hint = cause.fix if cause.fault is Fault.INACCESSIBLE else ""
-    return Reason(cause.message, hint, name)
+    return cause.reason(name, hint)
 
 
 def diagnose(name: str, views: Views) -> Cause | None:
@@ -80,7 +80,7 @@ def diagnose(name: str, views: Views) -> Cause | None:
         return Cause(Fault.ALARM, view.error)
     cause = _own_cause(view)
     if is_outside and cause.fault not in {Fault.NEW, Fault.BAD_DISK, Fault.UNDECIDED}:
-        cause = Cause(Fault.NOT_A_MEMBER, NOT_A_MEMBER)
+        cause = NOT_A_MEMBER
         return with_disk_fixes(cause, view.service) if view.service else cause
     if cause.fault is Fault.WAITING and not serving:
         return WAITING

@@ -21,6 +21,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
 from etcdops.formats.etcd.revision_gaps import minimum_revision, minority_behind
 from etcdops.host_results import HostResults
+from etcdops.output.markup import TaskHint
 from etcdops.recovery.plan.high_water_mark import HighWaterMark
 from etcdops.recovery.repository.last_seen import FellBehind, LastBackup
 from etcdops.recovery.repository.repository import Repository
@@ -77,8 +78,15 @@ class ClusterRollback:
             "writes are missing because the cluster has reverted to older data, for"
             f" example after a VM snapshot rollback: {description}",
             self.command
-            or "look for a backup from before the rollback: `inv snapshot.list`",
+            or TaskHint.of(
+                "look for a backup from before the rollback", "inv snapshot.list"
+            ),
         )
+
+
+def _restore_hint(source: str) -> TaskHint:
+    label = "to restore them and discard all writes since the rollback"
+    return TaskHint.of(label, f"inv restore {source}")
 
 
 def mark_from_backup(backup: Manifest) -> HighWaterMark:
@@ -86,10 +94,7 @@ def mark_from_backup(backup: Manifest) -> HighWaterMark:
         int(backup.cluster_id or "0", 16),
         backup.revision,
         f"backup {backup.name}",
-        command=(
-            "to restore them and discard all writes since the rollback:"
-            f" `inv restore {backup.name}`"
-        ),
+        command=_restore_hint(backup.name),
         taken=backup.taken,
     )
 
@@ -130,10 +135,7 @@ def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
         cluster_id,
         revision,
         f"data of {name}",
-        command=(
-            "to restore them and discard all writes since the rollback:"
-            f" `inv restore {name}`"
-        ),
+        command=_restore_hint(name),
     )
 
 

@@ -12,6 +12,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import Reason
 from etcdops.formats.etcd.closed_port import ClosedPort
+from etcdops.output.markup import TaskHint
 from etcdops.remote.firewall.host_ports import HostPorts, Target
 from etcdops.remote.firewall.rules import (
     Firewall,
@@ -107,9 +108,10 @@ def _closed_port(
         message = f"{firewall.name} blocks port {endpoint.port}{sources_note}"
     else:
         message = f"{', '.join(sources)} cannot reach {endpoint}: {results[sources[0]]}"
+    hint = open_port_hint(config, host, target, sources)
     return ClosedPort(
         target,
-        Reason(message, open_port_hint(config, host, target, sources), name),
+        Reason(message, hint, name, kind="closed-port"),
         is_for_peers=endpoint == member.peer_endpoint,
         sources=sources,
         is_harmful=is_harmful,
@@ -166,7 +168,7 @@ def _firewall_hint(
     assert host.firewall
     name, port = target
     if is_missing_rules(config, name, host):
-        return "to add the rules: `inv deploy`"
+        return TaskHint.of("to add the rules", "inv deploy")
     hint = f"on {where}: `{host.firewall.command_to_open(port)}`"
     if config.firewall:
         return hint

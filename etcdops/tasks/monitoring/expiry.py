@@ -16,6 +16,7 @@ from etcdops.formats.etcd.credentials import PROMETHEUS
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.runtime import Runtime
+from etcdops.output.markup import TaskHint
 from etcdops.pki import extra_cas
 from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.layout import CLIENT_CA, CLIENTS, PEER_CA
@@ -38,7 +39,9 @@ PROBES: Probes = (STAGE, CERTIFICATES, api_server.API_SERVER)
 CA_OF_ROLE = {"server": CLIENT_CA, "peer": PEER_CA, "client": CLIENT_CA}
 
 RENEW_HINT = "to issue a new one: `inv distribute`; no restart is needed"
-CA_HINT = f"to replace the CA, after which {CLIENTS_NEED_NEW_CA}: `inv rotate-ca`"
+CA_HINT = TaskHint.of(
+    f"to replace the CA, after which {CLIENTS_NEED_NEW_CA}", "inv rotate-ca"
+)
 EXTERNAL_CA_HINT = (
     "put the CA's key into pki.dir, or have your CA sign requests:"
     " `inv gen-server-cert --requests`; then `inv deploy`"
@@ -55,13 +58,19 @@ PROMETHEUS_HINT = (
 
 @dataclass(frozen=True)
 class Certificate:
-    """A certificate in use, and how to renew it. ``host`` is '' for one in pki.dir."""
+    """A certificate in use, and how to renew it.
+
+    Attributes:
+        host: The member that uses it, or '' for one in pki.dir.
+        is_renewable: Whether it is a member's, and distribute alone renews it.
+    """
 
     kind: Kind
     file: str
     info: CertInfo
     hint: str
     host: str = ""
+    is_renewable: bool = False
 
     @property
     def is_needed_by_members(self) -> bool:
@@ -143,11 +152,15 @@ def _on_host(run: Run, name: str, view: View) -> Iterator[Certificate]:
     for role, ca in CA_OF_ROLE.items():
         pem = files.pems.get(role, b"")
         hint = EXTERNAL_CA_HINT
+        is_renewable = False
         if runtime.in_container or _has_key(run, ca):
             hint = _with_runtime(RENEW_HINT, runtime)
+            is_renewable = not runtime.is_adopted
         with tolerate(PemError):
             info = inspect(pem)
-            yield Certificate("member", files.paths[role], info, hint, name)
+            yield Certificate(
+                "member", files.paths[role], info, hint, name, is_renewable
+            )
             trusted = files.pems.get(ca, b"")
             # If the trusted CA did not sign it, the clients still depend on that CA.
             for issuer in issuers_of(pem, trusted) or [inspect(trusted)]:

@@ -11,6 +11,8 @@ from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.runtime import MANAGED_UNIT, Runtime
 from etcdops.tasks.repair.membership import Membership
 
+RENEWABLE = "renewable-certificate"  # the kind of expiry that distribute alone repairs
+
 
 @dataclass(frozen=True)
 class RestoreSource:

@@ -70,15 +70,18 @@ def plan_repair(state: ClusterState) -> RepairPlan:
     """Return the plan for a cluster, which is empty if there is nothing to repair."""
     if restore := running_restore(state.views):
         # Its intermediate states look like faults, but need no repair.
-        wait = Route([*steps.from_hints([restore])], is_complete=False)
-        failed = [Reason(str(error)) for error in state.views.errors.values()]
-        return RepairPlan([*failed, Reason(restore.message)], [wait])
+        wait = Route([*steps.follow_hints([restore])], is_complete=False)
+        failed = [
+            Reason(str(error), kind="host-failed")
+            for error in state.views.errors.values()
+        ]
+        return RepairPlan([*failed, Reason(restore.message, kind="restoring")], [wait])
     is_broken = state.causes or state.alarms or state.joining or state.deleted_files
     if not (is_broken or state.decisions):
         return RepairPlan()
     is_down = not has_quorum(state.views.without(state.having(Fault.FOREIGN)))
     if decisions := [*_decisions(state)]:
-        routes = [Route([*steps.from_hints(decisions)], is_complete=False)]
+        routes = [Route([*steps.follow_hints(decisions)], is_complete=False)]
     elif (
         is_down
         and state.views
@@ -111,15 +114,18 @@ def _problems(state: ClusterState) -> Iterator[Reason]:
         # While the cluster serves, the fault may well be in SSH alone.
         may_be_ssh = cause.fault is Fault.UNREACHABLE and state.has_quorum
         if may_be_ssh or cause.fault is Fault.INACCESSIBLE:
-            yield Reason(cause.message, cause.fix, name)
+            yield cause.reason(name, cause.fix)
         # An expired certificate explains the error of a query.
         elif not (cause.fault is Fault.UNCLEAR and name in expired):
-            yield Reason(cause.message, host=name)
+            yield cause.reason(name)
     for name in state.joining:
         if name not in state.causes:
-            yield Reason("has not finished joining the cluster", host=name)
+            yield Reason(
+                "has not finished joining the cluster", host=name, kind="joining"
+            )
     if not state.having(Fault.ALARM):
-        yield from (Reason(f"alarm {kind} is active") for kind in sorted(state.alarms))
+        for alarm in sorted(state.alarms):
+            yield Reason(f"alarm {alarm} is active", kind="active-alarm")
 
 
 def _decisions(state: ClusterState) -> Iterator[Reason]:
@@ -127,7 +133,7 @@ def _decisions(state: ClusterState) -> Iterator[Reason]:
     yield from state.decisions
     for name in state.having(Fault.UNDECIDED, Fault.FOREIGN):
         cause = state.causes[name]
-        yield Reason(cause.message, cause.fix, name)
+        yield cause.reason(name, cause.fix)
     # The operator may have stopped the corrupt member on purpose.
     if CORRUPT in state.alarms and state.has_quorum:
         yield Reason(CORRUPT, ALARM_HINTS[CORRUPT])

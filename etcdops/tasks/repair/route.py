@@ -151,7 +151,7 @@ class Scenario:
         yield from network
         yield from self._fix_hosts([*rest, *self._having(*WITHOUT_DATA)])
         yield from steps.renew(expired, state.runtime, self.left_out)
-        yield from steps.from_hints(self._unexplained)
+        yield from steps.follow_hints(self._unexplained)
         yield from self._start(rest, is_last=is_last)
 
     @property
@@ -229,7 +229,7 @@ class Scenario:
         names = self._having(*NEEDING_START, *WITHOUT_DATA)
         return [
             *self._reconnect(),
-            *steps.from_hints(self._inaccessible),
+            *steps.follow_hints(self._inaccessible),
             *self._fix_hosts([*names, *self._full_but_running]),
         ]
 
@@ -348,7 +348,8 @@ class Scenario:
             edit = "put new hosts in"
             if has_data or state.runtime.is_adopted:
                 edit = f"remove {'them' if lost_hosts[1:] else 'it'} from"
-            route.append(RepairStep(f"{_keep_off(lost_hosts)}, and {edit} config.yaml"))
+            text = f"{_keep_off(lost_hosts)}, and {edit} config.yaml"
+            route.append(steps.by_hand(text, lost_hosts))
         if self.intact:
             restore = [task("restore", max(self.intact, key=self._raft_position))]
         elif failing:  # recover refuses data whose fault it does not recognize

@@ -24,9 +24,9 @@ from etcdops.formats.etcd.runtime import (
     Runtime,
 )
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
-from etcdops.output.markup import clauses, recommended_tasks
+from etcdops.output.markup import TaskHint
 from etcdops.remote.hosts.runtime_support import RESTORE_CONTAINERS
-from etcdops.tasks.repair.cluster_state import RestoreSource
+from etcdops.tasks.repair.cluster_state import RENEWABLE, RestoreSource
 
 KUBEADM_REJOIN = "docs/kubernetes.md#repair-a-member-that-is-down"
 # The command that lists etcd's container, for each tool that can run it.
@@ -44,15 +44,20 @@ class RepairStep:
     Attributes:
         text: Manual work, or the label of ``command``.
         command: A task, or a shell command if there are ``hosts``.
-        hosts: The members on whose hosts to do it.
+        hosts: The members whose hosts it concerns. A task has none, because it runs on
+            the control machine.
+        is_prefixed: Whether to print "on HOSTS" in front of ``text``.
     """
 
     text: str = ""
     command: str = ""
     hosts: tuple[str, ...] = ()
+    is_prefixed: bool = True
 
     def __str__(self) -> str:
-        where = f"on {join_names(self.hosts)}" if self.hosts else ""
+        where = (
+            f"on {join_names(self.hosts)}" if self.hosts and self.is_prefixed else ""
+        )
         label = ", ".join(filter(None, [where, self.text]))
         return ": ".join(filter(None, [label, self.command and f"`{self.command}`"]))
 
@@ -77,17 +82,27 @@ def task(*words: str, label: str = "", without: Sequence[str] = ()) -> RepairSte
     return RepairStep(label, shlex.join(["inv", *words, *flags]))
 
 
-def from_hints(reasons: Iterable[Reason]) -> Iterator[RepairStep]:
-    """Yield a step for each distinct hint. One that offers a choice has no command."""
-    hosts: dict[str, dict[str, None]] = {}
-    for reason in reasons:
-        hosts.setdefault(reason.hint, {})[reason.host] = None
-    for hint, names in hosts.items():
-        first, *others = clauses(hint)
-        if not others and first.command.startswith("inv "):
-            yield RepairStep(first.text.rstrip(": "), first.command)
-        else:
-            yield RepairStep(str(Reason(hint, host=", ".join(filter(None, names)))))
+def by_hand(text: str, hosts: Iterable[str]) -> RepairStep:
+    """Return a step that concerns ``hosts``, and that prints ``text`` as it is."""
+    return RepairStep(text, hosts=tuple(hosts), is_prefixed=False)
+
+
+def follow(hint: str, hosts: Sequence[str], prefix: str = "") -> RepairStep:
+    """Return the step for a hint about ``hosts``. Only manual work gets ``prefix``."""
+    if isinstance(hint, TaskHint):
+        return RepairStep(hint.label, hint.command)
+    return by_hand(f"{prefix}: {hint}" if prefix else hint, hosts)
+
+
+def follow_hints(problems: Sequence[Reason]) -> Iterator[RepairStep]:
+    """Yield a step for each distinct hint, on the hosts that share it."""
+    for hint in dict.fromkeys(problem.hint for problem in problems):
+        hosts = _hosts_of(problem for problem in problems if problem.hint == hint)
+        yield follow(hint, hosts, prefix=", ".join(hosts))
+
+
+def _hosts_of(problems: Iterable[Reason]) -> list[str]:
+    return [*dict.fromkeys(problem.host for problem in problems if problem.host)]
 
 
 def merged(steps: Iterable[RepairStep]) -> list[RepairStep]:
@@ -105,7 +120,7 @@ def fix_host(name: str, cause: Cause, runtime: Runtime) -> Iterator[RepairStep]:
         if runtime.is_adopted:  # a deploy would also take the member over
             yield RepairStep(CORRECT_ERROR, hosts=(name,))
         elif cause.fix:
-            yield RepairStep(cause.fix)
+            yield by_hand(cause.fix, [name])
     elif cause.fix:
         yield RepairStep(cause.fix, hosts=(name,))
     if cause.command:
@@ -134,9 +149,8 @@ def restart_container(name: str, runtime: Runtime) -> RepairStep:
 
 def bring_back(names: Sequence[str]) -> RepairStep:
     hosts = "hosts" if names[1:] else "host"
-    return RepairStep(
-        f"bring the {hosts} of {join_names(names)} back online, or restore SSH access"
-    )
+    text = f"bring the {hosts} of {join_names(names)} back online"
+    return by_hand(f"{text}, or restore SSH access", names)
 
 
 def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:
@@ -145,8 +159,8 @@ def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:
     Unless a firewall rule is known to be missing, either end of a connection may be at
     fault. The connections are then grouped by the hosts that have the most.
     """
-    yield from from_hints(
-        Reason("", port.rule_hint) for port in closed if port.rule_hint
+    yield from dict.fromkeys(
+        follow(port.rule_hint, [port.target[0]]) for port in closed if port.rule_hint
     )
     unexplained = [port for port in closed if not port.rule_hint]
     numbers = sorted({str(port.target[1]) for port in unexplained})
@@ -158,9 +172,10 @@ def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:
         [(name, _)] = Counter(chain(*links)).most_common(1)
         others = {end for link in links if name in link for end in link} - {name}
         links = [link for link in links if name not in link]
-        yield RepairStep(
+        yield by_hand(
             f"reconnect {name} to {join_names(sorted(others))}: check the routes, and"
-            f" the firewalls for {ports} {join_names(numbers)}"
+            f" the firewalls for {ports} {join_names(numbers)}",
+            [name, *sorted(others)],
         )
 
 
@@ -171,17 +186,16 @@ def renew(
     if not expired:
         return []
     if runtime.is_adopted and not runtime.in_container:
-        return [
-            RepairStep(f"renew the certificates manually: {REPAIR_BEFORE_ADOPTING}")
-        ]
-    if all(recommended_tasks(reason.hint) == ["distribute"] for reason in expired):
+        text = f"renew the certificates manually: {REPAIR_BEFORE_ADOPTING}"
+        return [by_hand(text, _hosts_of(expired))]
+    if all(reason.kind == RENEWABLE for reason in expired):
         return [task("distribute", without=without)]
-    return [*from_hints(expired)]
+    return [*follow_hints(expired)]
 
 
 def rejoin_manually(names: Sequence[str], runtime: Runtime) -> RepairStep:
     page = KUBEADM_REJOIN if isinstance(runtime, KubeadmPods) else MANUAL_REJOIN
-    return RepairStep(f"remove and rejoin {join_names(names)}: {page}")
+    return by_hand(f"remove and rejoin {join_names(names)}: {page}", names)
 
 
 def rebuild_manually(runtimes: Mapping[str, Runtime]) -> Iterator[RepairStep]:
@@ -206,7 +220,7 @@ def read_log(runtime: Runtime) -> str:
     start = "wait a minute, and if nothing changes, find the cause"
     if isinstance(runtime, Container):
         return f"{start} in its container's log"
-    return f"{start}: `inv logs --errors`"
+    return TaskHint.of(start, "inv logs --errors")
 
 
 def restore(backup: RestoreSource) -> Iterator[RepairStep]:

@@ -173,10 +173,12 @@ def _store_health(
 
 def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
     if missing := rollback.find(repository, views):
-        return [missing.reason]
-    if differing := find_skipped_writes(repository.run, views):
-        return [differing]
-    return [*diverged_member.find_in_former_members(repository.run, views)]
+        reasons = [missing.reason]
+    elif differing := find_skipped_writes(repository.run, views):
+        reasons = [differing]
+    else:
+        reasons = [*diverged_member.find_in_former_members(repository.run, views)]
+    return [replace(reason, kind="lost-writes") for reason in reasons]
 
 
 def _is_suspect(view: View) -> bool:
@@ -197,7 +199,10 @@ def _split_reasons(run: Run, facts: Facts) -> list[Reason]:
         for fact in facts.values()
         for cause in preflight.host.member_mismatch(run.config, fact)
     ] or preflight.data.members_in_different_clusters(facts)
-    return [Reason(cause.message, cause.hint, cause.host) for cause in causes]
+    return [
+        Reason(cause.message, cause.hint, cause.host, kind=cause.kind)
+        for cause in causes
+    ]
 
 
 def _with_older_clusters(views: Views, facts: Facts) -> Views:

@@ -15,11 +15,13 @@ from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
 from etcdops.formats.etcd.why_down import Cause, Fault
 from etcdops.formats.etcd.why_unhealthy import diagnose
 from etcdops.host_results import HostResults
+from etcdops.output.markup import TaskHint
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.host import HAS_FOREIGN_DATA, RUNS_FOREIGN_ETCD
 
-ADOPT_HINT = "to import it without changing it: `inv adopt`"
+ADOPT_HINT = TaskHint.of("to import it without changing it", "inv adopt")
+CHECK_HINT = TaskHint.of("to see how to adopt or remove it", "inv check")
 
 
 def with_causes(
@@ -61,12 +63,12 @@ def _foreign_etcd(config: Config, fact: HostFacts, facts: Facts) -> Cause | None
     else:
         return None
     if any(other.identity for other in facts.values()):
-        return replace(cause, fix="to see how to adopt or remove it: `inv check`")
+        return replace(cause, fix=CHECK_HINT)
     return cause
 
 
 def _new_address(config: Config, fact: HostFacts, facts: Facts) -> Cause:
-    hint = f"`inv move-member {fact.name} --address=ADDRESS`"
+    hint: str = TaskHint.of("", f"inv move-member {fact.name} --address=ADDRESS")
     if fact.has_address(config.member(fact.name).address):
         hint = preflight.member_list.new_addresses_hint(config, facts)
     return Cause(Fault.UNDECIDED, "its host has a new address", hint)

@@ -41,11 +41,11 @@ from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight, runtime_support, tls_stage
 from etcdops.remote.hosts.member_certificates import CERTIFICATES
-from etcdops.remote.hosts.preflight.restart_safety import Risk, lack_of_space
+from etcdops.remote.hosts.preflight.restart_safety import DISK_FULL, Risk, lack_of_space
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.time_args import show
-from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
+from etcdops.tasks.repair.cluster_state import RENEWABLE, ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import RepairPlan, plan_repair
 from etcdops.tasks.status import quota
 from etcdops.tasks.status.collect import Situation
@@ -165,7 +165,7 @@ def cluster_state(situation: Situation) -> ClusterState:
         closed_ports=closed if any(port.is_for_peers for port in closed) else (),
         expired=[*_expiring(situation, is_outage=True)],
         full_disks=[
-            Reason(problem, host=name)
+            Reason(problem, host=name, kind=DISK_FULL)
             for name, start in starts.items()
             if (problem := lack_of_space(start))
         ],
@@ -218,14 +218,8 @@ def _unplanned(
         *unfinished_members(state.config.names, state.views),
         *(port.reason for port in state.closed_ports),
     ]
-    return [
-        reason
-        for reason in reasons
-        if not any(
-            reason.host == other.host and reason.message.endswith(other.message)
-            for other in covered
-        )
-    ]
+    planned = {(problem.host, problem.kind) for problem in covered if problem.kind}
+    return [reason for reason in reasons if (reason.host, reason.kind) not in planned]
 
 
 def _risks(views: Views) -> list[Risk]:
@@ -289,16 +283,12 @@ def _unfinished_restores(views: Views) -> Iterator[Reason]:
         id_ = view.restore.unfinished
         if not id_ or view.service:
             continue
+        message = f"restore {id_} was interrupted"
+        hint = restore_state.UNFINISHED_RESTORE_HINT
         if id_ == paths.RECOVERY:
-            yield Reason(
-                "recover was interrupted", "continue with: `inv recover`", name
-            )
-        else:
-            yield Reason(
-                f"restore {id_} was interrupted",
-                restore_state.UNFINISHED_RESTORE_HINT,
-                name,
-            )
+            message = "recover was interrupted"
+            hint = restore_state.UNFINISHED_RECOVERY_HINT
+        yield Reason(message, hint, name, kind="unfinished-restore")
 
 
 def _expiring(situation: Situation, *, is_outage: bool) -> Iterator[Reason]:
@@ -312,7 +302,8 @@ def _expiring(situation: Situation, *, is_outage: bool) -> Iterator[Reason]:
             now
         )
         if stops_members == is_outage:
-            yield certificate.reason(now)
+            kind = RENEWABLE if certificate.is_renewable else "certificate"
+            yield replace(certificate.reason(now), kind=kind)
 
 
 def _rows(situation: Situation) -> list[Row]:

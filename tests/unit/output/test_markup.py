@@ -96,6 +96,10 @@ def string_literals(node):
     match node:
         case ast.Expr(value=ast.Constant()) | ast.keyword(arg="help"):
             pass
+        case ast.Call(func=ast.Attribute(value=ast.Name(id="TaskHint")), args=args):
+            label, command = args
+            yield from string_literals(label)
+            yield from (f"`{text}`" for text in string_literals(command))
         case ast.Constant(value=str(text)):
             yield re.sub(r"\{\w+\}", VALUE, text)  # a template for str.format()
         case ast.JoinedStr(values=parts):

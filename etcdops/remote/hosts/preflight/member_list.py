@@ -12,6 +12,7 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION, finish_learner_hint
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, url_address
 from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.output.markup import TaskHint
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.host import (
     start_over_hint,
@@ -215,8 +216,10 @@ def new_addresses_hint(config: Config, facts: Facts) -> str:
             "the hosts have new addresses; to recreate the cluster from the newest"
             " data on them, with a short outage: `inv recover`"
         )
-    steps = [
-        f"`inv move-member {name} --address={config.member(name).address}`"
+    steps: list[str] = [
+        TaskHint.of(
+            "", f"inv move-member {name} --address={config.member(name).address}"
+        )
         for name, fact in facts.items()
         if fact.has_moved
     ]
@@ -227,7 +230,7 @@ def new_addresses_hint(config: Config, facts: Facts) -> str:
     ]
     if steps and stopped:
         steps.insert(0, f"on {', '.join(stopped)}: `systemctl start --no-block etcd`")
-    return "; then ".join(steps)
+    return steps[0] if len(steps) == 1 else "; then ".join(steps)
 
 
 def expected_member_count(config: Config, facts: Facts) -> int:

@@ -106,6 +106,23 @@ def test_only_the_cas_are_reported_if_renewing_cannot_help(
     assert advice(run, age) == {"ca": ["rotate-ca"], "peer-ca": ["rotate-ca"]}
 
 
+@pytest.mark.parametrize(
+    ("runtime", "has_key", "files"),
+    [
+        (MANAGED_UNIT, True, ["server", "peer", "client"]),
+        (MANAGED_UNIT, False, ["server", "client"]),
+        (KubeadmPods(manager="kubeadm"), True, []),
+    ],
+    ids=["ours", "external peer CA", "kubeadm"],
+)
+def test_distribute_renews_only_what_we_issue(tmp_path, runtime, has_key, files):
+    run = deployed(tmp_path)
+    if not has_key:
+        (tmp_path / "peer-ca-key.pem").unlink()
+        run.keystore = Keystore(tmp_path, run.config.pki)
+    assert [item.file for item in in_use(run, runtime) if item.is_renewable] == files
+
+
 def test_no_certificate_is_due_with_more_than_90_days_left(tmp_path: Path) -> None:
     run = deployed(tmp_path, 5 * YEAR)
     for days_left, is_due in ((91, False), (89, True)):

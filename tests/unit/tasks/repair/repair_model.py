@@ -19,7 +19,8 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.why_down import ServiceFacts
 from etcdops.host_results import HostResults
 from etcdops.tasks.monitoring.expiry import RENEW_HINT
-from etcdops.tasks.repair.cluster_state import ClusterState
+from etcdops.tasks.repair.cluster_state import RENEWABLE, ClusterState
+from etcdops.tasks.repair.steps import RepairStep
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.recover import quorum_not_lost
 from etcdops.tasks.status.other_causes import with_causes
@@ -48,6 +49,15 @@ host = cache(cluster_state.cut_short)
 
 def names_in(text: str) -> list[str]:
     return re.findall(r"etcd0\d", text)
+
+
+def assert_lists_its_hosts(step: RepairStep) -> None:
+    """A script runs the command on the hosts, so a task must not have any."""
+    if step.command.startswith("inv "):
+        assert not step.hosts, step
+    else:
+        assert {*names_in(str(step))} <= {*step.hosts}, step
+        assert len({*step.hosts}) == len(step.hosts), step
 
 
 @dataclass
@@ -108,7 +118,10 @@ class Model:
             settings,
             with_causes(settings, views, {}, closed),
             closed_ports=closed,
-            expired=[Reason("expired", RENEW_HINT, name) for name in self.expired],
+            expired=[
+                Reason("expired", RENEW_HINT, name, kind=RENEWABLE)
+                for name in self.expired
+            ],
         )
 
     def refusals_of_recover(self) -> list[str]:

@@ -10,7 +10,13 @@ import pytest
 
 from etcdops.tasks.repair.plan import plan_repair
 from tests.support.builders.cluster_state import VERSION
-from tests.unit.tasks.repair.repair_model import OLD_RELEASE, STATES, Model, names_in
+from tests.unit.tasks.repair.repair_model import (
+    OLD_RELEASE,
+    STATES,
+    Model,
+    assert_lists_its_hosts,
+    names_in,
+)
 
 
 def assuming(condition: str, model: Model) -> Model:
@@ -36,6 +42,7 @@ def check(model: Model) -> None:
         try:
             assert route.is_complete
             for step in route.steps:
+                assert_lists_its_hosts(step)
                 world.perform(str(step))
             assert world.is_healthy
             assert bool(route.loss) == bool(world.rebuilt_by)

@@ -14,7 +14,9 @@ import pytest
 
 from etcdops.errors import HostError, OpsError, Reason, Unreachable
 from etcdops.formats.etcd.closed_port import ClosedPort
+from etcdops.formats.etcd.cluster_health import ALARM_HINTS
 from etcdops.formats.etcd.etcdctl_output import RestoreState, View
+from etcdops.formats.etcd.restore_state import UNFINISHED_RECOVERY_HINT
 from etcdops.formats.etcd.runtime import (
     REPAIR_BEFORE_ADOPTING,
     AdoptedUnit,
@@ -23,13 +25,16 @@ from etcdops.formats.etcd.runtime import (
 )
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, FREE_SPACE, Cause, Fault
 from etcdops.host_results import HostResults
+from etcdops.output.markup import TaskHint
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE, HostSchedule
 from etcdops.remote.runs.time_args import show
-from etcdops.tasks.repair.cluster_state import ClusterState, RestoreSource
+from etcdops.tasks.monitoring.expiry import CA_HINT
+from etcdops.tasks.repair.cluster_state import RENEWABLE, ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import plan_repair
 from etcdops.tasks.repair.steps import reconnect
 from etcdops.tasks.status import verdict
-from etcdops.tasks.status.other_causes import with_causes
+from etcdops.tasks.status.other_causes import ADOPT_HINT, with_causes
 from tests.support.builders.cluster_state import (
     NAMES,
     address,
@@ -45,7 +50,7 @@ from tests.support.builders.cluster_state import (
     view,
 )
 from tests.support.builders.wal_archives import HOUR, base, health
-from tests.unit.tasks.repair.repair_model import OLD_RELEASE
+from tests.unit.tasks.repair.repair_model import OLD_RELEASE, assert_lists_its_hosts
 
 OK = view()
 WAITING = view(healthy=False, members=None)
@@ -572,7 +577,7 @@ WITH_LEARNER = listing(member("etcd04", learner=True))
 OLD_FIVE = listing(
     member("etcd04"), member("etcd05"), status=status(version=OLD_RELEASE)
 )
-EXPIRED = [Reason("has expired", "`inv distribute`", "etcd01")]
+EXPIRED = [Reason("has expired", "`inv distribute`", "etcd01", kind=RENEWABLE)]
 UNCLEAR = faulty(Fault.UNCLEAR)
 OLD_WITH_LEARNER = replace(WITH_LEARNER, status=OLD_FIVE.status)
 ALARMED = replace(WAITING, status=status(errors=("alarm CORRUPT",)))
@@ -669,7 +674,11 @@ STEPS = {
         ["`inv start etcd02`", BACKUP, *2 * ["`inv replace-member"]],
     ),
     "decision comes before any repair": (
-        state(faulty(Fault.UNDECIDED, "to keep X: `inv check`"), STOPPED, WAITING),
+        state(
+            faulty(Fault.UNDECIDED, TaskHint.of("to keep X", "inv check")),
+            STOPPED,
+            WAITING,
+        ),
         ["to keep X: `inv check`"],
     ),
     "damaged data shows that a cluster existed": (
@@ -853,6 +862,66 @@ def test_each_problem_is_reported_once(cluster: ClusterState, hosts) -> None:
 @pytest.mark.parametrize("case", ["CORRUPT", "never deployed, one unreachable"])
 def test_document_marks_a_first_step_as_incomplete(case: str) -> None:
     assert plan_repair(PLANS[case][0]).document["routes"][0]["complete"] is False
+
+
+ALL_CASES = {name: case[0] for name, case in (PLANS | STEPS | LAST_ROUTES).items()}
+
+
+@pytest.mark.parametrize("cluster", ALL_CASES.values(), ids=ALL_CASES)
+def test_step_lists_the_hosts_that_it_names(cluster: ClusterState) -> None:
+    for route in plan_repair(cluster).routes:
+        for step in route.steps:
+            assert_lists_its_hosts(step)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "hosts"),
+    [
+        (STEPS["expired, adopted"][0], ("etcd01",)),
+        (state(OK, *2 * [faulty(Fault.MISCONFIGURED, "edit it")]), NAMES[1:]),
+        (
+            state(*3 * [WAITING], closed_ports=closed("etcd02", rule="do it")),
+            ("etcd02",),
+        ),
+    ],
+    ids=["certificate", "setting", "firewall rule"],
+)
+def test_step_lists_hosts_that_it_does_not_name(cluster: ClusterState, hosts) -> None:
+    assert plan_repair(cluster).document["routes"][0]["steps"][0]["hosts"] == hosts
+
+
+@pytest.mark.parametrize(
+    ("hint", "command", "hosts"),
+    [
+        (TaskHint.of("to keep X", "inv check"), "inv check", ()),
+        ("to keep X: `inv check`", None, ("etcd01",)),
+    ],
+    ids=["task", "prose"],
+)
+def test_command_of_a_step_is_not_read_from_its_text(hint, command, hosts) -> None:
+    plan = plan_repair(state(faulty(Fault.UNDECIDED, hint), OK, OK))
+    (step,) = plan.document["routes"][0]["steps"]
+    assert step["text"].endswith(hint)
+    assert (step["command"], step["hosts"]) == (command, hosts)
+
+
+ROLLBACK = rollback.mark_from_backup(OLDER)
+
+
+@pytest.mark.parametrize(
+    ("hint", "command"),
+    [
+        (ALARM_HINTS["CORRUPT"], "inv check-data"),
+        (UNFINISHED_RECOVERY_HINT, "inv recover"),
+        (ADOPT_HINT, "inv adopt"),
+        (CA_HINT, "inv rotate-ca"),
+        (ROLLBACK.command, f"inv restore {OLDER.name}"),
+        (rollback.ClusterRollback(1, ROLLBACK, "").reason.hint, "inv snapshot.list"),
+    ],
+)
+def test_hint_for_a_single_task_gives_the_step_its_command(hint, command) -> None:
+    plan = plan_repair(state(OK, OK, OK, decisions=[Reason("a problem", hint)]))
+    assert plan.routes[0].steps[0].command == command
 
 
 def test_unrelated_broken_links_each_have_a_step() -> None:

@@ -12,6 +12,7 @@ from etcdops.formats.etcd.etcdctl_output import RestoreState, View
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
 from etcdops.output.terminal import TerminalInfo
 from etcdops.recovery.repository.repository import Repository
+from etcdops.remote.hosts.restart_state import NEXT_START, RestartState
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.doctor import doctor, inspection
 from etcdops.tasks.doctor.rules.rule import Finding
@@ -183,6 +184,28 @@ def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, sta
     document, errors = capsys.readouterr()
     assert not all(row["healthy"] for row in json.loads(document))
     assert errors.endswith("inv status\n")
+
+
+def restarting(**known) -> View:
+    """Return a healthy view; ``known`` is what it would find at its next start."""
+    return view("etcd03", probed={NEXT_START: RestartState(**known)})
+
+
+@pytest.mark.parametrize(
+    ("third", "problems"),
+    [
+        (restarting(free_bytes={"/data": 0}), ["disk-full"]),
+        (
+            restarting(free_bytes={"/data": 0}, is_masked=True),
+            ["would-not-start", "disk-full"],
+        ),
+        (restarting(lost=("log",)), ["files-lost"]),
+        (silent(), ["stopped"]),
+    ],
+)
+def test_status_reports_each_problem_once(run_with, third, problems):
+    details = fail(status.status, run_with(OK, silent(), third)).details
+    assert [reason.kind for reason in details if reason.host == "etcd03"] == problems
 
 
 def test_status_json_has_no_plan_for_a_healthy_cluster(run_with, capsys):
