@@ -55,6 +55,17 @@ def committed(first: int, last: int) -> list[Record]:
     return [*map(put, range(first, last + 1)), commit(last)]
 
 
+def encode(records: Iterable[Record], cluster: int = CLUSTER) -> bytes:
+    """Return a WAL file; a ``DAMAGED`` record becomes an entry with a bad checksum."""
+    data = b""
+    checksum = 0
+    head = [(wal.CHECKSUM, b""), (wal.METADATA, message((1, 5), (2, cluster)))]
+    for kind, content in (*head, *records):
+        checksum = crc32c(checksum, content) + (kind == wal.DAMAGED)
+        data += wal.encode_record(max(kind, wal.ENTRY * (kind < 0)), content, checksum)
+    return data
+
+
 def write(
     host: FakeHost,
     records: Iterable[Record],
@@ -63,14 +74,7 @@ def write(
     directory: str = WAL,
     cluster: int = CLUSTER,
 ) -> None:
-    """Write one WAL file; a ``DAMAGED`` record becomes an entry with a bad checksum."""
-    data = b""
-    checksum = 0
-    head = [(wal.CHECKSUM, b""), (wal.METADATA, message((1, 5), (2, cluster)))]
-    for kind, content in (*head, *records):
-        checksum = crc32c(checksum, content) + (kind == wal.DAMAGED)
-        data += wal.encode_record(max(kind, wal.ENTRY * (kind < 0)), content, checksum)
     path = host.path(f"{directory}/{number:016x}-{first:016x}.wal")
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(data)
+    path.write_bytes(encode(records, cluster))
     host.program("nice", 'shift 5; exec "$@"')  # also skips ionice

@@ -45,6 +45,10 @@ TWO = (member("etcd01"), member("etcd02"))
 CASES = {
     "healthy": ([*map(view, NAMES)], 1),
     "election": ([view(), leading("etcd02", 3), LEFT_ALONE], 1),
+    "election, no list": (
+        [view(), leading("etcd02", 3, members=None), view("etcd03")],
+        1,
+    ),
     "new member": ([view(), view("etcd02", members=TWO), view("etcd03")], 1),
     "one host twice": ([view(), view(), view("etcd03")], 1),
     "all restored": ([*map(restored, NAMES)], 3),

@@ -44,7 +44,8 @@ etcdctl() {
         tail -c "+$((bytes + 1))" "$FAKE/snapshot" >>"$work/db.part"
         mv "$work/db.part" "$work/db"
         ;;
-    *' get etcdops'*|*--consistency=*) echo '{"revision":7}' ;;
+    *--consistency=s*) echo '{"revision":7}' ;;
+    *' get '*) [ -z "${partitioned:-}" ] && echo '{"revision":7}' ;;
     *) echo '[]' ;;
     esac
 }
@@ -73,6 +74,7 @@ def saved(
     pauses: int,
     snapshot: bytes = SNAPSHOT,
     fakes: str = "",
+    consistency: str = "l",
 ) -> subprocess.CompletedProcess[bytes]:
     """Run the script, and return the result with its output decompressed.
 
@@ -85,7 +87,7 @@ def saved(
         f"FAKE={directory} bytes={bytes_} pauses={pauses}\n{HARNESS}\n{fakes}\n{SCRIPT}"
     )
     done = subprocess.run(
-        ["sh", "-c", script, "snapshot", "l"], capture_output=True, timeout=120
+        ["sh", "-c", script, "snapshot", consistency], capture_output=True, timeout=120
     )
     pieces: list[bytes] = []
     BlockDecompressor(pieces.append).feed(done.stdout)
@@ -114,6 +116,14 @@ def test_script_gives_up_if_etcd_hangs(
         in done.stderr.decode()
     )
     assert not (tmp_path / "work").exists()
+
+
+@pytest.mark.parametrize(("consistency", "sent"), [("l", b""), ("s", SNAPSHOT)])
+def test_partitioned_member_gives_a_snapshot_only_if_a_stale_one_will_do(
+    tmp_path: Path, consistency: str, sent: bytes
+) -> None:
+    done = saved(tmp_path, 0, 1, fakes="partitioned=yes", consistency=consistency)
+    assert (done.returncode, done.stdout) == (0 if sent else 1, sent), done.stderr
 
 
 FREE = """

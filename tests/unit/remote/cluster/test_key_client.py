@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from base64 import b64encode
 from unittest.mock import Mock
@@ -9,7 +10,15 @@ from unittest.mock import Mock
 import pytest
 
 from etcdops.formats.etcd.key_format import request
-from etcdops.remote.cluster.key_client import BATCH, FIRST_PAGE, KeyClient
+from etcdops.remote.cluster import key_client
+from etcdops.remote.cluster.key_client import (
+    BATCH,
+    FIRST_PAGE,
+    WRITE_TIMEOUT,
+    KeyClient,
+)
+from etcdops.remote.ssh import CommandResult
+from tests.support.builders.runs import build_run
 
 # Each key is the immediate successor of the previous one, and none is valid UTF-8.
 KEYS = [b"/\xff" + bytes(length) for length in range(2 * max(BATCH, FIRST_PAGE) + 1)]
@@ -50,3 +59,28 @@ def test_individual_keys_are_read_in_transactions_that_etcd_accepts() -> None:
     client.send_all = send_all
     assert [found.key for found in client.read_each(KEYS)] == KEYS
     assert client.created(KEYS) == dict.fromkeys(KEYS, 2)
+
+
+@pytest.mark.parametrize(
+    ("commands", "command_timeout", "expected"),
+    [
+        (["get", "get --keys-only"], 600, None),
+        (["put"], 600, WRITE_TIMEOUT),
+        (["get", "del"], 600, WRITE_TIMEOUT),
+        (["put"], 5, 5),
+    ],
+)
+def test_only_writes_get_the_short_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+    commands: list[str],
+    command_timeout: float,
+    expected: float | None,
+) -> None:
+    """A large read is slow, whereas a write without a quorum never ends."""
+    output = json.dumps({"responses": [{"Response": {"reply": {}}} for _ in commands]})
+    etcdctl = Mock(return_value=CommandResult(0, output, "", 0.0))
+    monkeypatch.setattr(key_client, "run_etcdctl", etcdctl)
+    monkeypatch.setattr(KeyClient, "_host", "etcd01")
+    client = KeyClient(build_run(timeout=command_timeout))
+    client.send_all([request(command, b"/a") for command in commands])
+    assert etcdctl.call_args.kwargs["timeout"] == expected

@@ -213,6 +213,16 @@ def test_archive_resumes_from_a_backup_if_an_entry_is_missing(cluster: Cluster) 
     assert len(cluster.gaps) == 1
 
 
+def test_archive_resumes_at_the_first_backup_after_a_gap(cluster: Cluster) -> None:
+    """The members still have the entries between the two backups."""
+    cluster.back_up(6)
+    cluster.back_up(8)
+    cluster.member(1, [snapshot(6), *committed(7, 9)], 9)
+    cluster.archiver().copy()
+    assert cluster.stored() == of_term_1(7, 9)
+    assert len(cluster.store.manifests()) == 3
+
+
 def test_archiver_waits_for_a_member_that_may_fill_a_gap(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> None:
