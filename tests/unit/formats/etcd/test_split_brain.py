@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from etcdops.errors import Refused, Unreachable, refusal_kinds
+from etcdops.errors import Reason, Refused, Unreachable, refusal_kinds
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.split_brain import find_subclusters
+from etcdops.formats.etcd.split_brain import find_split_brain, find_subclusters
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts import preflight
 from tests.support.builders.cluster_state import (
@@ -51,6 +51,11 @@ CASES = {
     ),
     "new member": ([view(), view("etcd02", members=TWO), view("etcd03")], 1),
     "one host twice": ([view(), view(), view("etcd03")], 1),
+    "former leader without a quorum": (
+        [view(), leading("etcd02", 1, members=TWO[1:], healthy=False), view("etcd03")],
+        1,
+    ),
+    "one forced": ([view(), view("etcd02"), forced("etcd03", 3)], 2),
     "all restored": ([*map(restored, NAMES)], 3),
     "one restored": ([restored("etcd01"), view("etcd02"), view("etcd03")], 2),
     "two forced": ([forced("etcd01", 3), forced("etcd02", 4), LEFT_ALONE], 3),
@@ -60,7 +65,17 @@ CASES = {
 
 @pytest.mark.parametrize(("views", "parts"), CASES.values(), ids=CASES)
 def test_separate_clusters_are_counted(views: list[View], parts: int) -> None:
-    assert len(find_subclusters(dict(zip(NAMES, views, strict=True)))) == parts
+    by_name = dict(zip(NAMES, views, strict=True))
+    assert len(find_subclusters(by_name)) == parts
+    assert bool(find_split_brain(by_name)) is (parts > 1)
+
+
+def test_largest_cluster_is_preferred_and_named_by_its_newest_member() -> None:
+    newer = view("etcd03", status=status("etcd03", revision=42))
+    views = [restored("etcd01", 99), view("etcd02"), newer]
+    split = find_split_brain(dict(zip(NAMES, views, strict=True)))
+    assert (split.largest.names, split.largest.revision) == (("etcd03", "etcd02"), 42)
+    assert split.reason == Reason(str(split), "`inv status`")
 
 
 SPLIT = three(
@@ -85,3 +100,10 @@ def test_split_brain_with_an_unreachable_host_suggests_recover() -> None:
     (reason,) = preflight.split_brain.separate_clusters(facts)
     assert "inv recover" in reason.hint
     assert "inv restore" not in reason.hint
+
+
+def test_host_with_another_token_is_left_to_other_checks() -> None:
+    """It belongs to a different cluster, or has missed a restore."""
+    conf = {"ETCD_INITIAL_CLUSTER_TOKEN": "other"}
+    other = serving("etcd02", view=restored("etcd02"), conf=conf, identity={})
+    assert preflight.split_brain.detect_split(three(serving, other)) is None

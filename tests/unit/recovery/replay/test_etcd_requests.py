@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from etcdops.formats.etcd_files.protobuf import all_strings, message
-from etcdops.formats.etcd_files.wal_entries import Request
+from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
 from etcdops.formats.etcd_state.operations import Condition, Transaction
 from etcdops.recovery.replay.etcd_requests import (
     ALWAYS_TRUE,
     FIELD_NUMBERS,
     new_cluster_version,
+    root_request,
     with_checked_gets,
 )
 from etcdops.recovery.replay.replay_input import LoggedRequest
@@ -70,3 +71,8 @@ def test_cluster_version_is_read_from_a_request_of_the_v2_api() -> None:
     for kind, version in (("members", "3.4"), ("put", "")):
         logged = LoggedRequest(data, Request(kind, "", 1, b""))
         assert new_cluster_version(logged) == version
+
+
+def test_own_request_is_sent_as_root() -> None:
+    request = parse_request(WalEntry(1, 1, root_request("compact", (1, 5))))
+    assert (request.kind, request.client) == ("compact", "root")

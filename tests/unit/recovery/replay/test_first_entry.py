@@ -12,6 +12,7 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.formats.etcd_state.state import DISARM, NOSPACE, RAISE
+from etcdops.formats.etcd_state.users import UnsupportedRequest
 from etcdops.recovery.replay.etcd_requests import root_request
 from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.replay_input import ReplayInput
@@ -121,6 +122,7 @@ TOO_LOW = {
     "not an alarm": ([compact(DISARM)], {}, [11]),
     "lease used before its grant": ([USE, put(b"d"), grant(LEASE)], LEASED, [14, 11]),
     "lease used after its grant": ([grant(LEASE), USE, grant(LEASE)], LEASED, [11]),
+    "lease that no write has used": ([put(b"c"), grant(LEASE)], LEASED, [11]),
     "lease that the backup lacks": ([USE, grant(LEASE)], {"leases": [8]}, [11]),
     "lease revoked after the backup": (
         [USE, root_request("lease revoke", (1, LEASE)), grant(LEASE)],
@@ -128,6 +130,7 @@ TOO_LOW = {
         [11],
     ),
     "lease is a member's ID": ([USE, alarm(RAISE, LEASE)], LEASED, [11]),
+    "unsupported": ([UnsupportedRequest("unknown")], {}, [11]),
     "undecodable": ([message((4, b"\xff"))], LEASED, [11]),
 }
 
@@ -146,3 +149,9 @@ def test_replay_of_3_4_never_skips_a_witnessed_write(
     witnesses = [AuthWitness(11, 9), Witness(None, 3, 12), Witness(None, revision, 13)]
     requests = [NOOP, NOOP, NOOP, put(b"c"), alarm(DISARM)]
     assert candidates(tmp_path, "3.4.23", requests, witnesses=witnesses) == first
+
+
+def test_first_witness_of_3_4_counts_too(tmp_path: Path) -> None:
+    requests = [NOOP, put(b"c"), alarm(DISARM)]
+    witnesses = [Witness(None, 4, 11)]
+    assert candidates(tmp_path, "3.4.23", requests, witnesses=witnesses) == [11]

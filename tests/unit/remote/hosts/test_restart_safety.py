@@ -147,18 +147,32 @@ def test_disabled_unit_blocks_only_a_reboot_of_its_host() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "advice"),
+    ("name", "problem", "advice"),
     [
-        ("missing CA", "`inv deploy`"),
-        ("masked", "`systemctl unmask etcd`; then `inv deploy`"),
-        ("inaccessible CA", "`inv deploy`"),
-        ("inaccessible database", f"chown -R etcd: {paths.DATA_DIR}/ {paths.WAL_DIR}/"),
-        ("read-only", "`inv replace-member etcd02 ADDRESS`"),
-        ("other name", "`inv deploy`"),
+        ("other data-dir", "changed to /srv", "set data_dir"),
+        ("lost files", "write-ahead log and database", "`inv status`"),
+        ("value with a unit", "=8GB", "`inv deploy`"),
+        ("missing CA", paths.PEER_CA, "`inv deploy`"),
+        ("masked", "masked", "`systemctl unmask etcd`; then `inv deploy`"),
+        ("inaccessible CA", paths.PEER_CA, "`inv deploy`"),
+        (
+            "inaccessible database",
+            DATABASE,
+            f"chown -R etcd: {paths.DATA_DIR}/ {paths.WAL_DIR}/",
+        ),
+        ("read-only", paths.DATA_DIR, "`inv replace-member etcd02 ADDRESS`"),
+        ("other name", "etcd09", "`inv deploy`"),
     ],
 )
-def test_refusal_names_the_command_that_removes_the_risk(
-    name: str, advice: str
+def test_refusal_names_the_problem_and_its_remedy(
+    name: str, problem: str, advice: str
 ) -> None:
     (refusal,) = restart_safety.unsafe_restart(cluster_with(RISKS[name][0]), NAMES)
+    assert problem in refusal.message
     assert advice in refusal.hint
+
+
+def test_deploy_is_not_advised_for_a_file_of_an_adopted_member() -> None:
+    facts = cluster_with(RISKS["adopted, missing CA"][0])
+    (refusal,) = restart_safety.unsafe_restart(facts, NAMES)
+    assert "inv deploy" not in refusal.hint

@@ -171,19 +171,20 @@ def test_last_member_is_stopped_before_the_others_are_queried(
 ) -> None:
     """Otherwise the cluster version could rise right after they have responded."""
     done = []
+    rolling = upgrade(fleet=FakeFleet())
 
     def read(host: Any) -> RaftLog:
         done.append(("read", host.name))
         return replace(LOG, cluster_version="3.6")
 
-    def control(host: Any, verb: str, *, seconds: float) -> None:
-        assert seconds == 77
-        done.append((verb, host.name))
+    def control(run: Any, verbs: dict[str, str]) -> None:
+        assert run is rolling.run
+        done.extend((verb, name) for name, verb in verbs.items())
 
     monkeypatch.setattr(raft_log, "read", read)
-    monkeypatch.setattr(rolling_upgrade.apply, "control_etcd", control)
+    monkeypatch.setattr(rolling_upgrade, "control_members", control)
     monkeypatch.setattr(RollingUpgrade, "_can_commit", lambda *_: False)
-    assert upgrade(fleet=FakeFleet(), timeout=77)._rollback_blocker("etcd02")
+    assert rolling._rollback_blocker("etcd02")
     assert done == [
         ("stop", "etcd02"),
         ("read", "etcd01"),
