@@ -67,6 +67,8 @@ def test_foreign_or_moved_member_is_diagnosed(first, others, fault, command) -> 
     assert cause.fault is fault
     assert cause.message
     assert command in cause.fix
+    if fault is Fault.UNDECIDED:
+        assert cause.fix.command == command
 
 
 @pytest.mark.parametrize(
