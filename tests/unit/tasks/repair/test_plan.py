@@ -647,6 +647,10 @@ STEPS = {
             "`inv replace-member etcd03`",
         ],
     ),
+    "expired, and the data is only unmounted": (
+        state(STOPPED, EMPTY, expired=EXPIRED),
+        ["on etcd02, mount the data disk", "`inv distribute`", "`inv start`"],
+    ),
     "expired, adopted": (
         state(STOPPED, OK, OK, expired=EXPIRED, runtimes=ADOPTED),
         [f"renew the certificates manually: {REPAIR_BEFORE_ADOPTING}", "`inv start`"],
@@ -829,6 +833,14 @@ LAST_ROUTES = {
         state(STOPPED, STOPPED, recorded_members=[NAMES]),
         "`inv start etcd01 etcd02`; then `inv remove-member etcd03`",
     ),
+    "empty, on a read-only disk": (
+        state(silent(lost_data=True, read_only="/var/lib/etcd"), OK, OK),
+        "If etcd01 is beyond repair",
+    ),
+    "renewal skips a lost host": (
+        state(OK, OK, AWAY, expired=EXPIRED),
+        "`inv distribute --without=etcd03`",
+    ),
     "last copy in a process": (
         state(WAITING, AWAY, AWAY, deleted_files=DELETED[:1]),
         "remove them from config.yaml",
@@ -922,6 +934,19 @@ ROLLBACK = rollback.mark_from_backup(OLDER)
 def test_hint_for_a_single_task_gives_the_step_its_command(hint, command) -> None:
     plan = plan_repair(state(OK, OK, OK, decisions=[Reason("a problem", hint)]))
     assert plan.routes[0].steps[0].command == command
+
+
+@pytest.mark.parametrize(
+    ("case", "kinds"),
+    [
+        ("running restore", ["host-failed", "restoring"]),
+        ("learner", ["joining"]),
+        ("CORRUPT without a quorum", ["waiting", "stopped", "stopped", "active-alarm"]),
+        ("removed member in config.yaml", ["not-a-member"]),
+    ],
+)
+def test_every_problem_has_a_kind(case: str, kinds) -> None:
+    assert [problem.kind for problem in plan_repair(ALL_CASES[case]).problems] == kinds
 
 
 def test_unrelated_broken_links_each_have_a_step() -> None:

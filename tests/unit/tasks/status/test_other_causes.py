@@ -68,7 +68,7 @@ def test_foreign_or_moved_member_is_diagnosed(first, others, fault, command) -> 
     assert cause.message
     assert command in cause.fix
     if fault is Fault.UNDECIDED:
-        assert cause.fix.command == command
+        assert (cause.fix.label, cause.fix.command) == ("", command)
 
 
 @pytest.mark.parametrize(
