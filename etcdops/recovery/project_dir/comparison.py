@@ -334,7 +334,7 @@ class StoreComparison:
             outdated = self.outdated_reason
             missing = f"{outdated.message}; " if outdated else ""
             return Reason(missing + stale.message, stale.hint)
-        can_fetch = self.is_synced and self.directory.keys.identity_public_keys
+        can_fetch = self.is_synced and self.directory.has_identity_setting
         if can_fetch and (lost := self.update.lost):
             return Reason(
                 f"this directory is missing {describe(lost)}",

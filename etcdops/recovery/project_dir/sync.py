@@ -252,7 +252,7 @@ class Syncer:
                 f"could not fetch the missing {describe(update.lost)} again, so this"
                 f" directory may not be stored until you copy it back; {DELETION_HINT}"
             )
-        elif update.lost and not comparison.directory.keys.identity_public_keys:
+        elif update.lost and not comparison.directory.has_identity_setting:
             self._warn(
                 f"new copies of this directory omit the missing {describe(update.lost)}"
                 "; only a machine with an age identity can read the earlier copies"

@@ -187,7 +187,7 @@ class Update:
         names = self._values.keys() - self.decisions.accepted - self.decisions.theirs
         held = {name for name in names if name.startswith(DRAFTS)}
         # Without an identity, the file can never be fetched. Earlier copies keep it.
-        if self.directory.keys.identity_public_keys:
+        if self.directory.has_identity_setting:
             held.update(map(entry_of, self.lost - self.own.keys()))
         return held
 

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -12,6 +17,12 @@ from etcdops.recovery.project_dir.records import decrypt
 from tests.support.fakes.control_machines import Machines, change
 
 KEY = "first/pki/ca-key.pem"
+DAMAGED = {
+    "empty": b"",
+    "truncated": b"AGE-SECRET-KEY-1QQQ",
+    "binary": bytes(range(255, -1, -1)),
+    "with a passphrase": b"age-encryption.org/v1\n",
+}
 
 
 @pytest.mark.parametrize(
@@ -55,10 +66,57 @@ def test_loss_during_an_outage_is_not_recorded(machines: Machines, capsys) -> No
     assert (machines.root / KEY).exists()
 
 
-@pytest.mark.parametrize("identity", [None, "../unplugged/age.txt"])
+@contextmanager
+def unreadable(identity: Path, how: str) -> Iterator[None]:
+    content = identity.read_bytes()
+    read_bytes = Path.read_bytes
+
+    def deny(path: Path) -> bytes:  # a file mode would not stop root
+        if path.name == identity.name:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return read_bytes(path)
+
+    with pytest.MonkeyPatch.context() as patch:
+        if how == "missing":
+            identity.unlink()
+        elif how == "denied":
+            patch.setattr(Path, "read_bytes", deny)
+        elif how == "without pyrage":
+            patch.setitem(sys.modules, "pyrage", None)
+        else:
+            identity.write_bytes(DAMAGED[how])
+        yield
+    identity.write_bytes(content)
+
+
+@pytest.mark.parametrize("how", ["missing", "denied", "without pyrage", *DAMAGED])
+@pytest.mark.parametrize("task", ["backup", "deploy"])
+def test_unreadable_identity_does_not_turn_a_loss_into_a_deletion(
+    machines: Machines, capsys, how: str, task: str
+) -> None:
+    before = machines.pki("first")
+    (machines.root / KEY).unlink()
+    with unreadable(machines.root / "age.txt", how):
+        for _ in range(2):
+            if task == "backup":
+                machines.sync("first", Sync.REPORTS_STALE)
+            else:
+                machines.deploy("first")
+        warnings = capsys.readouterr().err
+        assert "omit the missing" not in warnings
+        if how != "without pyrage":
+            assert "could not fetch the missing pki/ca-key.pem" in warnings
+            assert "missing pki/ca-key.pem" in machines.stored("first").warning.message
+    for name in ("second", "first", "second"):
+        machines.deploy(name)
+    machines.fetch("third", yes=True)
+    for name in ("first", "second", "third"):
+        assert machines.pki(name) == before
+
+
 @pytest.mark.parametrize("name", ["peer-ca-key.pem", "members/etcd01/peer-key.pem"])
-def test_machine_without_an_identity_keeps_storing(machines, capsys, identity, name):
-    machines.set("first", "backup.age.identity", identity)
+def test_machine_without_an_identity_keeps_storing(machines, capsys, name):
+    machines.set("first", "backup.age.identity", None)
     (machines.root / "first/pki" / name).unlink()
     assert "inv backup" in machines.stored("first").warning.hint
     for text in ("one", "two"):
