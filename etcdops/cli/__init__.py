@@ -14,6 +14,15 @@ from types import ModuleType
 from typing import Any
 
 
+def restore_bytecode_caching() -> None:
+    """Undo Invoke's default of not caching bytecode, which slows down every run.
+
+    Caching stays off if the user has set PYTHONDONTWRITEBYTECODE or passed -B.
+    """
+    if not sys.flags.dont_write_bytecode:
+        sys.dont_write_bytecode = False
+
+
 @contextmanager
 def _fast_import() -> Iterator[None]:
     """Speed up the import of Invoke, which is half of what is loaded at startup.
@@ -42,7 +51,7 @@ def _lazy_mock(**options: Any) -> Any:
 
 
 # The standard `inv` disables bytecode caching before it imports tasks.py.
-sys.dont_write_bytecode = False
+restore_bytecode_caching()
 
 with _fast_import():
     # The .venv/bin/inv script of every release imports main from this module.

@@ -21,7 +21,14 @@ from invoke.program import Program
 from invoke.util import helpline
 
 from etcdops import __version__, paths, program_name
-from etcdops.cli import completion, help_text, invoke_hooks, parser, usage
+from etcdops.cli import (
+    completion,
+    help_text,
+    invoke_hooks,
+    parser,
+    restore_bytecode_caching,
+    usage,
+)
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask
 from etcdops.output import discard, printable
@@ -91,8 +98,7 @@ class Inv(Program):
 
         tasks.py adds the developer tasks.
         """
-        # Invoke disables bytecode caching, which would recompile our code on every run.
-        sys.dont_write_bytecode = False
+        restore_bytecode_caching()
         if paths.IS_INSTALLED or program_name.NAME == program_name.INSTALLED:
             from etcdops.cli.tasks import ns
         else:

@@ -13,7 +13,7 @@ from invoke import Collection, task
 
 import tasks
 from etcdops.cli.program import Inv
-from tests.support.fakes.parse_only_cli import ParseOnlyInv
+from tests.support.process import Process
 from tests.support.standard_invoke import ROOT, documented_tasks_file, invoke
 
 NAMES = sorted(tasks.ns.task_names)
@@ -308,3 +308,20 @@ def test_launcher_exits_with_the_code_of_a_failed_command(monkeypatch, capsys):
 def test_bytecode_is_cached(tmp_path) -> None:
     invoke("--list", env={"PYTHONPYCACHEPREFIX": str(tmp_path)}).ok()
     assert [*tmp_path.rglob("etcdops/cli/task.*.pyc")]
+
+
+@pytest.mark.parametrize(
+    "program",
+    [("-m", "invoke"), ("-c", "from etcdops.cli import main; main()")],
+    ids=["standard", "own"],
+)
+@pytest.mark.parametrize(
+    ("flags", "env"), [(["-B"], {}), ([], {"PYTHONDONTWRITEBYTECODE": "1"})]
+)
+def test_bytecode_is_not_cached_if_the_user_says_so(
+    tmp_path, program: tuple[str, ...], flags: list[str], env: dict[str, str]
+) -> None:
+    argv = [sys.executable, *flags, *program, "--list"]
+    env = {**env, "PYTHONPYCACHEPREFIX": str(tmp_path)}
+    Process(argv, env, b"", directory=str(ROOT)).end().ok()
+    assert not [*tmp_path.rglob("*.pyc")]
