@@ -112,10 +112,12 @@ def _rollback(run: Run, members: Members, *, has_quorum: bool = True) -> Rollbac
     names = [name for pending in members.values() for name in pending.names]
     settings = ", ".join(dict.fromkeys(names))
     hint = f"correct or revert {settings} in {run.path.name}"
-    if run.task != "deploy" and any(
-        pending_settings.saved_files(pending.facts) for pending in members.values()
-    ):
-        hint += "; then `inv configure`"
+    if any(pending_settings.saved_files(pending.facts) for pending in members.values()):
+        hint += (
+            "; then `inv deploy`" if run.task == "deploy" else "; then `inv configure`"
+        )
+        if run.config.backup.include_folder:  # configure has shared the change
+            hint += "; until then, colleagues receive the failed change from the store"
 
     def undo() -> None:
         others = [name for name in run.names if name not in members]

@@ -108,6 +108,25 @@ def test_saved_files_are_ignored_once_settings_are_loaded_or_replaced() -> None:
     assert saved_files(replace(facts, conf={"ETCD_LOG_LEVEL": "warn"})) == {}
 
 
+@pytest.mark.parametrize("task", ["restart", "deploy"])
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_hint_says_that_colleagues_receive_a_configured_setting(
+    task: str, is_shared: bool
+) -> None:
+    backup = config().backup.model_copy(update={"include_folder": is_shared})
+    run = Mock(config=config().model_copy(update={"backup": backup}), task=task)
+
+    def hint(facts: HostFacts, changes: list[Change]) -> str:
+        pending = find(config(), facts, changes)
+        return settings_rollback._rollback(run, {"etcd01": pending}).hint
+
+    after_configure = hint(configured(MEMBER, CHANGES), [])
+    then = "deploy" if task == "deploy" else "configure"
+    assert f"; then `inv {then}`" in after_configure
+    assert ("until then, colleagues receive" in after_configure) == is_shared
+    assert "then" not in hint(MEMBER, CHANGES)
+
+
 def test_rollback_of_a_moved_member_keeps_its_new_address() -> None:
     url = {"ETCD_LISTEN_PEER_URLS": "https://new:2380"}
     conf = b"ETCD_LOG_LEVEL=loud\nETCD_LISTEN_PEER_URLS=https://new:2380\n"
