@@ -245,11 +245,14 @@ class Lock:
             case [cluster_check.MARKER, cluster]:
                 raise OtherCluster(cluster, host.name)
             case _:
+                message = lock.error or "the host did not report whether it is locked"
+                if not (answer or lock.ended):
+                    # This is not a hint, because summaries of several hosts omit those.
+                    message += (
+                        "; if sudo or the host is slow, raise ssh.connect_timeout"
+                    )
                 lock.end("")
-                raise HostError(
-                    lock.error or "the host did not report whether it is locked",
-                    host=host.name,
-                )
+                raise HostError(message, host=host.name)
 
     def _handle_held(self, host: Host, held: HeldLock, *, is_reacquiring: bool) -> None:
         """Raise the appropriate error for a ``held`` response.

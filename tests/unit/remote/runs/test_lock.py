@@ -692,6 +692,21 @@ def test_slow_host_gets_the_connect_timeout_to_grant_the_lock(
     assert fleet.lock.hosts == ["etcd01"]
 
 
+@pytest.mark.parametrize("prints", ["", "sudo: unable to resolve host"])
+@pytest.mark.parametrize("is_slow", [True, False])
+def test_only_a_slow_response_names_the_timeout_setting(
+    machines: dict[str, Machine], run: Make, monkeypatch, prints: str, is_slow: bool
+) -> None:
+    script = f"printf '{prints}' >&2; {'cat >/dev/null' if is_slow else 'exit 1'}"
+    monkeypatch.setattr(lock_module.host_scripts, "LOCK", SimpleNamespace(text=script))
+    monkeypatch.setattr(lock_module.echo, "announce", lambda *args: None)
+    monkeypatch.setattr(lock_module, "RESPONSE_TIMEOUT", 1 if is_slow else 60)
+    fleet = run("A", only=["etcd01"])
+    message = fleet.lock.take(fleet, ["etcd01"])["etcd01"].message
+    assert ("raise ssh.connect_timeout" in message) == is_slow
+    assert is_slow or prints in message
+
+
 def until(what: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 10
     while not what():
