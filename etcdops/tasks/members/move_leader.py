@@ -23,7 +23,10 @@ def move_leader(run: Run, to: str) -> None:
     views = query_members(run)
     leader = quorum_and_leader.find_leader(views)
     if not leader:
-        raise check_health(run.config.names, views).error("the cluster has no leader")
+        problem = "could not find the leader"  # its host may just be unreachable
+        if quorum_and_leader.has_lost_quorum(views):
+            problem = "the cluster has no leader"
+        raise check_health(run.config.names, views).error(problem)
     if leader == to:
         run.ui.result(f"{leader} is already the leader")
         return

@@ -1,0 +1,34 @@
+"""move-leader claims that there is no leader only if the members say so."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.errors import HostError, Unhealthy
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.host_results import HostResults
+from etcdops.tasks.members import move_leader
+from tests.unit.build import view
+from tests.unit.runs import build_run
+
+SLOW = HostError("the host did not report whether it is locked")
+STOPPED = View(error="etcd is not running")
+
+
+@pytest.mark.parametrize(
+    ("results", "headline"),
+    [
+        ([SLOW, SLOW, SLOW], "could not find the leader"),
+        ([SLOW, view("etcd02"), view("etcd03")], "could not find the leader"),
+        ([STOPPED, STOPPED, STOPPED], "the cluster has no leader"),
+    ],
+)
+def test_unreachable_leader_is_not_a_missing_leader(
+    monkeypatch: pytest.MonkeyPatch, results: list[View | HostError], headline: str
+) -> None:
+    run = build_run()
+    views = HostResults(dict(zip(run.config.names, results, strict=True)))
+    monkeypatch.setattr(move_leader, "query_members", lambda run: views)
+    with pytest.raises(Unhealthy) as raised:
+        move_leader.move_leader(run, "")
+    assert raised.value.headline == headline
