@@ -3,7 +3,8 @@
 #   the rest: files and directories to search for certificates and keys
 #   OLD_UNIT  if set, the unit whose address filter is about to be dropped
 # Output:
-#   client     LOCAL_ADDRESS:PORT REMOTE_ADDRESS, in hexadecimal, for each connection
+#   socket     LOCAL_ADDRESS:PORT REMOTE_ADDRESS:PORT INODE, for each connection
+#   own        INODE, for each socket of etcd or of our timers
 #   pem        PATH, for each certificate or key
 #   key        PATH, for each private key
 #   reader     ACCOUNT PATH, for each account other than root and etcd's own
@@ -24,19 +25,12 @@ own_sockets() {
     done
 }
 
-report_clients() {
-    # The local end, the remote end and the inode of each established connection
-    fields='\([^ ]*\) \([^ ]*\) 01 \([^ ]* *\)\{5\}\([0-9]*\)'
-    sockets=$(sed -n "s/^ *[0-9]*: $fields .*/\1 \2 \4/p" /proc/net/tcp /proc/net/tcp6)
-    own=$(own_sockets | sed -n 's/.*socket://p')
-    own_ends=$(echo "$sockets" | while read -r here _ inode; do
-        case $own in *"[$inode]"*) echo "<$here>" ;; esac
-    done)
-    echo "$sockets" | while read -r here there _; do
-        # A socket that listens on all addresses shows IPv4 clients in IPv6 form.
-        case $own_ends in *"<${there#0000000000000000FFFF0000}>"*) continue ;; esac
-        [ -z "$here" ] || report client "$here$tab${there%:*}"
-    done
+# There may be tens of thousands, so the control machine joins the two lists.
+report_sockets() {
+    # State 01 is "established". sed would be slow at picking the fields.
+    grep -h ':[0-9A-F]\{4\} 01 ' /proc/net/tcp /proc/net/tcp6 | sed 's/^ *[0-9]*:/socket/' |
+        tr -s ' ' '\t' | cut -f 1-3,10
+    own_sockets | sed -n "s/.* socket:\[/own$tab/p" | tr -d ']'
 }
 
 # Prints UID, GID and setpriv's option for the groups. A running service may have more
@@ -105,7 +99,7 @@ report_address_filter() {
 }
 
 {
-    report_clients
+    report_sockets
     [ -z "${OLD_UNIT:-}" ] || report_address_filter
     [ $# = 0 ] || report_pem_files "$@"
 } 2>/dev/null || :

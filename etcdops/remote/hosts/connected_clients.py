@@ -11,6 +11,9 @@ from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Fleet, Host
 
+# A socket that listens on all addresses shows IPv4 clients with this prefix.
+IPV4_MAPPED = "0000000000000000FFFF0000"
+
 
 def read(fleet: Fleet) -> set[str]:
     """Return the addresses connected to any host, including those of other members."""
@@ -56,14 +59,22 @@ class Socket(NamedTuple):
 
 
 def parse_sockets(report: Report) -> list[Socket]:
-    """Return the connections that access.sh reports."""
-    sockets = []
-    for local, remote in report.of_kind("client"):
-        address, _, port = local.partition(":")
-        sockets.append(
-            Socket(decode_address(address), int(port, 16), decode_address(remote))
-        )
-    return sockets
+    """Return the connections that access.sh reports, once for each remote address.
+
+    Those that come from etcd's own gateway or from our timers are omitted.
+    """
+    rows = report.of_kind("socket")
+    own_inodes = {inode for (inode,) in report.of_kind("own")}
+    own_ends = {local for local, _, inode in rows if inode in own_inodes}
+    distinct = dict.fromkeys(
+        (*local.split(":"), remote.partition(":")[0])
+        for local, remote, _ in rows
+        if remote.removeprefix(IPV4_MAPPED) not in own_ends
+    )
+    return [
+        Socket(decode_address(address), int(port, 16), decode_address(remote))
+        for address, port, remote in distinct
+    ]
 
 
 def decode_address(text: str) -> str:

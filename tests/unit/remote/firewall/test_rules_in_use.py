@@ -82,9 +82,7 @@ def test_needed_rule_is_kept_unless_the_caller_asks(monkeypatch, may_lock_out):
 
 def test_only_the_given_hosts_are_queried_for_their_clients():
     host = Mock()
-    host.run.return_value.stdout = (
-        "client\t0B0200C0:094B\t330200C0\nclient\t0B0200C0:094B\t320200C0"
-    )
+    host.run.return_value.stdout = "socket\t0B0200C0:094B\t330200C0:C000\t1\nsocket\t0B0200C0:094B\t320200C0:C000\t1"
     run = build_run(config=keeping(config()), fleet=FakeFleet(lambda _: host))
     (used,) = rules_in_use.find(run, {"etcd01": HostPorts(firewall=ufw())})
     assert "192.0.2.50, 192.0.2.51" in str(used)
@@ -98,7 +96,7 @@ def test_only_the_given_hosts_are_queried_for_their_clients():
 def test_trusted_interface_admits_only_its_own_clients(interface):
     host = Mock()
     host.run.return_value.stdout = (
-        f"client\t0B0200C0:094B\t320200C0\nroute\t{CLIENT.remote}\t{interface}"
+        f"socket\t0B0200C0:094B\t320200C0:C000\t1\nroute\t{CLIENT.remote}\t{interface}"
     )
     run = build_run(config=keeping(config()), fleet=FakeFleet(lambda _: host))
     trusted = zone(name="trusted", target="ACCEPT", interfaces="wg0")

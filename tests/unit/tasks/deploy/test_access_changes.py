@@ -28,8 +28,8 @@ from tests.support.fakes.fleet import FakeFleet
 
 HTTP = "http://192.0.2.11:2379,http://127.0.0.1:2379"
 HTTPS = HTTP.replace("http", "https")
-ON_LOOPBACK = "client 0100007F:094B 0100007F"
-ON_SECOND_ADDRESS = "client 0000000000000000FFFF0000630200C0:094B 640200C0"
+ON_LOOPBACK = "socket 0100007F:094B 0100007F:C000 1"
+ON_SECOND_ADDRESS = "socket 0000000000000000FFFF0000630200C0:094B 640200C0:C000 1"
 
 
 def checked_harms(transition, report):
@@ -150,7 +150,7 @@ def test_closed_metrics_listener_is_a_change_of_access(hosts, expected):
         for host in hosts
     )
     transition = Transition(config().member("etcd01"), old, new, "root")
-    report = Report("client\t630200C0:094D\t640200C0")
+    report = Report("socket\t630200C0:094D\t640200C0:C000\t1")
     assert checked_harms(transition, report) == expected
 
 

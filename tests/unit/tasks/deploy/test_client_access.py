@@ -211,9 +211,9 @@ def test_closing_a_listen_address_needs_confirmation(
     host = change({}, {}, listen=old)["etcd01"]
     host = replace(host, config=after, member=after.member("etcd01"))
     assert asks({"etcd01": host}, terminal=True) == is_closed
-    assert not asks({"etcd01": host}, "client\t0100007F:0016\t0100007F")
+    assert not asks({"etcd01": host}, "socket\t0100007F:0016\t0100007F:C000\t1")
     loopback6 = "00000000000000000000000001000000"
-    connected = f"client\t{loopback6}:094B\t{loopback6}"
+    connected = f"socket\t{loopback6}:094B\t{loopback6}:C000\t1"
     assert asks({"etcd01": host}, connected) == is_closed
 
 
