@@ -87,22 +87,19 @@ def task_lockouts(
                 kind="certificate-not-root",
             )
         is_scheduled = tls and paths.BACKUP_SERVICE in fact.paths
-        if is_scheduled and _is_schedule_outdated(run, fact):
+        if is_scheduled and not _can_schedule_log_in(fact):
             yield fact.refused(
-                "its scheduled backups would fail: their script or units are out of"
-                " date",
+                "its scheduled backups would fail: their script is out of date",
                 "`inv snapshot.schedule`",
                 kind="schedule-outdated",
             )
 
 
-def _is_schedule_outdated(run: Run, fact: HostFacts) -> bool:
-    changes = diff(backup_units.resources(run.config, fact), fact)
-    outdated = {change.resource.path for change in changes}
+def _can_schedule_log_in(fact: HostFacts) -> bool:
+    """Return whether the backup script is known to log in. Its units play no part."""
+    script = fact.paths.get(paths.BACKUP)
     # Every release that records its files' digests has a script that can log in.
-    if paths.BACKUP in fact.paths and fact.paths[paths.BACKUP].is_ours:
-        outdated.discard(paths.BACKUP)
-    return bool(outdated)
+    return bool(script and script.is_ours) or not diff([backup_units.program()], fact)
 
 
 @dataclass(frozen=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from etcdops import paths
 from tests.compatibility.stored import HERE, put_cluster
 from tests.support.hosts import NAMES, Project
 from tests.support.phrases import phrase
@@ -24,6 +25,12 @@ def test_update_causes_no_warning_and_no_restart(hosts, tmp_path):
     assert note in findings
     assert phrase("differs from config.yaml: ") not in findings
     assert phrase("nothing to do: ") in ours.inv("move-member", NAMES[0]).ok().stdout
+
+    # A script without a recorded digest may be from a release that cannot log in.
+    digests = "/etc/etcd/written.sha256"
+    hosts.sh(NAMES[0], f"sed -i.kept '\\|{paths.BACKUP}$|d' {digests}")
+    ours.refuses(3, task=("auth-enable", "--yes"), kind="schedule-outdated")
+    hosts.sh(NAMES[0], f"mv {digests}.kept {digests}")
 
     ours.inv("auth-enable", "--yes").ok()
     hosts.each("systemctl start etcdops-backup.service")

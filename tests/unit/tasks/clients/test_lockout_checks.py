@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,7 +15,8 @@ from etcdops.config.settings import AuthSection
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.pki.keystore import Keystore
 from etcdops.remote.cluster.auth_state import AuthState
-from etcdops.remote.hosts.resources import Change, File
+from etcdops.remote.hosts import backup_units
+from etcdops.remote.hosts.facts import PathFact
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.clients import lockout_checks
 from etcdops.tasks.clients.application import Application
@@ -176,6 +177,16 @@ def test_registered_application_needs_a_user(users: dict, kinds: list[str]) -> N
 
 READY = AuthState(False, True, "root")
 NO_CERTIFICATES = AuthState(False, False, "")
+DIGEST = hashlib.sha256(backup_units.program().content).hexdigest()
+SCRIPTS = {
+    name: {paths.BACKUP: PathFact("file", 0o755, "root:root", digest, is_ours=is_ours)}
+    for name, digest, is_ours in (
+        ("current", DIGEST, None),
+        ("recent script", "other", True),
+        ("unknown script", "other", None),
+        ("edited script", "other", False),
+    )
+}
 
 
 @pytest.mark.parametrize(
@@ -189,28 +200,21 @@ NO_CERTIFICATES = AuthState(False, False, "")
         (True, "", READY, "current", []),
         (True, "", READY, "recent script", []),
         (True, "", READY, "unknown script", ["schedule-outdated"]),
-        (True, "secret", READY, "outdated", ["schedule-outdated"]),
+        (True, "", READY, "edited script", ["schedule-outdated"]),
+        (True, "secret", READY, "no script", ["schedule-outdated"]),
         (False, "", NO_CERTIFICATES, "", ["password-needed"]),
         (False, "secret", NO_CERTIFICATES, "", []),
-        (False, "secret", NO_CERTIFICATES, "outdated", ["schedule-needs-password"]),
+        (False, "secret", NO_CERTIFICATES, "current", ["schedule-needs-password"]),
     ],
 )
 def test_login_that_would_fail_is_refused(
-    monkeypatch, tls: bool, password: str, state: AuthState, schedule: str, kinds: list
+    tls: bool, password: str, state: AuthState, schedule: str, kinds: list
 ) -> None:
     user = "ops" if password else ""
     settings = config(tls=tls).model_copy(update={"auth": AuthSection(user=user)})
     run = build_run(config=settings, credentials=Credentials(user, password))
-    script = replace(path(), is_ours=None if schedule == "unknown script" else True)
-    files = {paths.BACKUP_SERVICE: path(), paths.BACKUP: script}
+    # The unit differs from the current one in every case.
+    files = {paths.BACKUP_SERVICE: path(), **SCRIPTS.get(schedule, {})}
     fact = fresh(paths=files if schedule else {})
-
-    def diff(*args: object) -> list[Change]:
-        assert args == ((run.config, fact), fact)
-        file = File(paths.BACKUP if "script" in schedule else paths.BACKUP_SERVICE, b"")
-        return [] if schedule == "current" else [Change(file, "changed")]
-
-    monkeypatch.setattr(lockout_checks.backup_units, "resources", lambda *args: args)
-    monkeypatch.setattr(lockout_checks, "diff", diff)
     refusals = lockout_checks.task_lockouts(run, {"etcd01": fact}, {"etcd01": state})
     assert [refusal.kind for refusal in refusals] == kinds
