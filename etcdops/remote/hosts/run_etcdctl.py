@@ -9,6 +9,7 @@ from __future__ import annotations
 from etcdops.errors import HostError
 from etcdops.formats.etcd.etcdctl_output import reason
 from etcdops.remote.ssh import Host
+from etcdops.remote.ssh.timeouts import Timeout
 
 GRACE = 60  # seconds added to etcdctl's own timeout for the host command
 
@@ -43,7 +44,7 @@ def run_client(
     script: str,
     *args: str,
     stdin: bytes = b"",
-    timeout: float | None = None,
+    timeout: Timeout = None,
     failed: str = "",
 ) -> str:
     """Run a shell script that calls ``client``, and return its output.

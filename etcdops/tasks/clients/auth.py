@@ -71,13 +71,13 @@ def auth_enable(run: Run) -> None:
         f"{user.user} with its password" if user.user else f"{ROOT} with a certificate"
     )
     login_summary = f"etcdops logs in as {login}"
-    _, access = users_and_roles.read(run)
     if any(state.on for state in states.values()):
+        _, access = users_and_roles.read(run, ())
         _test_access(run)
         # An interrupted run may have left the rescue user behind.
         delete = _etcdctl_step(run, "user", "delete", RESCUE_USER)
         if (
-            RESCUE_USER in access.users
+            RESCUE_USER in access.all_users
             and execute_plan(run, [delete], effects=()) is None
         ):
             return
@@ -86,6 +86,8 @@ def auth_enable(run: Run) -> None:
         run.ui.result(f"nothing to do: authentication is on, and {login_summary}")
         return
     usage = lockout_checks.read_usage(run, facts)
+    # Roles matter only if there are keys that a program must still be able to read.
+    _, access = users_and_roles.read(run, None if usage.keys else ())
     own_users = [user.user, RESCUE_USER]
     reasons = lockout_checks.program_lockouts(usage, access, own_users=own_users)
     preflight.refuse([*lockout_checks.task_lockouts(run, facts, states), *reasons])
@@ -107,7 +109,7 @@ def auth_enable(run: Run) -> None:
         credentials.confirm_password(user, password_prompt())
         run.confirm(question)
 
-    steps = _enable_steps(run, access.users)
+    steps = _enable_steps(run, access.all_users)
     if execute_plan(run, steps, ask, effects=[NewLogin()]) is not None:
         run.ui.result(
             f"authentication is on and was tested on {', '.join(run.names)};"

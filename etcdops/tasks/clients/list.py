@@ -27,7 +27,7 @@ def list_(run: Run) -> None:
     access: Access | None = None
     query_error: OpsError | None = None
     try:
-        _, access = users_and_roles.read(run, ())
+        _, access = users_and_roles.read(run, [client.name for client in clients])
     except OpsError as error:
         query_error = error
     other_users = users_and_roles.unknown_users(run, access) if access else []

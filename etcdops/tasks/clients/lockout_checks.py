@@ -166,7 +166,7 @@ def program_lockouts(
                 kind="keys-without-role",
             )
     for client in usage.applications:
-        if client.name not in access.users:
+        if client.name not in access.all_users:
             yield Refused(
                 f"{client.name} would be locked out: etcd has no user for it, perhaps"
                 " because an older backup was restored",

@@ -114,7 +114,7 @@ def _refuse_user_added_elsewhere(run: Run, name: str) -> None:
         return
     # If the cluster is unreachable, the caller reports the name as unknown instead.
     with tolerate(HostError, HostsFailed):
-        _, access = users_and_roles.read(run, [name])
+        _, access = users_and_roles.read(run, ())
         if name in users_and_roles.unknown_users(run, access):
             raise UsageError(
                 f"etcd has a user {name}, but {run.config.pki.dir} does not have its"

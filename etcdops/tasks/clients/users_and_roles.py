@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
-from etcdops.errors import HostError, Refused
+from etcdops.errors import HostError, HostsFailed, Refused
 from etcdops.formats.etcd.credentials import PROMETHEUS, ROOT
 from etcdops.formats.etcd.key_format import range_end
 from etcdops.remote.cluster import auth_state, health_gate
@@ -20,17 +21,27 @@ from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
+from etcdops.remote.ssh import Host
+from etcdops.remote.ssh.timeouts import TimeoutPolicy
 from etcdops.tasks.clients.application import Application, read_all
 
-READ_ACCESS_SCRIPT = r"""
-ask() { client --command-timeout=10s "$@"; }
-users=$(ask user list) && roles=$(ask role list) || exit
-[ $# -gt 0 ] || { set -f && set -- $users $roles; }
-for name; do
-    report "user $name" "$(ask --write-out=json user get "$name" 2>/dev/null)"
-    report "role $name" "$(ask --write-out=json role get "$name" 2>/dev/null)"
+LIST_SCRIPT = r"""
+for kind in user role; do
+    names=$(client --command-timeout=10s --write-out=json $kind list) || exit
+    report ${kind}s "$names"
 done
 """
+# Each line of input is "user NAME" or "role NAME". It may have been deleted since it
+# was listed, but no other failure may pass for that.
+GET_SCRIPT = r"""
+get() { client --command-timeout=10s --write-out=json "${1%% *}" get -- "${1#* }"; }
+while IFS= read -r item; do
+    printf '\n%s\t' "$item"
+    error=$(get "$item" 2>&1 >&3 </dev/null) ||
+        case $error in *' name not found'*) ;; *) give_up "$error" ;; esac
+done 3>&1
+"""
+SECONDS_PER_GET = 1  # in addition to ssh.command_timeout
 ADDED_ELSEWHERE_HINT = (
     "if client.add was run from another copy of that directory, get that copy:"
     " docs/team.md"
@@ -92,30 +103,59 @@ class Access:
         on: Whether authentication is enabled.
         users: The roles of each user.
         roles: The permissions of each role.
+        other_users: The names of the users that were not queried.
     """
 
     on: bool = False
     users: Mapping[str, Sequence[str]] = field(default_factory=dict)
     roles: Mapping[str, Sequence[Permission]] = field(default_factory=dict)
+    other_users: frozenset[str] = frozenset()
+
+    @property
+    def all_users(self) -> frozenset[str]:
+        return self.other_users.union(self.users)
 
 
-def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
-    """Query the users and roles with these names, or all if ``names`` is empty.
+def read(run: Run, names: Collection[str] | None) -> tuple[str, Access]:
+    """List the users, and query the users and roles with these names; None means all.
 
-    Return the name of the first member that responded, and its response.
+    Each query starts etcdctl and may cost etcd a login, so only one member gets them.
+    Return the name of that member, and its response.
     """
-    script = auth_state.IS_ON_SCRIPT + READ_ACCESS_SCRIPT
-    responses = run.fleet.try_all(lambda host: parse(run_client(host, script, *names)))
-    if not responses:
-        health_gate.require_quorum(run, HostError)
-        responses.raise_errors()
-    return next(iter(responses.items()))
+    script = auth_state.IS_ON_SCRIPT + LIST_SCRIPT
+    listings = run.fleet.try_all(lambda host: run_client(host, script))
+    errors = dict(listings.errors)
+    for member, listing in listings.items():
+        query = partial(_get, listing=Report(listing), names=names)
+        responses = run.fleet.try_all(query, [member])
+        if responses:
+            return member, parse(listing + responses[member])
+        errors |= responses.errors
+    health_gate.require_quorum(run, HostError)
+    raise HostsFailed([*errors.values()])
+
+
+def _get(host: Host, listing: Report, names: Collection[str] | None) -> str:
+    items = [
+        f"{kind} {name}\n"
+        for kind in ("user", "role")
+        for name in _listed(listing, f"{kind}s")
+        if names is None or name in names
+    ]
+    if not items:
+        return ""
+    timeout = TimeoutPolicy(extra=SECONDS_PER_GET * len(items))
+    return run_client(host, GET_SCRIPT, stdin="".join(items).encode(), timeout=timeout)
+
+
+def _listed(listing: Report, kind: str) -> list[str]:
+    return json.loads(listing[kind]).get(kind) or []
 
 
 def unknown_users(run: Run, access: Access) -> list[str]:
     """Return the users that belong to neither etcdops nor a registered application."""
     own = {client.name for client in read_all(run.keystore)}
-    return sorted(access.users.keys() - own - {ROOT, PROMETHEUS, run.config.auth.user})
+    return sorted(access.all_users - own - {ROOT, PROMETHEUS, run.config.auth.user})
 
 
 def parse(report: str) -> Access:
@@ -130,7 +170,8 @@ def parse(report: str) -> Access:
         elif kind == "role" and text:
             permissions = json.loads(text).get("perm") or ()
             roles[name] = tuple(map(_parse_permission, permissions))
-    return Access("on" in values, users, roles)
+    others = frozenset(_listed(values, "users")).difference(users)
+    return Access("on" in values, users, roles, others)
 
 
 def _parse_permission(fields: Mapping[str, Any]) -> Permission:

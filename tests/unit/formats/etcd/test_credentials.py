@@ -349,7 +349,7 @@ def permit(
     monkeypatch.setattr(
         auth.users_and_roles,
         "read",
-        lambda run: (
+        lambda run, names: (
             "etcd01",
             auth.users_and_roles.Access(users=dict.fromkeys(etcd.users, ())),
         ),

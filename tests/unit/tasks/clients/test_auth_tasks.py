@@ -84,8 +84,11 @@ class Cluster:
     def _states(self) -> dict[str, AuthState]:
         return {"etcd01": AuthState(self.on, True, ROOT)}
 
-    def _access(self) -> tuple[str, Access]:
-        return "etcd01", Access(users=dict.fromkeys(self.users, (ROOT,)))
+    def _access(self, names: tuple[()] | None) -> tuple[str, Access]:
+        if names is None:
+            assert self.usage.keys and not self.on, "nothing depends on the roles"
+            return "etcd01", Access(users=dict.fromkeys(self.users, (ROOT,)))
+        return "etcd01", Access(other_users=frozenset(self.users))
 
     def _usage(self, facts) -> ClusterUsage:
         assert facts == self.facts

@@ -231,7 +231,8 @@ class Cluster:
 
     def read_access(self, names: Sequence[str]) -> tuple[str, Access]:
         users = {name: [] for name in names if name in self.access.users}
-        return "etcd02", replace(self.access, users=users)
+        others = frozenset(self.access.users).difference(users)
+        return "etcd02", replace(self.access, users=users, other_users=others)
 
     def change_access(self, member: str, commands: Sequence[Any], _: str) -> None:
         self.log += [" ".join([member, *command]) for command in commands]
