@@ -66,7 +66,7 @@ def correct_mistakes(ours: Project, theirs: Project) -> None:
 def correct_a_configured_mistake(ours: Project, theirs: Project) -> None:
     with ours.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
         run_all(ours, "configure")
-        ours.inv("restart").failed(4)
+        ours.inv("restart").failed(4, phrase("until then, colleagues receive"))
     run_all(ours, "configure")
     run_all(theirs, "backup")
     assert "ExecStartPre" not in (theirs.directory / "config.yaml").read_text()
@@ -148,6 +148,24 @@ def take_a_key_offline(ours: Project, theirs: Project) -> None:
     offline.rename(key)
     run_all(ours, "backup")
     run_all(theirs, "client.add shop /shop/")
+
+
+def lose_a_key_while_the_identity_is_unmounted(ours: Project, theirs: Project) -> None:
+    identity = Path(ours.config["backup"]["age"]["identity"])
+    key = ours.directory / "pki/ca-key.pem"
+    content = key.read_bytes()
+    unmounted = identity.rename(identity.with_suffix(".unmounted"))
+    key.unlink()
+    assert phrase("could not fetch the missing") in ours.inv("backup").ok().stderr
+    ours.inv("upkeep")
+    unmounted.rename(identity)
+    run_all(theirs, "deploy")
+    run_all(ours, "deploy", "client.add shop /shop/")
+    run_all(theirs, "deploy")
+    new = elsewhere(ours, theirs.directory.with_name("new"))
+    new.inv(*way_back(ours), "--yes").ok()
+    for each in (ours, theirs, new):
+        assert (each.directory / "pki/ca-key.pem").read_bytes() == content
 
 
 def replace_a_key_with_a_request(ours: Project, theirs: Project) -> None:
@@ -271,6 +289,7 @@ WORKFLOWS = (
     turn_off_the_gateway,
     remove_a_colleague,
     take_a_key_offline,
+    lose_a_key_while_the_identity_is_unmounted,
     replace_a_key_with_a_request,
     work_while_git_fails,
     reuse_a_host_with_a_copy,
