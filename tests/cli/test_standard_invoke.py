@@ -13,6 +13,7 @@ from invoke import Collection, task
 
 import tasks
 from etcdops.cli.program import Inv
+from tests.support.fakes.parse_only_cli import ParseOnlyInv
 from tests.support.process import Process
 from tests.support.standard_invoke import ROOT, documented_tasks_file, invoke
 

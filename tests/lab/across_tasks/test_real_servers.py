@@ -10,11 +10,11 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.lab.conftest import NewProject
 from tests.support.cluster.directories import HOST, run_all
 from tests.support.cluster.members import address
 from tests.support.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 from tests.support.scenarios import guide, installations
 from tests.support.scenarios.layouts import shape
 

@@ -5,7 +5,7 @@ import pytest
 from etcdops import host_scripts
 from etcdops.remote.hosts.connected_clients import Socket, parse, parse_sockets
 from etcdops.remote.hosts.script_report import Report
-from tests.unit.fake_host import FakeHosts
+from tests.support.fakes.hosts import FakeHosts
 
 LOOPBACK, LOOPBACK6 = "0100007F", "00000000000000000000000001000000"
 

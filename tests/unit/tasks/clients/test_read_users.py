@@ -8,7 +8,7 @@ import pytest
 
 from etcdops.errors import HostsFailed
 from etcdops.tasks.clients import users_and_roles
-from tests.unit.fake_host import FakeHosts
+from tests.support.fakes.hosts import FakeHosts
 
 NAMES = ("etcd01", "etcd02", "etcd03")
 USERS = ["shop", "two words", "-dash", "deleted"]

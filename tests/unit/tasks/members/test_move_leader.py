@@ -8,8 +8,8 @@ from etcdops.errors import HostError, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
 from etcdops.tasks.members import move_leader
-from tests.unit.build import view
-from tests.unit.runs import build_run
+from tests.support.builders.cluster_state import view
+from tests.support.builders.runs import build_run
 
 SLOW = HostError("the host did not report whether it is locked")
 STOPPED = View(error="etcd is not running")
