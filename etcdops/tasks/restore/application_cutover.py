@@ -9,10 +9,10 @@ waits for Kubernetes.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Self
 
@@ -239,8 +239,10 @@ class ApplicationCutover:
                 what = f"{client.name} still has the password from the snapshot"
                 hint = f"`inv client.renew {client.name} --password`"
                 run.warn_and_continue(str(error), Reason(what, hint))
+        names = [client.name for client in self._to_recreate]
+        read_access = cache(lambda: users_and_roles.read(run, names))
         for client in self._to_recreate:
-            self._recreate(run, client)
+            self._recreate(run, client, read_access)
         to_do = [
             Reason(
                 f"{name} keeps the password from the snapshot, which is not in"
@@ -260,11 +262,16 @@ class ApplicationCutover:
             to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
         return to_do
 
-    def _recreate(self, run: Run, client: Application) -> None:
+    def _recreate(
+        self,
+        run: Run,
+        client: Application,
+        read_access: Callable[[], tuple[str, users_and_roles.Access]],
+    ) -> None:
         """Recreate the user and role that client.add created after the snapshot."""
         name = client.name
         try:
-            member, access = users_and_roles.read(run, [name])
+            member, access = read_access()
             for refusal in users_and_roles.conflict_refusals(client, access):
                 raise refusal
             commands = users_and_roles.plan(client, access)
