@@ -113,11 +113,12 @@ def _rollback(run: Run, members: Members, *, has_quorum: bool = True) -> Rollbac
     settings = ", ".join(dict.fromkeys(names))
     hint = f"correct or revert {settings} in {run.path.name}"
     if any(pending_settings.saved_files(pending.facts) for pending in members.values()):
-        hint += (
-            "; then `inv deploy`" if run.task == "deploy" else "; then `inv configure`"
-        )
+        until = "your next deploy"
+        if run.task != "deploy":
+            hint += "; then `inv configure`"
+            until = "then"
         if run.config.backup.include_folder:  # configure has shared the change
-            hint += "; until then, colleagues receive the failed change from the store"
+            hint += f"; until {until}, colleagues receive this change from the store"
 
     def undo() -> None:
         others = [name for name in run.names if name not in members]

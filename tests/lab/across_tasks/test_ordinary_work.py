@@ -66,7 +66,7 @@ def correct_mistakes(ours: Project, theirs: Project) -> None:
 def correct_a_configured_mistake(ours: Project, theirs: Project) -> None:
     with ours.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
         run_all(ours, "configure")
-        ours.inv("restart").failed(4, phrase("until then, colleagues receive"))
+        ours.inv("restart").failed(4, phrase("colleagues receive this change"))
     run_all(ours, "configure")
     run_all(theirs, "backup")
     assert "ExecStartPre" not in (theirs.directory / "config.yaml").read_text()

@@ -121,10 +121,10 @@ def test_hint_says_that_colleagues_receive_a_configured_setting(
         return settings_rollback._rollback(run, {"etcd01": pending}).hint
 
     after_configure = hint(configured(MEMBER, CHANGES), [])
-    then = "deploy" if task == "deploy" else "configure"
-    assert f"; then `inv {then}`" in after_configure
-    assert ("until then, colleagues receive" in after_configure) == is_shared
-    assert "then" not in hint(MEMBER, CHANGES)
+    assert ("; then `inv configure`" in after_configure) == (task != "deploy")
+    until = "your next deploy" if task == "deploy" else "then"
+    assert (f"until {until}, colleagues receive" in after_configure) == is_shared
+    assert ";" not in hint(MEMBER, CHANGES)
 
 
 def test_rollback_of_a_moved_member_keeps_its_new_address() -> None:
