@@ -28,8 +28,8 @@ own_sockets() {
 # There may be tens of thousands, so the control machine joins the two lists.
 report_sockets() {
     # State 01 is "established". sed would be slow at picking the fields.
-    grep -h ':[0-9A-F]\{4\} 01 ' /proc/net/tcp /proc/net/tcp6 | sed 's/^ *[0-9]*:/socket/' |
-        tr -s ' ' '\t' | cut -f 1-3,10
+    grep -h ':[0-9A-F]\{4\} 01 ' /proc/net/tcp /proc/net/tcp6 |
+        sed 's/^ *[0-9]*:/socket/' | tr -s ' ' '\t' | cut -f 1-3,10
     own_sockets | sed -n "s/.* socket:\[/own$tab/p" | tr -d ']'
 }
 
