@@ -12,6 +12,7 @@ from etcdops.tasks.lab.process import ENVIRONMENT, run
 # Go's official installation directory, which is not on sudo's PATH.
 GO_BIN_DIR = "/usr/local/go/bin"
 BUILD_TIMEOUT = 900.0
+BUILD_FLAGS = ("-trimpath", "-ldflags=-s -w")
 
 
 def obtain_etcd(version: str, report: Callable[[str], None]) -> Path:
@@ -73,19 +74,16 @@ def build(
     )
     (directory / "go.mod").write_text(f"module lab\n\ngo 1.21\n\n{requires}")
     # -mod=mod lets go complete go.mod and go.sum.
-    environment = ["CGO_ENABLED=0", "GOFLAGS=-mod=mod", "GOWORK=off"]
-    argv = [
-        find_go() or "go",
-        "build",
-        "-trimpath",
-        "-ldflags=-s -w",
-        "-o",
-        f"{directory}/bin/",
-        *packages,
-    ]
-    run(
-        ["env", f"--chdir={directory}", *environment, *argv],
+    flags = ["-mod=mod", *BUILD_FLAGS, "-o", f"{directory}/bin/"]
+    run_go(directory, "build", *flags, *packages, log=log)
+    return directory / "bin"
+
+
+def run_go(directory: Path, *args: str, log: Path | None = None) -> str:
+    """Run go on the module in ``directory``, regardless of the user's GOFLAGS."""
+    environment = ["CGO_ENABLED=0", "GOFLAGS=-buildvcs=false", "GOWORK=off"]
+    return run(
+        ["env", f"--chdir={directory}", *environment, find_go() or "go", *args],
         log=log,
         seconds=BUILD_TIMEOUT,
     )
-    return directory / "bin"
