@@ -1,0 +1,27 @@
+"""Every task that can change something runs under the Go application, or is exempt."""
+
+from __future__ import annotations
+
+import inspect
+
+from etcdops.cli.tasks import ns
+from tests.support.scenarios.under_go_application import EXEMPT, SCENARIOS
+
+
+def changing_tasks() -> set[str]:
+    """Return the tasks that are not declared read-only, or that have exceptions."""
+    names = set()
+    for task in map(ns.__getitem__, ns.task_names):
+        options = inspect.getclosurevars(task.body).nonlocals["options"]
+        if options.unless or not options.read_only:
+            names.add(task.runtime_support_key)
+    return names
+
+
+def test_every_changing_task_is_included_or_exempt() -> None:
+    included = {step.task for steps in SCENARIOS for step in steps}
+    assert changing_tasks() - included == EXEMPT.keys(), (
+        "add the task to a scenario in tests/support/scenarios/under_go_application.py,"
+        " or to EXEMPT if it cannot affect a running cluster"
+    )
+    assert all(EXEMPT.values())
