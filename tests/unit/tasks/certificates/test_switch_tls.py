@@ -14,6 +14,7 @@ import pytest
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_results import HostResults
+from etcdops.pki.client_advice import RESTART_APPLICATION
 from etcdops.remote.cluster import rolling_restart
 from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.desired import DesiredHost
@@ -417,3 +418,20 @@ def test_rollback_restarts_a_member_that_systemd_starts_meanwhile(
     change.run.names = ["etcd01"]
     TlsChange._roll_back(change, "etcd01", PLAIN)
     restart.assert_called_once()
+
+
+@pytest.mark.parametrize(
+    ("stage", "tls", "is_asked"),
+    [(PEERS, True, True), (TLS, True, False), (BOTH, False, False)],
+    ids=["clients must switch", "they have switched", "disable-tls"],
+)
+def test_restart_is_requested_along_with_the_ca_file(
+    monkeypatch: pytest.MonkeyPatch, stage: TlsStage, tls: bool, is_asked: bool
+) -> None:
+    monkeypatch.setattr(switch_tls, "execute_plan", lambda *_, **__: 1.0)
+    change = Mock(stages=dict.fromkeys(NAMES, stage))
+    change.run.config = config(tls=tls)
+    change.run.emit = lambda document, show: show()
+    switch_tls._apply_change(change)
+    lines = [call.args[0] for call in change.run.ui.result.mock_calls]
+    assert any(RESTART_APPLICATION in line for line in lines) == is_asked
