@@ -195,7 +195,7 @@ class Restoration:
         return (
             self.may_replace_leases
             or old.may_have_served  # with the data of an interrupted restore
-            or leases.may_have_leases(self.snapshot.path)
+            or leases.may_have_leases(self.cutover.snapshot.path)
         )
 
     def _save_old_cluster(self) -> OldCluster:

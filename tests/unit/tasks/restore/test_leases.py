@@ -70,9 +70,9 @@ def hints_after_restore(
             monkeypatch.setattr(restore, name, MagicMock())
         cutover = MagicMock(is_copy=is_copy, postgres=[Mock()] * has_patroni)
         cutover.refreshed.return_value = cutover
-        snapshot = Mock(path=snapshots.put(tmp_path / "restored.db", restored))
+        cutover.snapshot.path = snapshots.put(tmp_path / "restored.db", restored)
         backups = Mock(run=run, work=tmp_path)
-        restore.Restoration(backups, old, snapshot, cutover)._swap_data()
+        restore.Restoration(backups, old, cutover, Mock(), Mock())._swap_data()
         return restart_hints(run)
 
     return restore_data
