@@ -1157,6 +1157,17 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             " https:// in its endpoints, and a certificate: `inv client.add NAME`"
         ],
     ),
+    "a client that has not loaded the new CA": (
+        "rejected",
+        cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="bad record MAC")))),
+        [
+            "warning -: rejected 3 connections from 10.0.0.7, the last 5 s ago: bad"
+            " record MAC; that client does not accept the member's certificate: give it"
+            " the current ca.pem, and restart the application, because most read their"
+            " CA file only at startup; or extend pki.names with the name that it"
+            " connects to, then `inv deploy`"
+        ],
+    ),
     "a client that was fixed": (
         "rejected",
         cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="?", last=NOW - DAY / 144)))),
