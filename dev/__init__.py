@@ -23,6 +23,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
         "retry": "For CI: accept a few failed tests if each then passes on its own",
         "coverage": "Measure branch coverage, and add it to that of earlier runs",
         "python": "Run the unit and CLI tests with this Python version, such as 3.14",
+        "gate": "Run .ci/run and the slow tests that a release's commit must pass",
     },
 )
 def test(
@@ -33,6 +34,7 @@ def test(
     retry: bool = False,
     coverage: bool = False,
     python: str = "",
+    gate: bool = False,
 ) -> None:
     """Run the etcdops test suite (for developers).
 
@@ -45,7 +47,14 @@ def test(
     from .testing import test
 
     code = test(
-        run, tier, part, journal=journal, retry=retry, coverage=coverage, python=python
+        run,
+        tier,
+        part,
+        journal=journal,
+        retry=retry,
+        coverage=coverage,
+        python=python,
+        gate=gate,
     )
     exit_on_failure(code)
 

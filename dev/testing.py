@@ -108,6 +108,19 @@ SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
 EXHAUSTIVE = Selection(WITHOUT_HOSTS, marks=["exhaustive"])
 DEFAULT = Selection(QUICK, marks=["not exhaustive"])
 OTHER_PYTHON = Selection(("unit", "cli"), marks=["not exhaustive"])
+# The slow tests that look for side effects and incompatibilities, the longest first.
+GATE = Selection(
+    (
+        "lab/applications/test_go_application.py",
+        "chaos/test_walk.py",
+        "lab/workflows",
+        "lab/across_tasks/test_compatibility.py",
+        "lab/across_tasks/test_samples.py",
+        "lab/across_tasks/test_ordinary_work.py",
+        "lab/across_tasks/test_tool_update.py",
+    ),
+    is_slow=True,
+)
 
 
 def _selects_tests(extra_args: Sequence[str]) -> bool:
@@ -130,8 +143,13 @@ def test(
     retry: bool = False,
     coverage: bool = False,
     python: str = "",
+    gate: bool = False,
 ) -> int:
-    """Run the quick tests, one tier or one part, and return pytest's exit code."""
+    """Run the quick tests, a tier, a part or the gate, and return the exit code."""
+    if gate and (tier or part or retry or coverage or python or run.words):
+        raise UsageError(
+            "--gate can be combined only with --journal", hint="omit the other options"
+        )
     if tier and part:
         raise UsageError(
             "--tier and --part cannot be combined", hint="pass only one of them"
@@ -156,6 +174,8 @@ def test(
     rotation = int(commit, 16)
     for name in SEEDS:  # so that CI and a local run of one commit test the same cases
         os.environ.setdefault(name, str(rotation % 10**6 + 1))
+    if gate:
+        return _gate(run, options)
     if python:
         arguments = _prepare(run, OTHER_PYTHON)
         with other_python.checkout_with(run, python) as copy:
@@ -171,6 +191,13 @@ def test(
     if not (tier or part or run.words):
         _list_other_tiers(run)
     return code
+
+
+def _gate(run: Run, options: Sequence[str]) -> int:
+    """Run everything that the final commit of a release must pass."""
+    run.ui.step("Test a release: about 90 minutes on two cores")
+    arguments = _prepare_sample(run, GATE)
+    return _wait_for([ROOT / ".ci/run"]) or _pytest(run, [*options, *arguments])
 
 
 def _create_journal(name: str) -> Path:
@@ -220,10 +247,10 @@ def _list_other_tiers(run: Run) -> None:
     run.ui.line("an emulated arm64 member: inv test --tier=arm64")
 
 
-def _prepare_sample(run: Run) -> list[str]:
+def _prepare_sample(run: Run, selection: Selection = SLOW) -> list[str]:
     for name, value in SAMPLES.items():
         os.environ.setdefault(name, value)
-    return _prepare(run, SLOW)
+    return _prepare(run, selection)
 
 
 def _pytest_with_retry(run: Run, arguments: Sequence[str]) -> int:
@@ -266,14 +293,18 @@ def _prepare(run: Run, selection: Selection) -> list[str]:
 
 
 def _pytest(run: Run, arguments: Sequence[str], checkout: Path = ROOT) -> int:
-    """Run pytest and wait for it, even after Ctrl-C, so it can delete its hosts."""
     run.ui.step(shlex.join(["pytest", *arguments]))
+    python = sys.executable if checkout == ROOT else checkout / ".venv/bin/python"
+    return _wait_for([python, "-m", "pytest", *arguments], checkout)
+
+
+def _wait_for(command: Sequence[str | Path], checkout: Path = ROOT) -> int:
+    """Run tests and wait, even after Ctrl-C, so that they can delete their hosts."""
     # Without a bytecode cache, each of the many subprocesses recompiles its imports.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    python = sys.executable if checkout == ROOT else checkout / ".venv/bin/python"
-    pytest = subprocess.Popen([python, "-m", "pytest", *arguments], cwd=checkout)
-    # The terminal sends Ctrl-C to pytest as well.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, lambda *_: pytest.send_signal(signal.SIGINT))
-    code = pytest.wait()
+    tests = subprocess.Popen(command, cwd=checkout)
+    # The terminal sends Ctrl-C to the tests as well.
+    signal.signal(signal.SIGINT, lambda *_: None)  # a later run would inherit SIG_IGN
+    signal.signal(signal.SIGTERM, lambda *_: tests.send_signal(signal.SIGINT))
+    code = tests.wait()
     return code if code >= 0 else 128 - code

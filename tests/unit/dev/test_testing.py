@@ -286,6 +286,25 @@ def test_resumed_run_keeps_the_cases_and_seeds_of_its_first_commit(
     assert os.environ["ETCDOPS_SEED"] == "8"
 
 
+@pytest.mark.parametrize("ci_code", [0, 1])
+def test_gate_runs_its_slow_tests_in_parallel_once_ci_has_passed(
+    run, fake, monkeypatch, ci_code
+):
+    wait_for = Mock(return_value=ci_code)
+    monkeypatch.setattr(testing, "_wait_for", wait_for)
+    assert testing.test(run, "", "", gate=True) == ci_code
+    wait_for.assert_called_once_with([ROOT / ".ci/run"])
+    paths = [f"tests/{path}" for path in testing.GATE.tiers]
+    assert all((ROOT / path).exists() for path in paths)
+    expected = [*paths, "-m", IS_SLOW, *PARALLEL_OPTIONS]
+    assert fake.calls == ([] if ci_code else [expected])
+
+
+def test_gate_cannot_be_narrowed(run: Run, fake: Pytest) -> None:
+    with pytest.raises(UsageError, match="only with --journal"):
+        testing.test(run, "lab", "", gate=True)
+
+
 def test_journal_inside_the_clone_is_rejected(run: Run, fake: Pytest) -> None:
     with pytest.raises(UsageError, match="inside the clone"):
         testing.test(run, "slow", "", journal=str(ROOT / "slow.tsv"))
