@@ -443,6 +443,7 @@ class Run:
             if is_final:
                 for reason in self.dependents.find_stopped(fleet, names):
                     self.warn_and_continue(reason.message, reason)
+                self.dependents.touched.clear()
 
     def warn_and_continue(self, warning: str, to_do: Reason) -> None:
         """Warn once about a nonfatal failure, and add ``to_do`` to the final list."""

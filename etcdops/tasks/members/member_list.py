@@ -403,7 +403,12 @@ def propagation_steps(
     if edit:
         line = f"here  {edit.path.name}: {edited}"
         steps.append(Step([line], lambda: run.sync.write_config(edit)))
-    return [*steps, Step([], partial(_warn_stale_addresses, run))]
+    return [
+        *steps,
+        Step([], partial(_warn_stale_addresses, run)),
+        # The task's own run does not know a new member or address.
+        Step([], partial(run.resume_dependents, is_final=True)),
+    ]
 
 
 def _warn_stale_addresses(run: Run) -> None:

@@ -108,12 +108,24 @@ def _reboot_with_a_failed_start(ours: Project) -> Done:
     return ours.start("reboot", HOST, before).end(400).ok()
 
 
+def _change_data_dir(ours: Project) -> None:
+    """Give replace-member a reason to replace a healthy member on its own host."""
+    ours.config["cluster"]["data_dir"] = "/var/lib/etcd-moved"
+    ours.write()
+
+
+def _replace(ours: Project) -> Done:
+    _change_data_dir(ours)
+    return ours.inv("replace-member", HOST, "--yes").ok()
+
+
 def _replace_after_a_prompt(ours: Project) -> Done:
     def answer() -> str:
         change = f"systemctl stop {STOPPED_LATE}; systemctl start {STARTED_LATE}"
         ours.hosts.sh(HOST, change)
         return "yes"
 
+    _change_data_dir(ours)
     return ours.terminal("replace-member", HOST, answers={"[yes/no]": answer}).ok()
 
 
@@ -172,9 +184,11 @@ SCENARIOS = {
     "rotate-ca": Scenario(_inv("rotate-ca --yes")),
     "enable-tls": Scenario(_inv("enable-tls --yes"), project={"tls": False}),
     "disable-tls": Scenario(_inv("disable-tls --yes")),
-    "client.revoke": Scenario(_inv("client.add shop", "client.revoke shop --yes")),
+    "client.revoke": Scenario(
+        _inv("client.add shop /shop/", "client.revoke shop --yes")
+    ),
     "move-member": Scenario(_move),
-    "replace-member": Scenario(_inv(f"replace-member {HOST} --yes")),
+    "replace-member": Scenario(_replace),
     "replace-member after a prompt": Scenario(
         _replace_after_a_prompt, {*RUNNING, STARTED_LATE} - {STOPPED_LATE}
     ),
