@@ -27,7 +27,7 @@ case $* in *'user get '* | *'role get '*) echo "$*" >>{REQUESTS} ;; esac
 exec /usr/local/bin/etcdctl "$@"
 """
 OLD_PORT = 4001
-# This uses the JSON gateway, which then keeps a connection of its own to that port.
+# This uses the JSON gateway, which then keeps a connection of its own to etcd.
 STATUS_REQUEST = (
     b"POST /v3/maintenance/status HTTP/1.1\r\nHost: etcd\r\nContent-Length: 2\r\n\r\n{}"
 )
@@ -121,7 +121,7 @@ def test_users_and_roles_are_queried_at_most_once(
 @pytest.fixture
 def adopted(project: NewProject, hosts: Hosts) -> Iterator[Project]:
     """An etcd that also listens on ``OLD_PORT``, for both IPv4 and IPv6."""
-    urls = f"http://0.0.0.0:2379,http://0.0.0.0:{OLD_PORT}"
+    urls = f"http://0.0.0.0:{OLD_PORT},http://0.0.0.0:2379"
     service = "Type=notify", "LimitNOFILE=65536"
     kind = shape({"listen-client-urls": urls}, version=VERSION, service=service)
     ours = installations.built(project, hosts, kind, [HOST])
@@ -150,9 +150,13 @@ def test_clients_are_told_from_the_gateway_among_many_connections(
         lines = adopted.inv("deploy", "--dry-run").ok().stderr.splitlines()
         return next(line for line in lines if f":{OLD_PORT}, " in line)
 
+    def restart_and_find_gateway() -> str:
+        hosts.sh(HOST, "systemctl reset-failed etcd; systemctl restart etcd")
+        with connections(1):
+            return hosts.sh(HOST, f"ss -Htn state established dport = :{OLD_PORT}")
+
+    hosts.eventually(restart_and_find_gateway)  # it picks a listener at random
     connected = phrase("(connected now: ")
     with connections(500) as source:
         assert f"{connected}{source})" in warning()
-    sockets = f"ss -Htn state established dport = :{OLD_PORT}"
-    assert hosts.sh(HOST, sockets), "the gateway is not connected"
     assert f"{connected}none)" in warning()
