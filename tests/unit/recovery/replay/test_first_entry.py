@@ -142,16 +142,17 @@ def test_replay_of_3_4_first_skips_the_writes_that_etcd_may_have_rejected(
     assert candidates(tmp_path, "3.4.23", [alarm(DISARM), *entries], **buckets) == first
 
 
-@pytest.mark.parametrize(("revision", "first"), [(3, [15, 11]), (4, [11])])
+@pytest.mark.parametrize(
+    ("witnesses", "first"),
+    [
+        ([AuthWitness(11, 9), Witness(None, 3, 12)], [14, 11]),
+        ([Witness(None, 4, 12)], [11]),
+        ([Witness(None, 3, 11), Witness(None, 4, 12), AuthWitness(12, 9)], [11]),
+    ],
+    ids=["revision of the backup", "later revision", "among others"],
+)
 def test_replay_of_3_4_never_skips_a_witnessed_write(
-    tmp_path: Path, revision: int, first: list[int]
+    tmp_path: Path, witnesses: list[Witness | AuthWitness], first: list[int]
 ) -> None:
-    witnesses = [AuthWitness(11, 9), Witness(None, 3, 12), Witness(None, revision, 13)]
-    requests = [NOOP, NOOP, NOOP, put(b"c"), alarm(DISARM)]
+    requests = [NOOP, NOOP, put(b"c"), alarm(DISARM)]
     assert candidates(tmp_path, "3.4.23", requests, witnesses=witnesses) == first
-
-
-def test_first_witness_of_3_4_counts_too(tmp_path: Path) -> None:
-    requests = [NOOP, put(b"c"), alarm(DISARM)]
-    witnesses = [Witness(None, 4, 11)]
-    assert candidates(tmp_path, "3.4.23", requests, witnesses=witnesses) == [11]

@@ -163,3 +163,24 @@ def test_unresponsive_member_costs_at_most_one_timeout(
     script = host_scripts.COMMON.then(fake).then(compare_data.SCRIPT).text
     subprocess.run(["sh", "-c", script, "sh", "36", "0"], cwd=tmp_path, check=True)
     assert len(calls.read_text().splitlines()) == queries
+
+
+BEHIND = MemberData(revision=30, is_behind=True)
+
+
+@pytest.mark.parametrize(
+    ("members", "good", "bad", "silent"),
+    [
+        ([WHOLE, WHOLE, MemberData(revision=36)], "ab", "", "c"),
+        ([MemberData(revision=36), MemberData(revision=36), BEHIND], "ab", "c", ""),
+        ([MemberData()] * 3, "", "", "abc"),
+    ],
+    ids=["no hash", "too far behind to hash", "no response"],
+)
+def test_member_without_a_hash_differs_only_if_it_is_behind(
+    members: list[MemberData], good: str, bad: str, silent: str
+) -> None:
+    result = compare_data.compare(
+        HostResults(dict(zip("abc", members, strict=True))), 30
+    )
+    assert result == compare_data.Comparison(30, tuple(good), tuple(bad), tuple(silent))

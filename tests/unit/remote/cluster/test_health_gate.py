@@ -19,7 +19,12 @@ from etcdops.errors import (
     join_reasons,
 )
 from etcdops.formats.etcd import quorum_and_leader
-from etcdops.formats.etcd.cluster_health import LAG_LIMIT, check_health
+from etcdops.formats.etcd.cluster_health import (
+    LAG_LIMIT,
+    check_health,
+    cluster_id_mismatch,
+    has_missed_election,
+)
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum_loss_reason
@@ -41,6 +46,7 @@ from tests.support.builders.cluster_state import (
 )
 from tests.support.builders.runs import build_run
 from tests.support.fakes.clock import FakeClock
+from tests.support.fakes.fleet import FakeFleet
 
 FIVE = tuple(f"etcd0{number}" for number in range(1, 6))
 UNREACHABLE = HostError("cannot be reached: Connection refused", host="etcd03")
@@ -315,6 +321,45 @@ def test_require_quorum_accepts_a_healthy_cluster() -> None:
     health_gate.require_quorum(make_run(views()))
 
 
+def test_require_quorum_raises_the_given_error_if_nothing_is_deployed() -> None:
+    undeployed = views(**dict.fromkeys(NAMES, silent(is_new=True)))
+    with pytest.raises(Unhealthy):
+        health_gate.require_quorum(make_run(undeployed), Unhealthy)
+    with pytest.raises(HostError):
+        health_gate.require_quorum(make_run(undeployed), HostError)
+
+
+def test_leader_is_restarted_last() -> None:
+    answers = HostResults({name: says(name, leader="etcd02") for name in NAMES})
+    assert quorum_and_leader.leader_last(NAMES, answers) == [
+        "etcd01",
+        "etcd03",
+        "etcd02",
+    ]
+
+
+def test_two_cluster_ids_are_a_mismatch() -> None:
+    answers = views(etcd03=says("etcd03", cluster_id=0xBAD))
+    assert cluster_id_mismatch(answers) == "etcd01: c1, etcd02: c1, etcd03: bad"
+
+
+@pytest.mark.parametrize(
+    ("other", "expected"),
+    [
+        (says("etcd02", term=3), True),
+        (says("etcd02", term=2), False),
+        (replace(says("etcd02", term=3), healthy=False), False),
+        (view("etcd02", status=None), False),
+    ],
+    ids=["later term", "same term", "later term without a quorum", "unknown term"],
+)
+def test_member_has_missed_an_election_only_if_a_later_term_has_a_quorum(
+    other: View, expected: bool
+) -> None:
+    answers = {"etcd01": view(healthy=False), "etcd02": other}
+    assert has_missed_election("etcd01", answers) is expected
+
+
 def make_run(*looks: Views, timeout: float = 60) -> Run:
     """Return an `inv restart` run whose members respond with ``looks``."""
     said: list[str] = []
@@ -390,6 +435,26 @@ def test_wait_healthy_starts_over_if_a_ready_member_fails(clock: FakeClock) -> N
     assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL_INTERVAL + 1)
 
 
+def test_wait_healthy_uses_the_given_query_and_timeout(clock: FakeClock) -> None:
+    run = build_run(fleet=FakeFleet(), timeout=60)
+    started = clock.now
+    with pytest.raises(Unhealthy, match="etcd01, etcd02, etcd03: context deadline"):
+        health_gate.wait_healthy(run, poll=lambda host: DOWN, seconds=3)
+    assert clock.now - started == pytest.approx(3, abs=0.5)
+
+
+def test_wait_until_accepts_a_partial_result_exactly_at_the_timeout(
+    clock: FakeClock,
+) -> None:
+    result = health_gate.wait_until(
+        make_run(timeout=0),
+        lambda: "partial",
+        lambda result: [Reason("not all")],
+        accept_on_timeout=lambda result: True,
+    )
+    assert result == "partial"
+
+
 def test_wait_healthy_does_not_wait_for_a_full_quota(clock: FakeClock) -> None:
     full = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE ")
     run = make_run(views(etcd01=DOWN, etcd02=full), views(etcd02=full))
@@ -401,7 +466,9 @@ def test_wait_healthy_does_not_wait_for_a_full_quota(clock: FakeClock) -> None:
     assert caught.value.hint.endswith(": `inv space`")
 
 
-def test_wait_healthy_polls_at_least_once_and_lists_every_reason() -> None:
+def test_wait_healthy_polls_at_least_once_and_lists_every_reason(
+    clock: FakeClock,
+) -> None:
     run = make_run(views(etcd02=DOWN, etcd03=UNREACHABLE), timeout=0)
     with pytest.raises(Unhealthy) as caught:
         health_gate.wait_healthy(run)

@@ -53,6 +53,7 @@ RISKS = {
     "forced in an adopted unit": (forced(DROP_IN, kind="adopted"), DANGEROUS, True),
     "adopted, forced by systemd": (forced(MANAGER, kind="adopted"), DANGEROUS, False),
     "other data-dir": (state({"data-dir": "/srv"}), DANGEROUS, True),
+    "overwritten": (state({"data-dir": "/srv"}, is_overwritten=True), DANGEROUS, True),
     "other wal-dir": (state({"wal-dir": "/srv"}), DANGEROUS, True),
     "second WAL": (state({"wal-dir": "/srv"}, second_wal="/srv"), DANGEROUS, False),
     "lost files": (state(lost=("log", "database")), LOST, False),
@@ -150,6 +151,8 @@ def test_disabled_unit_blocks_only_a_reboot_of_its_host() -> None:
     ("name", "problem", "advice"),
     [
         ("other data-dir", "changed to /srv", "set data_dir"),
+        ("overwritten", "another tool", "docs/adopt.md"),
+        ("full disk", "/wal", "--set-aside`"),
         ("lost files", "write-ahead log and database", "`inv status`"),
         ("value with a unit", "=8GB", "`inv deploy`"),
         ("missing CA", paths.PEER_CA, "`inv deploy`"),
@@ -176,3 +179,8 @@ def test_deploy_is_not_advised_for_a_file_of_an_adopted_member() -> None:
     facts = cluster_with(RISKS["adopted, missing CA"][0])
     (refusal,) = restart_safety.unsafe_restart(facts, NAMES)
     assert "inv deploy" not in refusal.hint
+
+
+def test_full_disk_can_be_told_from_other_obstacles() -> None:
+    (risk,) = restart_safety.of_hosts(cluster_with(RISKS["full disk"][0]))
+    assert risk.reason.kind == restart_safety.DISK_FULL

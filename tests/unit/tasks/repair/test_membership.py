@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from etcdops.errors import Reason
 from etcdops.host_results import HostResults
 from etcdops.tasks.repair.membership import NOT_IN_CONFIG, Membership
 from tests.support.builders.cluster_state import (
     NAMES,
     config,
+    hanging,
     member,
     silent,
     unstarted,
@@ -60,3 +62,36 @@ def test_only_all_hosts_together_overrule_config_yaml(recorded, voters) -> None:
 def test_unknown_voter_is_a_problem_during_an_outage() -> None:
     cluster = state(*3 * [silent()], recorded_members=[FOUR])
     assert cluster.causes["etcd04"] == NOT_IN_CONFIG
+    assert [*cluster.causes] == [*FOUR]
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [(NAMES[:2], True), (NAMES[:1], False), (["etcd01", "etcd04"], False)],
+)
+def test_quorum_is_a_majority_of_the_voters(names, expected) -> None:
+    assert state(*map(view, NAMES)).is_quorum(names) is expected
+
+
+THIRD = ["etcd03"]
+DELETED = [Reason("its files were deleted", host="etcd03")]
+# The view of etcd03, what else is known or assumed, and whether its data is intact.
+INTACT = {
+    "stopped": (silent(), {}, True),
+    "gone": (silent(), {"gone": THIRD}, False),
+    "empty": (silent(lost_data=True), {}, False),
+    "unmounted": (silent(lost_data=True), {"unmounted": THIRD}, True),
+    "damaged": (silent(failure="invalid database"), {}, False),
+    "hung": (hanging(), {}, True),
+    "serving without its files": (view("etcd03"), {"deleted": DELETED}, True),
+    "hung without its files": (hanging(), {"deleted": DELETED}, False),
+}
+
+
+@pytest.mark.parametrize(("third", "known", "is_intact"), INTACT.values(), ids=INTACT)
+def test_member_is_intact_if_it_can_serve_with_its_own_data(third, known, is_intact):
+    cluster = state(
+        view(), view("etcd02"), third, deleted_files=known.get("deleted", ())
+    )
+    intact = cluster.intact(known.get("gone", ()), known.get("unmounted", ()))
+    assert intact == [*(NAMES if is_intact else NAMES[:2])]

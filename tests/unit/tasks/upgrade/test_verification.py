@@ -90,6 +90,17 @@ def test_restarted_member_must_run_the_new_release_with_all_its_settings(
         rollback.verify()
 
 
+@pytest.mark.parametrize("step", [UP, DOWN])
+def test_only_a_downgrade_can_be_canceled(
+    monkeypatch: pytest.MonkeyPatch, step: VersionStep
+) -> None:
+    restart = Mock()
+    monkeypatch.setattr(rolling_upgrade, "restart_member", restart)
+    upgrade(step)._restart("etcd02", (), ())
+    hint = restart.call_args.args[-1].cancel_hint
+    assert f"`inv upgrade --to={NEW}`" in hint if step is DOWN else hint == ""
+
+
 def test_restart_and_rollback_act_on_the_same_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -183,7 +194,10 @@ def test_last_member_is_stopped_before_the_others_are_queried(
 
     monkeypatch.setattr(raft_log, "read", read)
     monkeypatch.setattr(rolling_upgrade, "control_members", control)
-    monkeypatch.setattr(RollingUpgrade, "_can_commit", lambda *_: False)
+    # Only the last member is down.
+    monkeypatch.setattr(
+        RollingUpgrade, "_can_commit", lambda _, name, __: name != "etcd02"
+    )
     assert rolling._rollback_blocker("etcd02")
     assert done == [
         ("stop", "etcd02"),
@@ -247,7 +261,7 @@ def test_no_member_may_contradict_the_cluster_version(
     monkeypatch.setattr(raft_log, "read", read)
     run = build_run(fleet=FakeFleet(), timeout=10 * raft_log.VERSION_TIMEOUT)
     started = clock.now
-    with nullcontext() if is_accepted else pytest.raises(Unhealthy):
+    with nullcontext() if is_accepted else pytest.raises(Unhealthy, match="etcd02"):
         raft_log.wait_for_cluster_version(run, "3.6")
     assert clock.now - started == pytest.approx(raft_log.VERSION_TIMEOUT * waits, abs=1)
 

@@ -223,6 +223,27 @@ def test_archive_resumes_at_the_first_backup_after_a_gap(cluster: Cluster) -> No
     assert len(cluster.store.manifests()) == 3
 
 
+def test_gaps_cause_a_backup_only_once_per_interval(
+    cluster: Cluster, clock: FakeClock
+) -> None:
+    archiver = cluster.archiver()
+
+    def skip_to(entry: int) -> None:
+        cluster.member(1, [snapshot(entry - 1), *committed(entry, entry)], entry)
+        archiver.copy()
+
+    skip_to(10)
+    with pytest.raises(HostsFailed) as failed:
+        skip_to(20)
+    assert "entry 11 in its WAL is missing" in failed.value.reasons[0].message
+    cluster.back_up(20)
+    archiver.copy()
+    clock.sleep(archiver_module.GAP_BACKUP_INTERVAL)
+    skip_to(30)
+    assert [backup.entry for backup in cluster.store.manifests()] == [30, 20, 10, 1]
+    assert len(cluster.gaps) == 3
+
+
 def test_archiver_waits_for_a_member_that_may_fill_a_gap(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, clock: FakeClock
 ) -> None:
@@ -390,9 +411,11 @@ def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
         )
         for name, id_ in cluster_ids.items()
     }
-    monkeypatch.setattr(
-        archiver_module, "query_members", lambda run: HostResults(views)
-    )
+
+    def query_members(run: Run) -> HostResults[View]:
+        return HostResults({name: views[name] for name in run.names if name in views})
+
+    monkeypatch.setattr(archiver_module, "query_members", query_members)
 
 
 def test_only_the_majority_is_archived_in_a_split_brain(
@@ -407,7 +430,7 @@ def test_only_the_majority_is_archived_in_a_split_brain(
     with pytest.raises(HostsFailed) as failed:
         archiver.copy()
     assert "separate clusters" in failed.value.reasons[0].message
-    cluster.member(3, [*committed(1, 2), put(3, 5)], 3, term=5)
+    cluster.member(3, [*committed(1, 2), put(3, 5)], 3, term=5, members=2)
     archiver.copy()
     assert cluster.stored() == [(2, 1), (3, 5)]
 

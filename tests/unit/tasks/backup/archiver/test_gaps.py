@@ -23,6 +23,7 @@ GAPS = {
     "newest earlier backup": ([FIRST, SECOND], [base(5, 9), base(9, 8)], [(9, 11)]),
     "backup of an empty cluster": ([FIRST], [base(0, 9)], [(0, 11)]),
     "backup without an index": ([FIRST], [base(None, 9)], []),
+    "adjacent backup that is no base": ([FIRST], [base(10, 0, revision=99)], []),
     "only a later backup": ([FIRST], [base(40, 1)], []),
     "index of 3.5.0": ([FIRST], [base(9, 8, etcd_version="3.5.0")], [(8, 11)]),
     "two lost segments": (

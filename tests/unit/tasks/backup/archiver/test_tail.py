@@ -36,17 +36,19 @@ BETWEEN = RevisionTime(NOW + timedelta(minutes=30), 2, 2)  # recorded by the hos
 
 @dataclass
 class MemoryWal:
-    """A ``RemoteWal`` with one file, which starts at the entry ``first``."""
+    """A ``RemoteWal`` whose only readable file has the entries ``first`` to ``last``."""
 
     records: list[Record]
     first: int = 0
+    last: int = 99
     cluster: int = CLUSTER
     name: str = "etcd02"
 
     def file_with(self, entry: int) -> int | None:
-        return 0 if entry >= self.first else None
+        return int(entry > self.last) if entry >= self.first else None
 
     def read(self, file: int, offset: int, size: int) -> tuple[bytes, bool]:
+        assert file == 0
         return encode(self.records, self.cluster)[offset : offset + size], False
 
     def hash_after(self, sample: MemberSample) -> Witness:
@@ -136,7 +138,13 @@ def test_gap_is_not_filled_from_a_lagging_member_or_another_cluster(
 
 
 def test_wal_may_begin_right_after_the_archive() -> None:
-    assert indexes(tail_of(committed(2, 3), first=2).next_segment(sample(3))) == [2, 3]
+    reader = tail_of(committed(2, 2), first=2, last=2)
+    assert indexes(reader.next_segment(sample(2))) == [2]
+
+
+def test_first_entry_is_read_once() -> None:
+    reader = tail_of(committed(1, 1), after=0)
+    assert [indexes(reader.next_segment(sample(1))) for _ in range(2)] == [[1], []]
 
 
 UNUSABLE = {
@@ -192,5 +200,6 @@ def test_member_without_the_last_archived_entry_has_diverged(
     end = tail_of(committed(1, 3)).next_segment(sample(3)).end
     same = WalTail(MemoryWal(committed(1, 4)), "c1", end)
     assert indexes(same.next_segment(sample(4))) == [4]
-    with pytest.raises(WalDiverged, match="up to revision 3"):
+    with pytest.raises(WalDiverged, match="up to revision 3") as caught:
         WalTail(MemoryWal(records), "c1", end).next_segment(sample(applied, 2))
+    assert caught.value.hint == WalDiverged(end, "etcd02").hint
