@@ -218,6 +218,12 @@ def test_check_health_reports_each_problem(views: Views, reasons: list[str]) -> 
     assert bool(verdict) is not bool(reasons)
 
 
+@pytest.mark.parametrize("case", ["a learner", "never started, one too many"])
+def test_unfinished_member_is_identified_as_joining(case: str) -> None:
+    (reason,) = check_health(NAMES, JUDGED[case][0]).reasons
+    assert reason.kind == "joining"
+
+
 def test_cluster_of_one_member_is_healthy() -> None:
     one = HostResults({"etcd01": view(members=(member("etcd01"),))})
     assert check_health(NAMES[:1], one)

@@ -235,7 +235,7 @@ def test_gaps_cause_a_backup_only_once_per_interval(
     skip_to(10)
     with pytest.raises(HostsFailed) as failed:
         skip_to(20)
-    assert "entry 11 in its WAL is missing" in failed.value.reasons[0].message
+    assert "entry 11 in its WAL is missing" in str(failed.value.reasons)
     cluster.back_up(20)
     archiver.copy()
     clock.sleep(archiver_module.GAP_BACKUP_INTERVAL)

@@ -36,7 +36,7 @@ BETWEEN = RevisionTime(NOW + timedelta(minutes=30), 2, 2)  # recorded by the hos
 
 @dataclass
 class MemoryWal:
-    """A ``RemoteWal`` whose only readable file has the entries ``first`` to ``last``."""
+    """A ``RemoteWal`` with one readable file, from entry ``first`` to ``last``."""
 
     records: list[Record]
     first: int = 0
