@@ -129,6 +129,15 @@ def _replace_after_a_prompt(ours: Project) -> Done:
     return ours.terminal("replace-member", HOST, answers={"[yes/no]": answer}).ok()
 
 
+def _revoke_without_a_crl(ours: Project) -> Done:
+    """Revoke a client on a member that must restart to get a revocation list."""
+    ours.inv("client.add", "shop", "/shop/").ok()
+    remove_crl = "sed -i /CRL_FILE/d /etc/etcd/etcd.conf; systemctl restart etcd"
+    ours.hosts.sh(HOST, remove_crl)
+    _start_all(ours.hosts)
+    return ours.inv("client.revoke", "shop", "--yes").ok()
+
+
 def _move(ours: Project) -> Done:
     old, new = address(HOST), new_address(HOST)
     ours.hosts.sh(HOST, CHANGE.format(old=old, new=new))
@@ -184,9 +193,7 @@ SCENARIOS = {
     "rotate-ca": Scenario(_inv("rotate-ca --yes")),
     "enable-tls": Scenario(_inv("enable-tls --yes"), project={"tls": False}),
     "disable-tls": Scenario(_inv("disable-tls --yes")),
-    "client.revoke": Scenario(
-        _inv("client.add shop /shop/", "client.revoke shop --yes")
-    ),
+    "client.revoke": Scenario(_revoke_without_a_crl),
     "move-member": Scenario(_move),
     "replace-member": Scenario(_replace),
     "replace-member after a prompt": Scenario(
