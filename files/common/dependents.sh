@@ -101,14 +101,14 @@ wait_for_job() {
     done
 }
 
-# STOPPED_BY, or "any": prints the recorded units, except those that have been started
-# or disabled since
+# STOPPED_BY, or "any": prints the recorded units, except those that have been started,
+# disabled or deleted since
 recorded_dependents() {
     while read -r dependent since stopped_by file_state; do
         [ "$dependent" != etcd.service ] || continue
         case $1 in any | "$stopped_by") ;; *) continue ;; esac
         case $file_state:$(unit_property "$dependent" UnitFileState) in
-        enabled:disabled | *:masked*) continue ;;
+        enabled:disabled | *:masked* | ?*:) continue ;;
         esac
         case $(unit_property "$dependent" ActiveEnterTimestampMonotonic) in
         0 | "$since") printf '%s\n' "$dependent" ;;

@@ -91,9 +91,13 @@ def test_version_flag_prints_name_and_version(inv: Inv) -> None:
 
 
 def lines_before_plan(done: Done, words: str) -> list[str]:
-    """Return the error lines, and check that only health and status add a plan."""
+    """Return the error lines, and check that only health and status add a plan.
+
+    With --json, health omits it.
+    """
     errors, _, plan = done.stderr.partition("To repair the cluster")
-    assert bool(plan) == (words in {"health", "status"})
+    with_plan = {"status"} if "--json" in done.args else {"health", "status"}
+    assert bool(plan) == (words in with_plan)
     return [line for line in errors.splitlines() if not line.startswith("==> ")]
 
 

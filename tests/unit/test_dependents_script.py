@@ -108,3 +108,12 @@ def test_unit_of_an_ended_record_is_only_listed(fake_hosts, boot, active_since, 
         "etcd.service InactiveExitTimestampMonotonic=5",
     )
     assert report == (["dependent", "a.service", state] if state else [])
+
+
+@pytest.mark.parametrize(
+    ("now", "is_kept"), [("enabled", True), ("disabled", False), ("", False)]
+)
+def test_record_omits_a_unit_that_was_disabled_or_deleted(fake_hosts, now, is_kept):
+    fake_hosts["etcd01"].put(RECORD, "a.service 7 task enabled\n")
+    unit = "a.service ActiveEnterTimestampMonotonic=0", f"a.service UnitFileState={now}"
+    assert run(fake_hosts, "recorded_dependents any", *unit) == ["a.service"] * is_kept

@@ -56,7 +56,7 @@ class Dependents:
     states: dict[str, dict[str, str]] = field(default_factory=dict)
     announced: set[str] = field(default_factory=set)
     touched: set[str] = field(default_factory=set)
-    _notes: dict[str, list[str]] = field(default_factory=dict)
+    _notes: dict[str, set[str]] = field(default_factory=dict)
     _boot_ids: dict[str, str] = field(default_factory=dict)
 
     def observe(self, facts: HostFacts) -> None:
@@ -83,22 +83,22 @@ class Dependents:
     def note(self, fleet: Fleet, names: list[str], *, reboots: bool) -> None:
         """Note the running units of members that are about to go down.
 
-        A member that has not served since its last note keeps that note. A reboot ends
-        a unit that is not enabled, with or without etcd, so such a unit is only listed.
+        This adds to the note of a member that has not served since. A reboot ends a
+        unit that is not enabled, with or without etcd, so such a unit is only listed.
         """
-
-        def running_units(host: Host) -> dict[str, str]:
-            return dict(Report(host.run(NOTE).stdout).of_kind("running"))
-
         self.touched.update(names)
-        names = [name for name in names if not self._notes.get(name)]
-        for name, units in fleet.try_all(running_units, names).items():
+        for name, units in fleet.try_all(_running_units, names).items():
             self.states.setdefault(name, {}).update(dict.fromkeys(units, "running"))
-            self._notes[name] = [
+            self._notes.setdefault(name, set()).update(
                 unit
                 for unit, file_state in units.items()
                 if self.scope != "none" and (file_state == "enabled" or not reboots)
-            ]
+            )
+
+    def forget_running(self, fleet: Fleet, name: str) -> None:
+        """Keep only the noted units that have ended, because a prompt will follow."""
+        for units in fleet.try_all(_running_units, [name]).values():
+            self._notes.get(name, set()).difference_update(units)
 
     @property
     def to_resume(self) -> list[str]:
@@ -113,7 +113,7 @@ class Dependents:
         """Start the noted and recorded units wherever etcd is ready, and name them."""
 
         def start_units(host: Host) -> str:
-            units = self._notes.get(host.name, ())
+            units = sorted(self._notes.get(host.name, ()))
             result = host.run(START, self.scope, *units, timeout=START_TIMEOUT)
             report = Report(result.stdout)
             if "ready" in report:
@@ -146,3 +146,8 @@ class Dependents:
                     f"{unit} depends on etcd, and is not running on {name}",
                     f"on that host: `systemctl start {shlex.quote(unit)}`",
                 )
+
+
+def _running_units(host: Host) -> dict[str, str]:
+    """Return the ``UnitFileState`` of each running dependent."""
+    return dict(Report(host.run(NOTE).stdout).of_kind("running"))

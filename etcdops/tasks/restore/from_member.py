@@ -68,6 +68,7 @@ def snapshot_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
         finally:
             with run.interrupts.rolling_back(f"etcd was being restarted on {name}"):
                 restart_survivors(member_run, OldCluster(member_facts))
+                run.dependents.forget_running(member_run.fleet, name)
     run.ui.step(f"Save the data of {name}")
     path = backups.work / f"{name}.db"
     views = views_of(old.facts)

@@ -79,6 +79,9 @@ def _show(run: Run, views: Views, printed_later: Sequence[Reason] = ()) -> list[
         error = view.error
         if split and view.status:
             error = f"in one of {len(split.parts)} separate clusters"
+        elif run.json and view.hangs and not running_restore(views):
+            # Without its status, a hung member looks like one that has no quorum.
+            error = f"etcd is running, but cannot commit: {view.error}"
         elif not view.healthy and (reason := why_unhealthy(member.name, views)):
             error = (running_restore(views) or reason).text
         healthy = bool(view.healthy) and not split

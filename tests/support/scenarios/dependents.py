@@ -148,6 +148,19 @@ def _move(ours: Project) -> Done:
         flush_arp_cache()
 
 
+def _restore_a_frozen_member(ours: Project) -> Done:
+    """The task stops this member twice, and asks in between."""
+
+    def answer() -> str:
+        ours.hosts.sh(HOST, f"systemctl stop {STOPPED_LATE}")
+        return "test"
+
+    ours.hosts.each("systemctl stop etcd", (BEFORE, AFTER))
+    ours.hosts.sh(HOST, "systemctl kill --signal=STOP etcd")
+    answers = {"to continue:": answer}
+    return ours.terminal("restore", HOST, answers=answers, seconds=300).ok()
+
+
 def _undo_a_restore(ours: Project) -> Done:
     ours.inv("backup").ok()
     killed(ours, "latest", "joined")
@@ -201,6 +214,9 @@ SCENARIOS = {
     ),
     "restore": Scenario(_inv("backup", "restore latest --yes")),
     "restore from a member": Scenario(_inv(f"restore {HOST} --yes")),
+    "restore from a frozen member after a prompt": Scenario(
+        _restore_a_frozen_member, {*RUNNING} - {STOPPED_LATE}
+    ),
     "restore-undo": Scenario(_undo_a_restore),
     "recover": Scenario(_recover),
     "remove-member": Scenario(_inv(f"remove-member {HOST} --yes"), set()),

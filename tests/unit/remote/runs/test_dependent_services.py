@@ -100,6 +100,15 @@ def test_note_lasts_until_the_member_serves_and_is_used_once():
     assert start(dependents) == ["any", "other"]
 
 
+def test_service_that_outlives_one_stop_is_noted_again_after_the_prompt():
+    dependents = observed(etcd01={})
+    note(dependents, ended="enabled", stopped_later="enabled", stays="enabled")
+    fleet, _ = responding("running\tstopped_later\t", "running\tstays\t")
+    dependents.forget_running(fleet, "etcd01")
+    note(dependents, stays="enabled")
+    assert start(dependents) == ["any", "ended", "stays"]
+
+
 def test_service_that_is_not_enabled_is_only_listed_after_a_reboot():
     dependents = observed(etcd01={})
     note(dependents, reboots=True, a="enabled", b="disabled", c="enabled-runtime")

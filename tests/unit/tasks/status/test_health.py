@@ -186,6 +186,14 @@ def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, sta
     assert errors.endswith("inv status\n")
 
 
+def test_health_json_does_not_call_a_member_without_a_quorum_unresponsive(
+    run_with, capsys
+):
+    fail(health.health, run_with(hanging(), silent(), silent(), json=True))
+    error = json.loads(capsys.readouterr().out)[0]["error"]
+    assert error == "etcd is running, but cannot commit: context deadline exceeded"
+
+
 def restarting(**known) -> View:
     """Return a healthy view; ``known`` is what it would find at its next start."""
     return view("etcd03", probed={NEXT_START: RestartState(**known)})
