@@ -64,7 +64,7 @@ FAKES = {
     "go": """
         cat go.mod >>"$log"
         version=$(sed -n 's|.*server/v3 v||p' go.mod)
-        for name in server etcdctl etcdutl; do program "$5" "$name" "$version"; done""",
+        for name in server etcdctl etcdutl; do program "$6" "$name" "$version"; done""",
 }
 
 
@@ -217,7 +217,7 @@ def test_go_build_pins_the_exact_version(machine: Machine) -> None:
     obtain_etcd("3.7.3", machine.said.append)
     for module in ("server", "etcdctl", "etcdutl"):
         assert machine.asked(f"require go.etcd.io/etcd/{module}/v3 v3.7.3")
-    assert machine.asked("go build -trimpath")
+    assert machine.asked("go build -mod=mod -trimpath")
 
 
 @pytest.mark.parametrize(
