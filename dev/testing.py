@@ -108,7 +108,7 @@ SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
 EXHAUSTIVE = Selection(WITHOUT_HOSTS, marks=["exhaustive"])
 DEFAULT = Selection(QUICK, marks=["not exhaustive"])
 OTHER_PYTHON = Selection(("unit", "cli"), marks=["not exhaustive"])
-# The slow tests that look for side effects and incompatibilities, the longest first.
+# The slow tests that look for side effects and incompatibilities.
 GATE = Selection(
     (
         "lab/applications/test_go_application.py",

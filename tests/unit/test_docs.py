@@ -76,7 +76,7 @@ def test_page_states_the_supported_etcd_versions(name: str) -> None:
 
 @pytest.mark.parametrize(
     ("pages", "budget"),
-    [(PAGES, 67_000), ([ROOT / "DESIGN.md"], 3_500)],
+    [(PAGES, 65_000), ([ROOT / "DESIGN.md"], 3_000)],
     ids=["all", "design"],
 )
 def test_documents_fit_their_word_budget(pages: list[Path], budget: int) -> None:

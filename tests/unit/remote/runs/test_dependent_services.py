@@ -10,11 +10,13 @@ import pytest
 
 import etcdops
 from etcdops.cli.tasks import ns
-from etcdops.errors import Unreachable
+from etcdops.errors import Reason, Unreachable
 from etcdops.formats.etcd.runtime import Container
 from etcdops.remote.cluster.service import control_members
+from etcdops.remote.cluster.start import start_members
 from etcdops.remote.hosts.runtime_support import ROWS
 from etcdops.remote.runs.dependents import (
+    BINDS_TO_HINT,
     CHECK,
     NOTE,
     START,
@@ -103,8 +105,10 @@ def test_note_lasts_until_the_member_serves_and_is_used_once():
 def test_service_that_outlives_one_stop_is_noted_again_after_the_prompt():
     dependents = observed(etcd01={})
     note(dependents, ended="enabled", stopped_later="enabled", stays="enabled")
-    fleet, _ = responding("running\tstopped_later\t", "running\tstays\t")
+    fleet, run = responding("running\tstopped_later\t", "running\tstays\t")
     dependents.forget_running(fleet, "etcd01")
+    dependents.forget_running(fleet, "etcd02")  # it has no note
+    assert run.call_count == 2
     note(dependents, stays="enabled")
     assert start(dependents) == ["any", "ended", "stays"]
 
@@ -135,7 +139,7 @@ def test_restore_starts_the_noted_services_unless_told_not_to(scope, units):
     dependents = observed(etcd01={"app": "running"})
     dependents.scope = scope
     (warning,) = dependents.warnings(["etcd01"])
-    assert warning.message == "etcd will be unavailable to app"
+    assert warning == Reason("etcd will be unavailable to app", BINDS_TO_HINT, "etcd01")
     note(dependents, app="enabled")
     assert start(dependents) == [scope, *units]
 
@@ -187,6 +191,25 @@ def test_member_is_noted_before_it_goes_down(monkeypatch, verb, is_noted):
     control_members(run, {"etcd02": verb})
     assert [call.args[0] for call in script.mock_calls] == [NOTE] * is_noted + [verb]
     assert run.dependents.touched == {"etcd02"}
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(None, 7), (0, 0)])
+def test_start_timeout_defaults_to_the_runs(monkeypatch, seconds, expected):
+    control = Mock()
+    monkeypatch.setattr("etcdops.remote.hosts.apply.control_etcd", control)
+    run = build_run(fleet=FakeFleet(), timeout=7)
+    control_members(run, {"etcd02": "start"}, seconds)
+    host = SimpleNamespace(name="etcd02")
+    control.assert_called_once_with(host, "start", seconds=expected)
+
+
+@pytest.mark.parametrize(("scope", "resumes"), [("any", True), ("restore", False)])
+def test_start_resumes_the_services_except_in_a_restore(monkeypatch, scope, resumes):
+    monkeypatch.setattr("etcdops.remote.cluster.start.start_without_rollback", Mock())
+    run = build_run(resume_dependents=Mock())
+    run.dependents.scope = scope
+    start_members(run, {}, {})
+    assert run.resume_dependents.called == resumes
 
 
 def test_only_control_members_controls_the_service():
