@@ -389,7 +389,7 @@ def test_three_members_are_restored_as_one(ours: Project, hosts: Hosts) -> None:
     ours.write()
     done = ours.inv("restore", name, "--yes").failed(3, *OTHERS)
     assert "not-in-config" in ours.refusal_kinds()
-    assert done.stderr.count("systemctl disable --now etcd") == 2
+    assert done.stderr.count("#handle-old-hosts-that-come-back") == 2
     nothing_staged(hosts)
     hosts.each("systemctl disable --now etcd", OTHERS)
     done = restore(ours, name).ok()
