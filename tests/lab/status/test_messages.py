@@ -163,13 +163,9 @@ def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
         second.start()
         for value in range(5):
             first.ctl("put", "/a", str(value))
-        index = re.findall(
-            r'"raftIndex":(\d+)', first.ctl("endpoint", "status", "--write-out=json")
-        )[0]
-        until(
-            f'"raftAppliedIndex":{index}',
-            lambda: second.ctl("endpoint", "status", "--write-out=json"),
-        )
+        # The Raft index would be a moving target, because the learner announces itself.
+        status = ("endpoint", "status", "--write-out=json")
+        until('"revision":6,', lambda: second.ctl(*status))
         second.stop()
         shutil.move(data, tmp_path / "new")
         shutil.move(tmp_path / "old", data)
