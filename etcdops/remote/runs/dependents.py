@@ -97,8 +97,8 @@ class Dependents:
 
     def forget_running(self, fleet: Fleet, name: str) -> None:
         """Keep only the noted units that have ended, because a prompt will follow."""
-        for units in fleet.try_all(_running_units, [name]).values():
-            self._notes.get(name, set()).difference_update(units)
+        if note := self._notes.get(name):
+            note.difference_update(*fleet.try_all(_running_units, [name]).values())
 
     @property
     def to_resume(self) -> list[str]:

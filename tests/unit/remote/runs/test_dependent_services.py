@@ -108,7 +108,7 @@ def test_service_that_outlives_one_stop_is_noted_again_after_the_prompt():
     fleet, run = responding("running\tstopped_later\t", "running\tstays\t")
     dependents.forget_running(fleet, "etcd01")
     dependents.forget_running(fleet, "etcd02")  # it has no note
-    assert run.call_count == 2
+    assert run.call_count == 1
     note(dependents, stays="enabled")
     assert start(dependents) == ["any", "ended", "stays"]
 
