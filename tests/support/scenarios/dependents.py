@@ -155,6 +155,8 @@ def _restore_a_frozen_member(ours: Project) -> Done:
         ours.hosts.sh(HOST, f"systemctl stop {STOPPED_LATE}")
         return "test"
 
+    # If it gave up during the prompt, that would look like a stop by the operator.
+    ours.hosts.sh(HOST, "systemctl stop test-start-limit")
     ours.hosts.each("systemctl stop etcd", (BEFORE, AFTER))
     ours.hosts.sh(HOST, "systemctl kill --signal=STOP etcd")
     answers = {"to continue:": answer}
@@ -215,7 +217,7 @@ SCENARIOS = {
     "restore": Scenario(_inv("backup", "restore latest --yes")),
     "restore from a member": Scenario(_inv(f"restore {HOST} --yes")),
     "restore from a frozen member after a prompt": Scenario(
-        _restore_a_frozen_member, {*RUNNING} - {STOPPED_LATE}
+        _restore_a_frozen_member, {*RUNNING} - {STOPPED_LATE, "test-start-limit"}
     ),
     "restore-undo": Scenario(_undo_a_restore),
     "recover": Scenario(_recover),
