@@ -58,6 +58,8 @@ def bench(run: Run, what: str, rounds: int, size: int) -> None:
         raise UsageError(
             "--size must be a positive number of MiB, and needs --what=backup"
         )
+    # Without a bytecode cache, every measured run would recompile its imports.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     arguments = [str(rounds), str(size)] if size else [str(rounds)]
     call([sys.executable, str(ROOT / "bench" / f"{what}.py"), *arguments], stdout=None)
 
