@@ -310,8 +310,15 @@ def require_removable(
 def _warn(run: Run, removal: Removal) -> None:
     if removal.edit and removal.voters_left in LOW_REDUNDANCY_WARNINGS:
         run.ui.warn(LOW_REDUNDANCY_WARNINGS[removal.voters_left])
+    survey = removal.survey
+    # The hosts that a recovery has abandoned must not come back.
+    former = [
+        name
+        for name in survey.facts.errors
+        if not member_list.find(removal.run.config, survey.members, name)
+    ]
     member_list.warn_unreachable_hosts(
-        run, removal.survey.facts.without([removal.name])
+        run, survey.facts.without([removal.name, *former])
     )
     if removal.cleanup_skip_reason:
         run.ui.warn(

@@ -465,3 +465,11 @@ def test_removal_checks_for_certificates_that_still_grant_access(
     cluster.remove("etcd03")
     others = three(serving).without(["etcd03"])
     assert calls == [("etcd03", serving("etcd03"), others), ("etcd03", others)]
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+def test_only_the_host_of_a_member_is_expected_back(cluster, capsys, is_member) -> None:
+    cluster.facts |= dict.fromkeys(["etcd02", "etcd03"], Unreachable("down"))
+    cluster.members = [member("etcd01"), *[member("etcd02", learner=True)] * is_member]
+    cluster.remove("etcd03")
+    assert ("when it is back" in capsys.readouterr().err) == is_member
