@@ -43,7 +43,7 @@ def heal(walk: Walk, name: str) -> None:
     walk.hosts.lab.heal(name)
 
 
-def stop(walk: Walk, name: str) -> None:
+def freeze(walk: Walk, name: str) -> None:
     walk.hosts.sh(name, "systemctl kill --signal=STOP etcd")
 
 
@@ -109,12 +109,13 @@ def allow_incoming(walk: Walk, name: str) -> None:
     walk.hosts.firewall(name, "")
 
 
+FROZEN = Fault("etcd is frozen", freeze, go_on)
 FAULTS = (
     Fault("power is off", power_off, power_on, silent=True),
     Fault("the cable is cut", cut, heal, silent=True),
     Fault("the others do not hear it", mute, unmute),
     Fault("the others cannot call it", block_incoming, allow_incoming, down=False),
-    Fault("etcd is stopped", stop, go_on),
+    FROZEN,
     Fault("etcd was killed", kill, nothing, down=False),
     Fault("a disk is full", fill, empty, down=False),
 )

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from tests.chaos.faults import FAULTS, Fault
+from tests.chaos.faults import FAULTS, FROZEN, Fault
 from tests.chaos.walk import PATIENCE, Walk
 from tests.chaos.words import a_backup, a_setting, another_release
 from tests.support.cluster import kept
@@ -32,6 +32,8 @@ class Meanwhile:
 
     def codes(self, fault: Fault) -> frozenset[int]:
         """Return the exit codes that are allowed during ``fault``."""
+        if fault is FROZEN and self.name in ("deploy", "restart"):
+            return self.perhaps  # they begin by restarting that member
         return (
             self.silent if fault.silent else self.down if fault.down else self.perhaps
         )
