@@ -50,7 +50,7 @@ def test_deploy_is_refused_while_peer_ports_are_blocked(
     for name in NAMES:
         hosts.firewall(name, "iifname host0 tcp dport 2380 drop")
     try:
-        new.refuses(3, "tcp dport 2380 accept")
+        new.refuses(3, "open port 2380 of etcd01 to the other members")
         assert new.refusal_kinds() == {"port-closed": [*NAMES]}
         findings = new.inv("doctor", "--json").failed(5).json()["findings"]
         reach = [
