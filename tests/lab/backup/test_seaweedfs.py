@@ -75,7 +75,8 @@ def test_backup_restore_and_retention_work_with_seaweedfs(
     new = project()
     encrypt_into_bucket(new, ENDPOINT)
     main_job(new)
-    assert any(tag.endswith('-2"') for tag in backups().values()), "not sent in parts"
+    # The ETag ends in the number of parts, which varies with the database's free pages.
+    assert any("-" in tag for tag in backups().values()), "not sent in parts"
 
     new.inv("backup").ok()
     new.inv("backup").ok()

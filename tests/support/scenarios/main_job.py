@@ -18,7 +18,7 @@ from tests.support.hosts import Project
 from tests.support.phrases import phrase
 from tests.support.services.s3 import BUCKET, KEY, SECRET
 
-# Enough 1 MB values for the backup to be uploaded to S3 in two parts.
+# Enough 1 MB values for the backup to be uploaded to S3 in several parts.
 LARGE_VALUES = 9
 
 
