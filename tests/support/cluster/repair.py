@@ -110,6 +110,18 @@ class Outage:
             if self.faults.get(name) == "cut off" and hosts.pid(name):
                 hosts.sh(name, self._routes("del", name), check=False)
 
+    def _reconnect_and_wait(self, names: Sequence[str]) -> None:
+        """Reconnect members, and wait for the election, as an operator would."""
+        self.reconnect(names)
+        self.faults |= {n: "healthy" for n in names if self.faults.get(n) == "cut off"}
+        down = [fault for fault in self.faults.values() if fault != "healthy"]
+        if len(down) < len(self.names) / 2:
+            self.project.hosts.eventually(self._has_quorum)
+
+    def _has_quorum(self) -> bool:
+        members = self.project.inv("health", "--json").json()
+        return any(member["healthy"] for member in members)
+
     def plan(self) -> dict[str, list[str]]:
         """Return the steps that one run of status prints, by heading."""
         status = self.project.inv("status")
@@ -137,7 +149,7 @@ class Outage:
         mount = f"mv {self.data}.unmounted {self.data}/member"
         actions = {
             phrase("back online"): lambda names: [*map(hosts.lab.on, names)],
-            phrase("reconnect "): self.reconnect,
+            phrase("reconnect "): self._reconnect_and_wait,
             phrase("free some space"): lambda names: hosts.each(f"rm {FILLER}", names),
             phrase("mount the data disk"): lambda names: hosts.each(mount, names),
             **self.manual,
