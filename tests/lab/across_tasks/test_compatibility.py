@@ -51,15 +51,20 @@ def old_cluster(
     return project  # the next user of the hosts cleans them
 
 
+def deploy_without_a_restart(project: Project) -> None:
+    """Update the hosts' files, and assert that no member restarts."""
+    pids = project.hosts.each("pidof etcd")
+    project.inv("deploy").ok()
+    assert project.hosts.each("pidof etcd") == pids
+    settled(project)
+
+
 def test_deploy_restarts_no_member(old_cluster: Project) -> None:
     """Deploy only adds what the release did not have, such as etcdops-times.timer."""
-    pids = old_cluster.hosts.each("pidof etcd")
-    old_cluster.inv("deploy").ok()
-    assert old_cluster.hosts.each("pidof etcd") == pids
+    deploy_without_a_restart(old_cluster)
     assert set(
         old_cluster.hosts.each("systemctl is-active etcdops-times.timer").values()
     ) == {"active"}
-    settled(old_cluster)
 
 
 def test_json_output_keeps_its_fields(old_cluster: Project, release: Path) -> None:
@@ -110,7 +115,8 @@ def test_backup_of_an_earlier_release_is_restored(old_cluster: Project) -> None:
     old_cluster.inv("restore", backup, "--yes").ok()
     assert old_cluster.inv("get", "/school/class/name").ok().lines == ["helios"]
     assert old_cluster.inv("get", "/school/class/room").ok().lines == ["12"]
-    settled(old_cluster)
+    # restore does not update the backup units of the earlier release.
+    deploy_without_a_restart(old_cluster)
 
 
 @pytest.mark.slow
