@@ -90,7 +90,7 @@ rm -rf /etc/etcd /etc/systemd/system/etcd.service* /etc/systemd/system/multi-use
     /usr/local/lib/etcdops* /var/backups/etcd /var/lib/prometheus /root/copy \
     /etc/systemd/system/var-lib-etcd.mount /etc/systemd/system/*/var-lib-etcd.mount
 rm -f /etc/systemd/system/test-* /etc/systemd/system/*.wants/test-* /run/systemd/system/*.d/zz-etcdops-hold.conf
-userdel etcd 2>/dev/null
+userdel --force etcd 2>/dev/null # even if one of its processes has not exited yet
 if [ -d /srv/disk ]; then # the data disk of a lived-in host
     rm -rf /srv/disk/*
     chown 0:0 /srv/disk
