@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 import signal
 import subprocess
 import threading
@@ -556,22 +557,30 @@ def test_silent_run_continues_if_no_other_run_took_the_lock(
     assert first.lock.hosts == ["etcd01", "etcd02", "etcd03"]
 
 
+def start_command(
+    machine: Machine, fleet: FakeFleet, command: str
+) -> subprocess.Popen[bytes]:
+    """Start a command of the run, and wait until it has passed the lock check."""
+    text = machine.script(f"{fleet.lock.check_script}\necho started; {command}")
+    process = subprocess.Popen(["sh", "-c", text], stdout=subprocess.PIPE, bufsize=0)
+    assert process.stdout and process.stdout.readline() == b"started\n"
+    return process
+
+
 def test_new_run_waits_for_a_command_of_an_earlier_run(
     machines: dict[str, Machine], run: Make
 ) -> None:
     first = run("A")
     first.take()
-    text = machines["etcd02"].script(f"{first.lock.check_script}\nsleep 1.5; echo over")
-    leftover = subprocess.Popen(["sh", "-c", text], stdout=subprocess.PIPE, text=True)
-    time.sleep(0.3)
+    leftover = start_command(machines["etcd02"], first, "sleep 1.5; echo over")
     for host in first.hosts.values():
         host.connection.close()
     said: list[str] = []
     second = run("B", say=said.append)
     take_soon(second)
-    assert leftover.poll() is not None, (
-        "the lock was taken beneath a command of the run before"
-    )
+    # An exiting process releases its locks before poll() reports the exit.
+    assert select.select([leftover.stdout], [], [], 0)[0], "the command has not ended"
+    assert leftover.communicate()[0] == b"over\n"
     assert said == ["waiting: a command from an earlier run is still running on etcd02"]
 
 
@@ -609,9 +618,7 @@ def test_locks_do_not_expire_while_waiting_for_another_host(
     monkeypatch.setattr(lock_module, "HEARTBEAT_INTERVAL", 0.3)
     first = run("A")
     first.take()
-    text = machines["etcd02"].script(f"{first.lock.check_script}\nexec sleep 3")
-    leftover = subprocess.Popen(["sh", "-c", text])
-    time.sleep(0.3)
+    leftover = start_command(machines["etcd02"], first, "exec sleep 3")
     first.lock.release()
     second = run("B")
     second.take()
@@ -796,9 +803,7 @@ def test_lingering_command_keeps_the_next_run_off_its_host(
 ) -> None:
     first = run("A")
     first.take()
-    text = machines["etcd02"].script(f"{first.lock.check_script}\nexec sleep 30")
-    leftover = subprocess.Popen(["sh", "-c", text])
-    time.sleep(0.3)
+    leftover = start_command(machines["etcd02"], first, "exec sleep 30")
     first.lock.release()
     try:
         second = run("B", linger=0.5)
