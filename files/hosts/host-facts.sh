@@ -70,8 +70,7 @@ fi
 # Configuration files, and the kernel's lists of local addresses: a host may have no `ip`.
 set --
 for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record" \
-    /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-etcdops.conf /etc/etcd/written.sha256 \
-    /etc/etcd/previous-settings.json; do
+    /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/zz-etcdops.conf /etc/etcd/written.sha256; do
     [ ! -f "$path" ] || set -- "$@" "key=text$tab$path" "$path"
 done
 [ ! -f "$ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/ca.pem" "$ca"
@@ -83,6 +82,8 @@ for path in /etc/etcd/ssl/ca.pem.before-*Z /etc/etcd/ssl/peer-ca.pem.before-*Z; 
         set -- "$@" "key=replaced$tab${path%.before-*}" "$path"
 done
 report_files "$@" || exit # incomplete facts would lead to wrong decisions
+path=/etc/etcd/previous-settings.json # the unit deletes it when etcd becomes ready, which may be right now
+[ ! -f "$path" ] || report_files "key=text$tab$path" "$path" || [ ! -e "$path" ] || exit
 for path in /etc/etcd/ssl/server.pem /etc/etcd/ssl/peer.pem /etc/etcd/ssl/client.pem; do
     file=$path
     case $member_root:$path in

@@ -248,3 +248,20 @@ def test_failed_start_names_a_drop_in(single: Project, hosts: Hosts) -> None:
     hosts.sh("etcd01", "systemctl daemon-reload")
     single.inv("restart").failed(4, drop_in)
     single.inv("start", "etcd01").failed(4, drop_in)
+
+
+def test_record_may_disappear_while_it_is_read(single: Project, hosts: Hosts) -> None:
+    """The unit deletes it when a booting member becomes ready."""
+
+    def before_it_is_read(command: str) -> None:
+        case = f'case "$*" in *{paths.PREVIOUS_SETTINGS}*) {command} ;; esac'
+        awk = f'#!/bin/sh\n{case}\nexec /usr/bin/awk "$@"'
+        hosts.put("etcd01", "/usr/local/sbin/awk", awk)
+
+    with single.changed("cluster", settings={"max-txn-ops": 256}):
+        single.inv("configure").ok()
+        before_it_is_read("echo Input/output error >&2; exit 2")
+        single.inv("start").failed(4, "Input/output error")
+        before_it_is_read(f"rm {paths.PREVIOUS_SETTINGS}")
+        single.inv("start").ok()
+    hosts.sh("etcd01", f"test ! -e {paths.PREVIOUS_SETTINGS}")
