@@ -145,8 +145,9 @@ def old_folder(walk: Walk) -> tuple[str, str]:
     ours = walk.inv("deploy")
     if ours.code:
         ours.failed(3)
-        kinds = walk.project.refusal_kinds().keys()
-        assert kinds & {"pki-of-other-cluster", "new-ca-not-loaded"}, (words, ours)
+        # The copy does not share its CAs and revocations through the store.
+        stale = {"pki-of-other-cluster", "new-ca-not-loaded", "revocation-list-lost"}
+        assert walk.project.refusal_kinds().keys() & stale, (words, ours)
         take_keys(theirs, walk.project)
         walk.inv(*keep)
         walk.inv("deploy").ok()
