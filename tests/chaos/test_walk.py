@@ -5,6 +5,10 @@ members' certificate. moves.py and by_hand.py list the moves. They do not includ
 quota (see tests/lab/space/test_space.py), and authentication is enabled only at the
 end.
 
+The cluster must be healthy after each move, and a task must neither change a unit that
+it does not name nor revert a setting that has worked. Finally, everything but the store
+is lost, and the cluster is restored.
+
 ETCDOPS_WALK_SECONDS sets the duration. ETCDOPS_WALK_SEED selects the walk; set it to
 the printed seed to repeat one.
 """
