@@ -429,6 +429,30 @@ class ReadableExtent:
         return f"changes {', '.join(ranges)}" if ranges else ""
 
 
+class _EarlyKeys:
+    """The keys that were created before the first record of a `key` tree.
+
+    If a stale lower-level branch has replaced the root, the tree looks intact, as if a
+    compaction had removed everything before it. However, a compaction keeps the last
+    version of each live key, so a later update must follow a record of the same key.
+    """
+
+    def __init__(self, compacted: int) -> None:
+        self._compacted = compacted
+        self._seen: set[int] = set()
+        self.first_revision = 0
+        self.are_truncated = False
+
+    def add(self, revision: int, record: bytes) -> None:
+        """Process the next record. No earlier record may have been unreadable."""
+        self.first_revision = self.first_revision or revision
+        numbers, strings = read_fields(record)
+        key, created, version = hash(strings[1]), numbers[2], numbers[4]
+        if version > 1 and created < self.first_revision and key not in self._seen:
+            self._seen.add(key)
+            self.are_truncated = revision > self._compacted
+
+
 def find_readable(path: Path, commit: Meta | None = None) -> ReadableExtent:
     """Determine which parts of the key history in a damaged database are readable."""
     gaps: list[tuple[int, int | None]] = []
@@ -437,6 +461,7 @@ def find_readable(path: Path, commit: Meta | None = None) -> ReadableExtent:
         version = dict(db.bucket(b"cluster")).get(b"clusterVersion", b"")
         revision = 1
         has_gap = False
+        early_keys = _EarlyKeys(compacted)
         for element in db.history():
             if not element:
                 has_gap = True
@@ -445,10 +470,14 @@ def find_readable(path: Path, commit: Meta | None = None) -> ReadableExtent:
             # Every revision after the last compaction must have a record.
             if has_gap or following > max(revision, compacted) + 1:
                 gaps.append((revision, following))
+            if not gaps:
+                early_keys.add(following, element[1])
             has_gap = False
             revision = following
         if has_gap:
             gaps.append((revision, None))
+        if early_keys.are_truncated:
+            gaps.insert(0, (1, early_keys.first_revision))
     info = SnapshotInfo(
         size=path.stat().st_size,
         sha256="",

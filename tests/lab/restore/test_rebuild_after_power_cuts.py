@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.damaged_database import find_readable
 from tests.support.cluster.releases import unpack
 from tests.support.hosts import VERSION
-from tests.support.local_etcd.dead_folder import inv
+from tests.support.local_etcd import dead_folder as dead
+from tests.support.local_etcd.dead_folder import DATABASE, PAGE, inv
 from tests.support.local_etcd.power_cuts import Recording, State
 from tests.support.local_etcd.random_requests import Etcd
 from tests.support.phrases import phrase
@@ -89,3 +92,23 @@ def test_a_wrong_result_is_never_confirmed(
         exact = outcomes["exact, confirmed"] + outcomes["exact, just compacted"]
         assert exact + outcomes["exact, unconfirmed"] >= 0.95 * CUTS
         assert exact >= 0.6 * CUTS
+
+
+def test_intact_commits_have_no_gaps(recording: Recording) -> None:
+    assert not [step for step in recording.steps if find_readable(step / DATABASE).gaps]
+
+
+def test_last_branch_in_place_of_the_root_is_not_taken_for_a_compaction(
+    recording: Recording, tmp_path: Path
+) -> None:
+    """That branch has every revision since the compaction, but few of the keys."""
+    step = 20  # twelve commits after the first compaction
+    data = recording.copy(step, tmp_path / "data")
+    with Database(data / DATABASE) as db:
+        root = db._root_of(b"key")
+        branch = db._tree_page(root.children[-1], bytearray(db.meta.pages))
+        assert not branch.is_leaf
+        content = branch.read(8, PAGE)  # without the page number
+    dead.overwrite(data / DATABASE, root.offset + 8, content)
+    dead.forget_previous_commit(data)
+    assert outcome(recording, tmp_path, recording.state(step)).startswith("refused")

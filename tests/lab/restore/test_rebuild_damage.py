@@ -16,6 +16,7 @@ import pytest
 from dev import go_modules
 from etcdops.formats.etcd.releases import BUMP, LATEST_PATCHES
 from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.damaged_database import find_readable
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.data_dir.audit import audit
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
@@ -360,6 +361,7 @@ def test_audit_finds_no_definite_damage_in_an_intact_database(
             wal = ScannedWal.read([dead.wal_in(etcd.data)])
             findings = audit(tmp_path / "now.db", wal, wal.last)
             assert [finding for finding in findings if finding.is_certain] == []
+            assert find_readable(tmp_path / "now.db").gaps == []
 
 
 def test_etcd_is_found_without_a_network(

@@ -6,9 +6,14 @@ import random
 from itertools import product
 from pathlib import Path
 
+import pytest
+
 from etcdops.formats.etcd_files.bbolt import HEADER, Database
+from etcdops.formats.etcd_files.bbolt_writer import write_database
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, find_readable
+from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_state.keys import encode_revision
 from tests.support.recordings import snapshots
 
 WHOLE = snapshots.content("3.6.16")
@@ -48,3 +53,62 @@ def test_bit_flip_in_a_root_page_header_loses_no_keys(tmp_path: Path) -> None:
         data[offset + bit // 8] ^= 1 << bit % 8
         snapshots.put(path, bytes(data))
         assert {*read_changes(path, reader=DamagedDatabase)} >= changes, (offset, bit)
+
+
+def put(key: bytes, revision: int, *, created: int = 0, version: int = 1):
+    fields = enumerate([key, created or revision, revision, version, b"value"], 1)
+    return encode_revision(revision), message(*fields)
+
+
+def update(key: bytes, revision: int, version: int = 2):
+    return put(key, revision, created=3, version=version)
+
+
+# The history was compacted at revision 10.
+COMPACTED = {
+    "an update without its previous version": (
+        [put(b"new", 8), update(b"old", 11)],
+        [(1, 8)],
+    ),
+    "only another old key has a previous version": (
+        [update(b"other", 8), update(b"old", 11)],
+        [(1, 8)],
+    ),
+    "a later update has its previous version": (
+        [put(b"new", 8), update(b"old", 11), update(b"old", 12, version=3)],
+        [(1, 8)],
+    ),
+    "the first record is such an update": ([update(b"old", 11)], [(1, 11)]),
+    "a gap follows the update": (
+        [put(b"new", 8), update(b"old", 11), put(b"newer", 14)],
+        [(1, 8), (11, 14)],
+    ),
+    "the previous version may be in a gap": (
+        [put(b"new", 8), put(b"newer", 11), update(b"old", 14, version=3)],
+        [(11, 14)],
+    ),
+    "the compaction kept the previous version": (
+        [update(b"old", 8), update(b"old", 11, version=3)],
+        [],
+    ),
+    "the previous version is the first record": (
+        [put(b"old", 3), update(b"old", 11)],
+        [],
+    ),
+    "the compaction removed the previous version": (
+        [put(b"new", 8), update(b"old", 10)],
+        [],
+    ),
+    "a first version has no previous one": ([put(b"new", 11, created=3)], []),
+    "all older keys were deleted": ([put(b"new", 11), put(b"newer", 12)], []),
+}
+
+
+@pytest.mark.parametrize("mark", [b"finishedCompactRev", b"scheduledCompactRev"])
+@pytest.mark.parametrize(("records", "gaps"), COMPACTED.values(), ids=COMPACTED)
+def test_lost_oldest_records_are_told_from_a_compaction(
+    tmp_path: Path, records, gaps, mark: bytes
+) -> None:
+    path = tmp_path / "a.db"
+    write_database(path, {b"key": records, b"meta": [(mark, encode_revision(10))]})
+    assert find_readable(path).gaps == gaps
