@@ -447,7 +447,9 @@ class _EarlyKeys:
         """Process the next record. No earlier record may have been unreadable."""
         self.first_revision = self.first_revision or revision
         numbers, strings = read_fields(record)
-        key, created, version = hash(strings[1]), numbers[2], numbers[4]
+        key = hash(strings[1])  # to save memory
+        created = numbers[2]
+        version = numbers[4]
         if version > 1 and created < self.first_revision and key not in self._seen:
             self._seen.add(key)
             self.are_truncated = revision > self._compacted
