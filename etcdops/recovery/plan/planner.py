@@ -338,6 +338,9 @@ def _bases_for_changes(
 
     The fallbacks apply if the WAL does not go back far enough. Each shows fewer changes
     than the one before it.
+
+    The WAL of a replaced timeline is replayed only for the changes that are not in the
+    history of its last backup, which is usually the rescue backup.
     """
     earlier = [base for base in coverage.bases if base.revision <= target.after]
     later = [
@@ -345,7 +348,32 @@ def _bases_for_changes(
         for base in coverage.bases
         if target.after < base.revision < target.before and coverage.has_wal_at(base)
     ]
-    return [earlier[-1] if earlier else None, *later]
+    bases = [earlier[-1] if earlier else None, *later]
+    last = _last_backup_if_replaced(coverage)
+    if not last or target.until != END:
+        return bases
+    with_more_changes = [
+        base
+        for base in bases
+        if max(target.after, _history_start(base)) < _history_start(last)
+    ]
+    return [*with_more_changes, last]
+
+
+def _last_backup_if_replaced(coverage: Coverage) -> Manifest | None:
+    """Return the last backup that the timeline's set-aside WALs continue, if any."""
+    timeline = coverage.timeline
+    if timeline.rolled_back or not any(wal.aside for _, wal in timeline.wals):
+        return None
+    # Only the snapshot of a running member records its entry.
+    backups = [backup for backup in coverage.backups if backup.entry is not None]
+    return max(backups, key=attrgetter("revision", "entry"), default=None)
+
+
+def _history_start(base: Manifest | None) -> int:
+    if not base or base.compact_revision == 0:
+        return 0
+    return revision_times.oldest_revision_in(base)
 
 
 def _plan_replay(

@@ -452,6 +452,32 @@ class TestOtherTargets:
             "predates the end of the timeline, " in refusal(catalog(), target).message
         )
 
+    @pytest.mark.parametrize(
+        ("aside", "after", "rescue", "uses_rescue"),
+        [
+            ("aside-1", 32, {"compact_revision": 32}, True),
+            ("aside-1", 32, {"compact_revision": 0}, True),
+            ("aside-1", 45, {}, True),
+            # No backup or WAL goes back further than the rescue's history.
+            ("aside-1", 5, {"compact_revision": OLD.revision}, True),
+            ("aside-1", 32, {"compact_revision": 33}, False),
+            ("aside-1", 32, {"compact_revision": 0, "entry": None}, False),
+            # The WAL of a cluster that is merely down also names the clients.
+            ("", 32, {"compact_revision": 0}, False),
+        ],
+    )
+    def test_changes_before_a_restore_are_read_from_its_rescue_backup(
+        self, aside, after, rescue, uses_rescue
+    ):
+        rescue = base(40, 1, purpose="rescue").model_copy(update=rescue)
+        wals = [(host, replace(wal, aside=aside)) for host, wal in wal_from(5)]
+        timeline = Timeline(ID, [*BACKUPS, rescue], wals=wals)
+        target = ChangesSince(timeline, after, END, END)
+        made = plan(catalog(), target)
+        assert made.base == (rescue if uses_rescue else NEW)
+        assert made.end == RecoveryPoint(END)
+        assert plan(catalog(), target, damaged(rescue)).base in BACKUPS
+
     def test_end_of_wal_is_replayed_from_the_newest_usable_backup(self):
         target = EndOfWal(Timeline(ID, BACKUPS, ARCHIVE))
         made = plan(catalog(), target)
