@@ -17,6 +17,7 @@ from etcdops.formats.etcd.releases import (
     architecture,
     archive_root_dir,
     is_newer_minor,
+    minor,
     parse_version,
     unsupported_release_reason,
 )
@@ -93,9 +94,7 @@ class EtcdLocator:
         return self._find_local(version) or self._find_on_host(version)
 
     def _nearest(self, wanted: str) -> ReplaySite:
-        versions = {self.run.config.cluster.version}
-        for report in self._hosts.values():
-            versions |= {version for version, _ in report.of_kind("release")}
+        versions = {self.run.config.cluster.version, *self._installed}
         errors = [*self._errors[-1:], *self._hosts.errors.values()]
         why = str(errors[0]) if errors else "no host has a suitable working directory"
         unknown = unsupported_release_reason(wanted)
@@ -172,6 +171,15 @@ class EtcdLocator:
             lambda host: Report(host.run(host_scripts.REPLAY_SITE).stdout)
         )
 
+    @property
+    def _installed(self) -> set[str]:
+        """The releases that are installed on any host."""
+        return {
+            version
+            for report in self._hosts.values()
+            for version, _ in report.of_kind("release")
+        }
+
     def _archive(self, version: str, arch: str) -> Archive | None:
         if (version, arch) in self._archives:
             return self._archives[version, arch]
@@ -191,11 +199,31 @@ class EtcdLocator:
         return archive
 
 
+class ClusterEtcdLocator(EtcdLocator):
+    """A locator that prefers a patch release that the cluster runs or has run.
+
+    A data directory records only the minor version of the etcd that wrote it.
+    """
+
+    def find(self, version: str) -> ReplaySite:
+        own = self.run.config.cluster.version
+        if minor(own) == minor(version):
+            return super().find(own)
+        if version not in self._sites:
+            earlier = [
+                other for other in self._installed if minor(other) == minor(version)
+            ]
+            if site := earlier and self._exact(max(earlier, key=parse_version)):
+                self._sites[version] = site
+        return super().find(version)
+
+
 def release_distance(wanted: str, other: str) -> tuple[bool, int, int]:
     """Return a sort key for how well ``other`` can substitute for ``wanted``.
 
     Older minor versions sort last, because they may be unable to read the data.
     """
     _, wanted_minor, wanted_patch = parse_version(wanted)
-    _, minor, patch = parse_version(other)
-    return minor < wanted_minor, abs(minor - wanted_minor), abs(patch - wanted_patch)
+    _, other_minor, other_patch = parse_version(other)
+    distance = other_minor - wanted_minor
+    return distance < 0, abs(distance), abs(other_patch - wanted_patch)

@@ -102,6 +102,10 @@ def test_writes_after_the_rescue_backup_are_restored_until_the_data_is_dropped(
     assert f"-r{last}-" not in rescue.name
     if ours.config["cluster"]["version"] != "3.4.23":  # which reuses revisions
         ours.inv("restore", f"--revision={last}", "--dry-run").ok()
+        changes = ours.inv("snapshot.changes", "--since=1h", "--json").ok()
+        assert f"since {rescue.stem}" in changes.stderr
+        for mark in ("backed-up", "later", "last"):
+            assert f"{kept.PREFIX}{mark}/" in changes.stdout
     undo(ours)
     assert kept.keys(ours) == everything
     assert "added-last" in ours.etcdctl("etcd01", "role list")
@@ -166,4 +170,23 @@ def test_last_of_several_restores_is_undone_even_without_the_store(
     ours.write()
     assert printed_undo(ours)[0] == command
     undo(ours)
+    assert kept.keys(ours) == everything
+
+
+@pytest.mark.slow
+def test_undo_after_an_upgrade_uses_the_release_that_wrote_the_data(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Only the host still has that release."""
+    ours = project(version="3.5.30", members=members("etcd01"))
+    ours.inv("deploy").ok()
+    ours.inv("backup").ok()
+    kept.fill(ours, "later")
+    everything = kept.keys(ours)
+    ours.inv("restore", "latest", "--yes").ok()
+    ours.config["release"] = {"archive": str(hosts.archive(VERSION))}
+    ours.write()
+    ours.inv("upgrade", f"--to={VERSION}", "--yes").ok()
+    done = undo(ours)
+    assert OLD not in done.stderr and phrase("Left to do") not in done.stderr
     assert kept.keys(ours) == everything
