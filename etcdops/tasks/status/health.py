@@ -26,8 +26,9 @@ def health(run: Run) -> None:
     A probe has a time limit, so ``--json`` omits the plan and all that it needs.
     """
     views = query_members(run, queries="health members")
-    # Only the status shows whether differing member lists mean a split brain.
-    if any(member_list_differences(views)) or not (run.json or _is_healthy(views)):
+    # Only the status shows whether differing member lists mean a split brain. The
+    # second query also outlasts a short pause, so --json needs it too.
+    if any(member_list_differences(views)) or not _is_healthy(views):
         views = _query_again(run, views)
     if _is_healthy(views):
         _show(run, views)
@@ -79,9 +80,6 @@ def _show(run: Run, views: Views, printed_later: Sequence[Reason] = ()) -> list[
         error = view.error
         if split and view.status:
             error = f"in one of {len(split.parts)} separate clusters"
-        elif run.json and view.hangs and not running_restore(views):
-            # Without its status, a hung member looks like one that has no quorum.
-            error = f"etcd is running, but cannot commit: {view.error}"
         elif not view.healthy and (reason := why_unhealthy(member.name, views)):
             error = (running_restore(views) or reason).text
         healthy = bool(view.healthy) and not split

@@ -164,7 +164,6 @@ def test_health_has_the_same_exit_code_in_both_modes(
 
 @pytest.mark.parametrize("state", [name for name in STATES if STATES[name][1]])
 def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, state):
-    """Differing member lists need the status, which decides the exit code."""
     requests = []
     query_members = health.query_members
 
@@ -177,7 +176,7 @@ def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, sta
     run = run_with(*STATES[state][0], json=True)
     assert not fail(health.health, run).procedures
     expected = [("health members", ())]
-    if state.startswith("split brain"):
+    if state != "all unreachable":
         expected.append(("health status members", ()))
     assert requests == expected
     assert len(run.fleet.round_trips) == len(expected)
@@ -186,12 +185,16 @@ def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, sta
     assert errors.endswith("inv status\n")
 
 
-def test_health_json_does_not_call_a_member_without_a_quorum_unresponsive(
-    run_with, capsys
+@pytest.mark.parametrize("as_json", [True, False], ids=["json", "text"])
+def test_health_outlasts_a_short_pause_in_both_modes(
+    run_with, monkeypatch, capsys, as_json
 ):
-    fail(health.health, run_with(hanging(), silent(), silent(), json=True))
-    error = json.loads(capsys.readouterr().out)[0]["error"]
-    assert error == "etcd is running, but cannot commit: context deadline exceeded"
+    fleets = iter([Members([OK, OK, hanging()]), Members([OK, OK, OK])])
+    monkeypatch.setattr(
+        health, "query_members", lambda *_, **__: next(fleets).try_all(lambda _: None)
+    )
+    health.health(run_with(OK, OK, OK, json=as_json))
+    assert capsys.readouterr().out.count("true" if as_json else "yes") == len(NAMES)
 
 
 def restarting(**known) -> View:
