@@ -184,7 +184,8 @@ report_pod_log() { # the same of the last two starts of its container
     done 2>/dev/null | report_errors
 }
 report_errors() { # of the log on standard input
-    journal=$(LC_ALL=C sed -e '/^{"level":"\(info\|debug\)"/d' -e "/^$tab/d" -e '/^goroutine /d' -e '/^[^ {]*(.*)$/d' \
+    journal=$(LC_ALL=C sed -e '/^{"level":"\(info\|debug\)"/d' -e "/^[^ ]*$tab\(info\|debug\)$tab/d" \
+        -e "/^$tab/d" -e '/^goroutine /d' -e '/^[^ {]*(.*)$/d' \
         -e '/^created by /d' -e '/^[a-z0-9]* *0x[0-9a-f]*$/d' -e '/^$/d' | tail -n 60)
     fact journal "$(printf %s "$journal" | base64 -w0)"
     port=$(printf '%s\n' "$journal" | sed -n 's/.*listen tcp [^ ]*:\([0-9]*\): bind: address already in use.*/\1/p' | tail -n 1)

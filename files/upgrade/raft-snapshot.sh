@@ -54,7 +54,7 @@ look)
     report removed "$(LC_ALL=C grep -aoE '[0-9a-f]{16}removed' /var/lib/etcd/default.etcd/member/snap/db | sort -u | sed 's/removed//' | tr '\n' ' ')"
     id=$(systemctl show etcd.service --property=InvocationID --value)
     report cluster "$(journalctl _SYSTEMD_INVOCATION_ID="$id" --output=cat --no-pager 2>/dev/null |
-        sed -n 's/.*"msg":"\(updated cluster version\|set initial cluster version\|set cluster version from store\)".*"\(to\|cluster-version\)":"\([0-9.]*\)".*/\3/p' | tail -n 1)"
+        sed -n 's/.*["\t]\(updated cluster version\|set initial cluster version\|set cluster version from store\)["\t].*"\(to\|cluster-version\)": *"\([0-9.]*\)".*/\3/p' | tail -n 1)"
     report unknown "$(journalctl _SYSTEMD_INVOCATION_ID="$id" --output=cat --no-pager 2>/dev/null |
         sed -n 's/.*unrecognized environment variable\(","environment-variable":"\| \)\([A-Z0-9_]*\).*/\2/p' | sort -u | tr '\n' ' ')"
     ;;

@@ -114,7 +114,11 @@ SYSTEMD_LINE = re.compile(
     r"|\S+\.service: (?!Failed (at|to) )"
     r"|\S+\.service: .*, ignoring: "
 )
-# Keywords that mark an error in a log line that is not JSON.
+# A line with `log-format: console`: time, level, caller, message and optional fields.
+CONSOLE_LINE = re.compile(
+    r"\S+\t(?P<level>[a-z]+)\t[^\t]+\t(?P<msg>.*?)(?:\t(?P<fields>\{.*\}))?"
+)
+# Keywords that mark an error in a log line that has no level.
 ERROR_KEYWORDS = re.compile("(?i)error|invalid|unknown|denied|panic|not ready")
 # The first line that Go prints when a program crashes starts with one of these.
 GO_CRASH = ("panic: ", "fatal error: ")
@@ -125,8 +129,8 @@ ROUTINE_WARNING = "check file permission"
 class Severity(IntEnum):
     """How likely a log line is to explain why etcd exited, in ascending order."""
 
-    TEXT = auto()  # not JSON
-    KEYWORD = auto()  # not JSON, but it matches ERROR_KEYWORDS
+    TEXT = auto()  # it has no level
+    KEYWORD = auto()  # it has no level, but it matches ERROR_KEYWORDS
     ERROR = auto()
     CRASH = auto()
     # Go repeats the message of such a line when it panics, but omits the error field.
@@ -166,7 +170,7 @@ def _classify(line: str) -> tuple[Severity, str] | None:
     if not text or ROUTINE_WARNING in text:
         return None
     try:
-        entry = json.loads(line)
+        entry = _parse_entry(text)
     except ValueError:
         if text.startswith(GO_CRASH):
             return Severity.CRASH, text
@@ -182,3 +186,11 @@ def _classify(line: str) -> tuple[Severity, str] | None:
     if entry.get("level") == "error" or entry.get("error"):
         return Severity.ERROR, text
     return None
+
+
+def _parse_entry(line: str) -> object:
+    """Parse a line in either of etcd's log formats, or raise ``ValueError``."""
+    if not (console := CONSOLE_LINE.fullmatch(line)):
+        return json.loads(line)
+    fields = json.loads(console["fields"] or "{}")
+    return fields | {"level": console["level"], "msg": console["msg"]}

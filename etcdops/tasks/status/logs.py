@@ -51,10 +51,13 @@ while_connected follow_pod_log "$lines"
 # The lines that --errors omits. Each pattern must mean the same to grep and Python.
 HARMLESS = (
     '"level":"[id]',  # info and debug
+    # The same with `log-format: console`. journalctl expands the tabs.
+    "T[0-9:.+Z-]*[ \t][ \t]*info[ \t]",
+    "T[0-9:.+Z-]*[ \t][ \t]*debug[ \t]",
     # Port probes by doctor, upkeep or a load balancer:
-    '"msg":"rejected connection.*"error":"EOF"',
-    '"msg":"rejected connection.*"error":"[a-z]* tcp ',  # disconnected by the client
-    '"msg":"rejected connection.*"error":"tls: unsupported SSLv2 ',
+    'rejected connection.*"error": *"EOF"',
+    'rejected connection.*"error": *"[a-z]* tcp ',  # disconnected by the client
+    'rejected connection.*"error": *"tls: unsupported SSLv2 ',
 )
 MATCH_EMPTY = "^$"
 MAX_LINES = 1_000_000  # per member, with --since

@@ -12,6 +12,7 @@ from etcdops.formats.etcd.messages import (
     is_damage,
 )
 from etcdops.formats.etcd.why_down import Fault, ServiceFacts, find_cause
+from tests.support.fake_journal import service_with_journal
 
 
 def log(level: str, msg: str, **more: str) -> str:
@@ -125,6 +126,38 @@ EXPLAINED = {
 @pytest.mark.parametrize(("output", "reason"), EXPLAINED.values(), ids=EXPLAINED.keys())
 def test_failure_reason_is_extracted_from_the_log(output: str, reason: str) -> None:
     assert explain_failure(output) == reason
+
+
+def as_console(line: str) -> str:
+    """Convert a line of ``log`` to what `log-format: console` prints."""
+    if not line.startswith('{"level"'):
+        return line
+    fields = json.loads(line)
+    stack = fields.pop("stacktrace", "")
+    columns = [fields.pop(key) for key in ("ts", "level", "caller", "msg")]
+    if fields:
+        columns.append(json.dumps(fields))
+    return "\t".join(columns) + f"\n{stack}"
+
+
+@pytest.mark.parametrize(("output", "reason"), EXPLAINED.values(), ids=EXPLAINED.keys())
+def test_console_format_gives_the_same_reason(output: str, reason: str) -> None:
+    assert explain_failure("\n".join(map(as_console, output.splitlines()))) == reason
+
+
+@pytest.mark.linux
+def test_lost_database_is_damage_in_console_format(tmp_path) -> None:
+    """The next attempt has begun, and its routine lines must not displace the error."""
+    what = "failed to recover v3 backend from snapshot"
+    journal = (
+        "Starting etcd.service...",
+        log("panic", what, error="failed to find database snapshot file"),
+        f"panic: {what}",
+        "Starting etcd.service...",
+        *[log("info", "recognized and used environment variable")] * 70,
+    )
+    service = service_with_journal(tmp_path, "\n".join(map(as_console, journal)))
+    assert is_damage(service.failure)
 
 
 def test_older_error_is_not_blamed_for_a_pre_start_failure() -> None:
