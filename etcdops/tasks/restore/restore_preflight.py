@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Reason, Refused
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.releases import parse_version, unsupported_release_reason
 from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
 from etcdops.formats.etcd_files.verify import SnapshotInfo
@@ -25,23 +27,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import client_access
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import replacement_warnings, unread_data
+from etcdops.tasks.restore.probe_members import client_urls, probe_members
 from etcdops.tolerated import tolerate
-
-# Prints each argument after the query whose endpoints respond. A member reports an
-# alarm only if it has a quorum.
-PROBE_SCRIPT = """
-query=$1
-shift
-for urls; do
-    {
-        output=$(etcdctl --endpoints="$urls" $SECURE --dial-timeout=4s \\
-            --command-timeout=3s endpoint "$query" 2>&1) ||
-            case $output in *'Active Alarm(s)'*) ;; *) exit ;; esac
-        echo "$urls"
-    } &
-done
-wait
-"""
 
 
 def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
@@ -198,55 +185,76 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
     Such a member would keep running with the old data. ``query`` selects how to probe
     it: any running member responds to "status", whereas "health" requires a quorum.
     """
-    members = preflight.member_list.members_not_in_config(run.config, facts)
-    urls = {name: ",".join(member.client_urls) for name, member in members.items()}
+    unlisted = preflight.member_list.members_not_in_config(run.config, facts)
+    running, shielded = probe_members(run, facts, unlisted.values(), query)
+    if query == "status":
+        running += _at_other_addresses(run.config, shielded)
     return [
         Refused(
-            f"{name} ({urls[name]}) is not in config.yaml and would keep running with"
-            " the old data",
+            f"{member.name} ({client_urls(member)}) is not in config.yaml and would"
+            " keep running with the old data",
             hint=(
-                f"add {name} to config.yaml; or, to retire it, see"
+                f"add {member.name} to config.yaml; or, to retire it, see"
                 " docs/restore.md#handle-old-hosts-that-come-back"
             ),
             kind="not-in-config",
         )
-        for name in _responding(run, facts, urls, query)
+        for member in running
     ]
+
+
+def _at_other_addresses(
+    config: Config, members: Iterable[ClusterMember]
+) -> list[ClusterMember]:
+    """Omit former members whose peer address now belongs to one in config.yaml."""
+    taken = {str(member.peer_endpoint) for member in config.members}
+    return [member for member in members if taken.isdisjoint(member.peer_addresses)]
 
 
 def serving_without_ssh(run: Run, facts: HostResults[HostFacts]) -> list[Refused]:
-    """Return a refusal for each unreachable host whose member still has a quorum."""
+    """Return a refusal for each lost member that still has a quorum.
+
+    Members that cannot be queried are taken to have one if enough of them are running.
+    """
     config = run.config
     scheme = "https" if config.cluster.tls else "http"
-    urls = {
-        name: config.member(name).client_endpoint.url(scheme) for name in facts.errors
-    }
-    return [
+    lost = [
+        ClusterMember(
+            0,
+            member.name,
+            (member.peer_endpoint.url(scheme),),
+            (member.client_endpoint.url(scheme),),
+            learner=False,
+        )
+        for member in map(config.member, facts.errors)
+    ]
+    unlisted = preflight.member_list.members_not_in_config(config, facts).values()
+    members = [*lost, *_at_other_addresses(config, unlisted)]
+    serving, shielded = probe_members(run, facts, members, "health")
+    refusals = [
         Refused(
-            f"SSH fails, but its etcd still has a quorum and serves at {urls[name]}",
-            host=name,
+            "SSH fails, but its etcd still has a quorum and serves at"
+            f" {client_urls(member)}",
+            host=member.name,
             hint="restore SSH access; then `inv status`",
             kind="lost-member-serves",
         )
-        for name in _responding(run, facts, urls, "health")
+        for member in serving
+        if member in lost
     ]
-
-
-def _responding(
-    run: Run, facts: Facts, urls: Mapping[str, str], query: str
-) -> list[str]:
-    """Return the members whose ``urls`` respond to ``query`` from any of the hosts."""
-    if not urls:
-        return []
-    # A host with data also has etcdctl and certificates.
-    query_hosts = [name for name, fact in facts.items() if fact.has_data]
-    outputs = run.fleet.all(
-        lambda host: (
-            host.run_with_credentials(
-                PROBE_SCRIPT, query, *urls.values(), check=False
-            ).stdout
-        ),
-        query_hosts,
-    )
-    responding = {line for output in outputs.values() for line in output.splitlines()}
-    return [name for name in urls if urls[name] in responding]
+    size = preflight.member_list.expected_member_count(config, facts)
+    if len(shielded) >= quorum(max(size, len(facts) + len(shielded))):
+        refusals += [
+            Refused(
+                "its etcd is still running, and enough members are running to form a"
+                " quorum; a firewall prevents querying them",
+                host=member.name,
+                hint=(
+                    "make sure that it is in config.yaml and restore SSH access, or"
+                    " power off its host; then `inv status`"
+                ),
+                kind="lost-member-serves",
+            )
+            for member in shielded
+        ]
+    return refusals

@@ -313,6 +313,10 @@ def test_hosts_without_ssh_are_not_abandoned_while_they_serve(project, hosts, tl
         for flag in ("--dry-run", "--yes"):
             ours.inv("recover", flag).failed(3)
             assert ours.refusal_kinds() == {"lost-member-serves": [*blocked]}
+        for name in blocked:
+            hosts.firewall(name, 'iif != "lo" tcp dport { 22, 2379 } drop')
+        ours.inv("recover", "--yes").failed(3)
+        assert ours.refusal_kinds() == {"lost-member-serves": [*blocked]}
         hosts.sh("etcd01", "systemctl stop etcd")  # etcd02 alone accepts no writes
         ours.inv("recover", "--dry-run").ok()
     finally:
@@ -354,3 +358,15 @@ def test_recover_starts_an_intact_quorum_after_an_interrupted_restore(
     for name in NAMES[:2]:
         assert [*kept.keys(project, name)] == keys
     project.inv("backup").ok()
+
+
+@pytest.mark.slow
+def test_lost_database_is_recovered_with_console_logs(project, hosts):
+    settings = {"log-format": "console", "snapshot-count": 2}
+    ours = project(members=members("etcd01"))
+    deploy(ours, cluster={"settings": settings})
+    assert "bootstrap" in ours.inv("logs", "--lines=500").ok().stdout
+    assert " info " not in ours.inv("logs", "--errors").ok().stdout
+    crash_with(hosts, "etcd01", lambda member: (member / "snap/db").write_bytes(b""))
+    ours.inv("recover", "--yes").ok()
+    assert ours.inv("get", "/later").ok().stdout.strip() == "2"

@@ -295,8 +295,8 @@ def test_running_member_missing_from_config_is_refused(
     # A member without a quorum responds only to this query.
     monkeypatch.setattr(
         restore_preflight,
-        "_responding",
-        lambda run, facts, urls, query: [*urls] * (query == "status"),
+        "probe_members",
+        lambda run, facts, members, query: ([*members] * (query == "status"), []),
     )
     with pytest.raises(Refused) as refused:
         destroy(cluster.run, delete_data=True)

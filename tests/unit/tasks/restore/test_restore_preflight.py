@@ -213,7 +213,12 @@ NOW = datetime.now(UTC)
 OTHER_CA = CA.create("Other", "ecdsa-p256", timedelta(days=9), NOW)
 
 
-def run_in(directory: Path, running: Collection[str] = (), **cluster: Any) -> Run:
+def run_in(
+    directory: Path,
+    running: Collection[str] = (),
+    open_ports: Collection[tuple[str, int]] = (),
+    **cluster: Any,
+) -> Run:
     """Return a run with ``directory`` as pki.dir.
 
     ``running`` lists the "HOST URL QUERY" combinations for which etcdctl succeeds.
@@ -222,7 +227,10 @@ def run_in(directory: Path, running: Collection[str] = (), **cluster: Any) -> Ru
     def host(name: str) -> SimpleNamespace:
         def etcdctl(script: str, query: str, *urls: str, check: bool) -> CommandResult:
             found = [url for url in urls if f"{name} {url} {query}" in running]
-            return CommandResult(0, "\n".join(found), "", 0.0)
+            rows = [f"responds\t{url}\tyes" for url in found]
+            for port in open_ports:
+                rows.append("reach\t{}\t{}\t0\t".format(*port))
+            return CommandResult(0, "\n".join(rows), "", 0.0)
 
         return SimpleNamespace(run_with_credentials=etcdctl)
 
@@ -345,6 +353,7 @@ def test_unlisted_members_are_probed_from_the_hosts_with_data(
 def test_unreachable_member_is_refused_only_if_it_has_a_quorum(
     fake_hosts: FakeHosts, response: str, is_refused: bool
 ) -> None:
+    fake_hosts["etcd03"].program("bash", "exit 1")  # every port is closed
     fake_hosts["etcd03"].program(
         "etcdctl",
         f"case $* in *=https://{cluster_state.address('etcd01')}:2379*health) {response} ;;"
@@ -354,6 +363,36 @@ def test_unreachable_member_is_refused_only_if_it_has_a_quorum(
     facts = HostResults({"etcd01": away, "etcd02": away, "etcd03": cut_short("etcd03")})
     refusals = restore_preflight.serving_without_ssh(fake_hosts.run(), facts)
     assert [refusal.host for refusal in refusals] == ["etcd01"] * is_refused
+
+
+@pytest.mark.parametrize("is_in_config", [True, False])
+@pytest.mark.parametrize(
+    ("running", "ports", "refused"),
+    [
+        (["etcd01", "etcd02"], [2380], ["etcd01", "etcd02"]),
+        (["etcd02"], [2380], []),
+        # These can be queried, and have not reported a quorum.
+        (["etcd01", "etcd02"], [2379, 2380], []),
+    ],
+)
+def test_quorum_behind_a_blocked_client_port_is_refused(
+    tmp_path: Path, running, ports, refused, is_in_config: bool
+) -> None:
+    open_ports = [
+        (cluster_state.address(name), port) for name in running for port in ports
+    ]
+    run = run_in(tmp_path, open_ports=open_ports)
+    facts = HostResults({"etcd03": serving("etcd03")})
+    if is_in_config:
+        away = Unreachable("no answer")
+        facts = HostResults({"etcd01": away, "etcd02": away, **facts})
+    else:
+        run.config = cluster_state.config(members=["etcd03"])
+    refusals = restore_preflight.serving_without_ssh(run, facts)
+    assert [refusal.host for refusal in refusals] == refused
+    # A restore is refused even for a single member that would keep running.
+    unlisted = restore_preflight.running_members_not_in_config(run, facts, "status")
+    assert len(unlisted) == len(running) * (ports == [2380] and not is_in_config)
 
 
 @pytest.mark.parametrize(
