@@ -54,7 +54,7 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     unit=${member_unit:-etcd.service} # a container has none
     data=$member_data_dir new=$1/default.etcd
     fragment=$(systemctl show "$unit" --property=FragmentPath --value)
-    drop_ins=$(systemctl show "$unit" --property=DropInPaths --value | tr ' ' '\n' | grep "^/\(etc\|run\)/systemd/system/$unit\.d/" |
+    drop_ins=$(unit_list "$unit" DropInPaths | tr ' ' '\n' | grep -F -e "/etc/systemd/system/$unit.d/" -e "/run/systemd/system/$unit.d/" |
         grep -vF /zz-etcdops || :) # ours, from a run that was interrupted
     make_folder /var/lib/etcd
     reachable
@@ -65,7 +65,7 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
         /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl
     for each in /etc/etcd/ssl/*.etcdops-new; do keep "${each%.*}"; done # no needless copy of a CA key
     required_names=
-    [ -z "$(dependents)$(waiting_dependents any)" ] || required_names=$(member_property Names)
+    [ -z "$(dependents)$(waiting_dependents any)" ] || required_names=$(unit_list "$member_unit" Names)
     remember_dependents task
     for each in "$unit" etcd.service; do
         [ "$(systemctl show "$each" --property=LoadState --value)" != not-found ] || continue

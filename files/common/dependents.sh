@@ -10,12 +10,16 @@
 stopped_dependents=/var/lib/etcdops-dependents
 dependent_properties=RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo
 
+# UNIT PROPERTIES: prints the items of list properties. systemctl quotes an item with a
+# special character, such as "app@shop\\x2deu.service".
+unit_list() { unit_property "$1" "$2" | sed 's/"//g; s/\\\\/\\/g'; }
+
 # [PROPERTIES]: prints the dependents of the member's unit, and their own dependents.
 dependents() (
     seen=" $member_unit " properties=${1:-$dependent_properties}
     set -- ${member_unit:+"$member_unit"}
     while [ $# != 0 ]; do
-        for each in $(unit_property "$1" "$properties"); do
+        for each in $(unit_list "$1" "$properties"); do
             case $seen in *" $each "*) continue ;; esac
             seen="$seen$each "
             set -- "$@" "$each"
@@ -37,6 +41,36 @@ dependent_state() {
     *UnitFileState=enabled*) echo stopped ;;
     *) echo idle ;;
     esac
+}
+
+# UNIT: whether it is a job that began after etcd became ready, and has succeeded
+has_finished() {
+    [ "$(member_property ActiveState)" = active ] || return 1
+    case $(systemctl show --property=ActiveState,Job,ExecMainCode -- "$1") in
+    *Job=[1-9]* | *ExecMainCode=[23]*) return 1 ;; # queued, or ended by a signal
+    *ActiveState=inactive*) ;;
+    *) return 1 ;;
+    esac
+    began=$(unit_property "$1" InactiveExitTimestampMonotonic)
+    if [ "$began" = 0 ]; then # systemd has unloaded it; the ID means "unit started"
+        began=$(timeout 5 journalctl --boot --lines=1 --output=export "UNIT=$1" \
+            MESSAGE_ID=39f53479d3a045ac8e11786248231fbf |
+            sed -n 's/^__MONOTONIC_TIMESTAMP=//p')
+    fi
+    [ "${began:-0}" -gt "$(member_property ActiveEnterTimestampMonotonic)" ]
+}
+
+# UNIT: whether it failed before etcd became ready. Unless it has After=, a restart of
+# etcd restarts it while etcd is still down.
+failed_without_etcd() {
+    case $(systemctl show --property=ActiveState,ExecMainStatus -- "$1") in
+    *ExecMainStatus=143*) return 1 ;; # how some programs exit when they are stopped
+    *ActiveState=failed*) ;;
+    *) return 1 ;;
+    esac
+    [ "$(member_property ActiveState)" = active ] || return 0
+    [ "$(unit_property "$1" InactiveEnterTimestampMonotonic)" -le \
+        "$(member_property ActiveEnterTimestampMonotonic)" ]
 }
 
 # The record ends when the host boots, or when anyone else starts etcd.
@@ -101,8 +135,8 @@ wait_for_job() {
     done
 }
 
-# STOPPED_BY, or "any": prints the recorded units, except those that have been started,
-# disabled or deleted since
+# STOPPED_BY, or "any": prints the recorded units that have not been disabled or deleted
+# since, each with the time at which it had become active
 recorded_dependents() {
     while read -r dependent since stopped_by file_state; do
         [ "$dependent" != etcd.service ] || continue
@@ -110,14 +144,21 @@ recorded_dependents() {
         case $file_state:$(unit_property "$dependent" UnitFileState) in
         enabled:disabled | *:masked* | ?*:) continue ;;
         esac
-        case $(unit_property "$dependent" ActiveEnterTimestampMonotonic) in
-        0 | "$since") printf '%s\n' "$dependent" ;;
-        esac
+        printf '%s %s\n' "$dependent" "$since"
     done <"$stopped_dependents"
 } 2>/dev/null
 
-waiting_dependents() { # STOPPED_BY, or "any"
-    ! record_applies || recorded_dependents "$1"
+# STOPPED_BY, or "any": prints the recorded units that may be started. The operator may
+# have stopped one that has run since.
+waiting_dependents() {
+    record_applies || return 0
+    recorded_dependents "$1" | while read -r dependent since; do
+        case $(unit_property "$dependent" ActiveEnterTimestampMonotonic) in
+        0 | "$since") ;;
+        *) failed_without_etcd "$dependent" || continue ;;
+        esac
+        printf '%s\n' "$dependent"
+    done
 } 2>/dev/null
 
 # STOPPED_BY UNIT ...: starts the recorded units and these, and ends the record
@@ -135,7 +176,7 @@ start_dependents() {
     for dependent in $units; do
         if [ "$(dependent_state "$dependent")" = running ]; then
             wait_for_job "$dependent" &
-        else
+        elif ! has_finished "$dependent"; then
             # It may have reached its start limit while etcd was down. A transient unit
             # would be deleted, though.
             [ -e "/run/systemd/transient/$dependent" ] ||
@@ -159,10 +200,24 @@ report_dependents() { # UNIT ...: these, in addition to the current dependents
     for dependent in "$@" $(dependents); do
         report "dependent$tab$dependent" "$(dependent_state "$dependent")"
     done
-    if record_applies; then recorded_state=waiting; else recorded_state=stopped; fi
-    for dependent in $(recorded_dependents any); do
+    recorded_dependents any | report_unless_running recorded
+    waiting_dependents any | report_unless_running waiting
+} 2>/dev/null
+
+report_unless_running() { # STATE: for the unit in each line of the input
+    while read -r dependent _; do
         [ "$(dependent_state "$dependent")" = running ] ||
-            report "dependent$tab$dependent" $recorded_state
+            report "dependent$tab$dependent" "$1"
+    done
+}
+
+# UNIT ...: like report_dependents, but silent if etcd is not expected to run
+check_dependents() {
+    member_runs || grep -q '^etcd\.service .* restart ' "$stopped_dependents" ||
+        return 0
+    report_dependents "$@"
+    for dependent in "$@" $(dependents); do
+        ! has_finished "$dependent" || report "dependent$tab$dependent" finished
     done
 } 2>/dev/null
 

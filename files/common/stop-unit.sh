@@ -1,22 +1,38 @@
 # Stops etcd's unit although other units may start it again. Whenever a service with
 # Wants= or Requires=etcd.service starts, systemd replaces a pending stop job for etcd
-# with a start job. It needs member.sh.
-# shellcheck disable=SC2154 # common.sh sets it
+# with a start job. It needs member.sh and dependents.sh.
+# shellcheck disable=SC2154 # common.sh and member.sh set them
 
-# UNIT: prints the active timers and self-restarting services that can start it
-starters() {
-    for client in $(unit_property "$1" WantedBy,RequiredBy,BoundBy,UpheldBy); do
+# UNIT: prints the timers and self-restarting services that can start it while they run
+possible_starters() {
+    for client in $(unit_list "$1" WantedBy,RequiredBy,BoundBy,UpheldBy); do
         case $client in *.service) ;; *) continue ;; esac
-        candidates=$(unit_property "$client" TriggeredBy)
-        [ "$(unit_property "$client" Restart)" = no ] ||
-            candidates="$candidates $client"
-        for starter in $candidates; do
-            case $(unit_property "$starter" ActiveState,Job) in
-            activ* | *[1-9]*) printf '%s\n' "$starter" ;;
-            esac
-        done
+        unit_list "$client" TriggeredBy
+        [ "$(unit_property "$client" Restart)" = no ] || printf '%s\n' "$client"
     done 2>/dev/null | sort -u
 }
+
+is_active_or_queued() { # UNIT
+    case $(unit_property "$1" ActiveState,Job) in activ* | *[1-9]*) return 0 ;; esac
+    return 1
+} 2>/dev/null
+
+starters() { # UNIT: prints those that are running
+    for starter in $(possible_starters "$1"); do
+        ! is_active_or_queued "$starter" || printf '%s\n' "$starter"
+    done
+}
+
+# The operator stops these to keep etcd stopped, and may forget them afterward.
+report_starters() {
+    for starter in $(possible_starters "$member_unit"); do
+        if is_active_or_queued "$starter"; then
+            report "starter$tab$starter" yes
+        elif [ "$(dependent_state "$starter")" = stopped ]; then
+            report "dependent$tab$starter" stopped-starter
+        fi
+    done
+} 2>/dev/null
 
 # UNIT SECONDS [OPTION of systemctl]: returns once it has no process, or gives up
 stop_unit() {

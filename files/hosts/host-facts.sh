@@ -108,12 +108,12 @@ unit=$(systemctl show "$member_unit" --property=ActiveState,MainPID,UnitFileStat
 main_pid= environment= is_ready= # client.sh uses them, too
 is_adopted || for path in "/etc/systemd/system/$member_unit.d"/*.conf; do [ ! -e "$path" ] || report drop_in "$path"; done
 for line in $unit; do # not `read`: an older bash writes a here-document to /tmp, which may be full or read-only
-    case ${line#WantedBy=} in *By=?* | *Of=?* | *To=?*) has_dependents=yes ;; *=*) ;; *.service) has_dependents=yes ;; esac
+    case ${line#WantedBy=} in *By=?* | *Of=?* | *To=?*) has_dependents=yes ;; *=*) ;; *.service | *.service\") has_dependents=yes ;; esac
     report "unit$tab${line%%=*}" "${line#*=}"
     case $line in MainPID=*) main_pid=${line#*=} && main_pid=${main_pid#0} ;; ActiveState=active) is_ready=yes ;; esac
 done
+[ -z "${has_dependents:-}" ] || report_starters
 [ -z "${has_dependents:-}" ] && [ ! -e "$stopped_dependents" ] || report_dependents
-[ -z "${has_dependents:-}" ] || for starter in $(starters "$member_unit"); do report "starter$tab$starter" yes; done
 if [ -n "$main_pid" ]; then
     n=0
     # Right after a start the process is still systemd (since 255: systemd-executor), and is about to become etcd.

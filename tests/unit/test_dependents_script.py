@@ -13,7 +13,10 @@ SYSTEMCTL = """
 for word; do
     case $word in --property=*) names=${word#*=} ;; *.*) unit=$word ;; esac
 done
-for name in $(echo "$names" | tr , ' '); do sed -n "s/^$unit $name=//p" /run/units; done
+for name in $(echo "$names" | tr , ' '); do
+    case "$*" in *--value*) label= ;; *) label=$name= ;; esac
+    sed -n "s/^$unit $name=/$label/p" /run/units
+done
 """
 
 
@@ -95,8 +98,8 @@ def test_queued_start_stays_unfinished(fake_hosts, action, state, job, is_finish
     ("boot", "active_since", "state"),
     [
         ("boot-of-etcd01", 7, "waiting"),
-        ("earlier-boot", 0, "stopped"),
-        ("boot-of-etcd01", 8, None),  # it has run since, so its stop was not ours
+        ("earlier-boot", 0, "recorded"),
+        ("boot-of-etcd01", 8, "recorded"),  # it has run since
     ],
 )
 def test_unit_of_an_ended_record_is_only_listed(fake_hosts, boot, active_since, state):
@@ -107,7 +110,65 @@ def test_unit_of_an_ended_record_is_only_listed(fake_hosts, boot, active_since, 
         f"a.service ActiveEnterTimestampMonotonic={active_since}",
         "etcd.service InactiveExitTimestampMonotonic=5",
     )
-    assert report == (["dependent", "a.service", state] if state else [])
+    assert report[-3:] == ["dependent", "a.service", state]
+
+
+@pytest.mark.parametrize(
+    ("state", "status", "ended_at", "etcd", "is_waiting"),
+    [
+        ("failed", 1, 9, "active", True),
+        ("failed", 1, 30, "activating", True),
+        ("failed", 1, 30, "active", False),  # it failed for a reason of its own
+        ("failed", 143, 9, "active", False),
+        ("inactive", 0, 9, "active", False),
+    ],
+)
+def test_unit_that_has_run_since_is_started_only_if_it_failed_without_etcd(
+    fake_hosts, state, status, ended_at, etcd, is_waiting
+):
+    record = "a.service 7 task\netcd.service boot-of-etcd01\n"
+    fake_hosts["etcd01"].put(RECORD, record)
+    waiting = run(
+        fake_hosts,
+        "waiting_dependents any",
+        "a.service ActiveEnterTimestampMonotonic=8",
+        f"a.service ActiveState={state}",
+        f"a.service ExecMainStatus={status}",
+        f"a.service InactiveEnterTimestampMonotonic={ended_at}",
+        f"etcd.service ActiveState={etcd}",
+        "etcd.service ActiveEnterTimestampMonotonic=20",
+    )
+    assert waiting == ["a.service"] * is_waiting
+
+
+@pytest.mark.parametrize(
+    ("state", "code", "began", "is_finished"),
+    [
+        ("inactive", 1, 21, True),
+        ("inactive", 1, 19, False),
+        ("inactive", 2, 21, False),
+        ("failed", 1, 21, False),
+    ],
+)
+def test_job_is_finished_only_if_it_succeeded_after_etcd_became_ready(
+    fake_hosts, state, code, began, is_finished
+):
+    output = run(
+        fake_hosts,
+        "! has_finished a.service || echo finished",
+        f"a.service ActiveState={state}",
+        f"a.service ExecMainCode={code}",
+        f"a.service InactiveExitTimestampMonotonic={began}",
+        "etcd.service ActiveState=active",
+        "etcd.service ActiveEnterTimestampMonotonic=20",
+    )
+    assert output == ["finished"] * is_finished
+
+
+def test_quoted_names_are_unquoted(fake_hosts):
+    units = r'etcd.service RequiredBy="a@b\\x2dc\\x2dd.service" e.service'
+    expected = [r"a@b\x2dc\x2dd.service", "e.service"]
+    assert run(fake_hosts, "dependents", units) == expected
 
 
 @pytest.mark.parametrize(
@@ -116,4 +177,5 @@ def test_unit_of_an_ended_record_is_only_listed(fake_hosts, boot, active_since, 
 def test_record_omits_a_unit_that_was_disabled_or_deleted(fake_hosts, now, is_kept):
     fake_hosts["etcd01"].put(RECORD, "a.service 7 task enabled\n")
     unit = "a.service ActiveEnterTimestampMonotonic=0", f"a.service UnitFileState={now}"
-    assert run(fake_hosts, "recorded_dependents any", *unit) == ["a.service"] * is_kept
+    recorded = run(fake_hosts, "recorded_dependents any", *unit)
+    assert recorded == ["a.service", "7"] * is_kept

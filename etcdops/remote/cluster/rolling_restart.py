@@ -156,7 +156,7 @@ def roll_back(
         return HostError(
             f"{message}; {why}: not rolling back to {rollback.old}",
             host=name,
-            hint=f"{hint}; `systemctl start etcd`; once it is running: `{run.command}`",
+            hint=f"{hint}; `inv start {name}`; once it is running: `{run.command}`",
         )
     try:
         run.ui.step(f"Roll {name} back to {rollback.old}")

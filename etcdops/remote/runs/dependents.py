@@ -9,8 +9,15 @@ is only listed, because the operator may have stopped it on purpose.
 The note ends with the task. For `stop` and for killed runs, the hosts keep a record of
 the units that systemd has stopped with etcd (see dependents.sh).
 
-A host reports each dependent as "running", "stopped", "idle" if it is not expected to
-run, or "waiting" if it is in that record.
+A host reports each dependent with one of these states:
+
+    running, stopped
+    idle             It is not expected to run.
+    finished         It is a job that has succeeded since etcd became ready.
+    waiting          It is in the record, and may be started.
+    recorded         It is in the record, but the operator may have stopped it since.
+    stopped-starter  It is down, and would start etcd by itself, as with ``Wants=`` and
+                     ``Restart=``. `stop` tells the operator to stop such a unit.
 """
 
 from __future__ import annotations
@@ -29,9 +36,8 @@ from etcdops.remote.ssh import Fleet, Host
 NOTE = host_scripts.DEPENDENTS.then("find_member; report_running_dependents")
 START = host_scripts.DEPENDENTS.then('find_member; start_dependents "$@"')
 START_TIMEOUT = 90  # seconds; dependents.sh waits for up to 30
-CHECK = host_scripts.DEPENDENTS.then(
-    'find_member; member_runs || exit 0; report_dependents "$@"'
-)
+CHECK = host_scripts.DEPENDENTS.then('find_member; check_dependents "$@"')
+IN_RECORD = ("waiting", "recorded")
 WANTS_HINT = (
     "to prevent that, use Wants=etcd.service instead of Requires=, BindsTo= or PartOf="
 )
@@ -106,7 +112,7 @@ class Dependents:
         return [
             name
             for name, units in self.states.items()
-            if (units and name in self.touched) or self._units(name, "waiting")
+            if (units and name in self.touched) or self._units(name, *IN_RECORD)
         ]
 
     def start(self, fleet: Fleet, names: list[str]) -> Iterator[Reason]:
@@ -126,25 +132,31 @@ class Dependents:
                 yield Reason(f"started {units}, which had stopped with etcd", host=name)
 
     def find_stopped(self, fleet: Fleet, names: list[str]) -> Iterator[Reason]:
-        """Yield the units that are down although etcd is running."""
+        """Yield the units that are down although etcd is running or was restarted."""
+        should_run = ["running", "stopped", *IN_RECORD]
+        if self.scope == "any":  # a restore has its own advice for the applications
+            should_run.append("stopped-starter")
 
-        def stopped_units(host: Host) -> list[str]:
-            expected = self._units(host.name, "running", "waiting", "stopped")
+        def stopped_units(host: Host) -> dict[str, str]:
+            expected = self._units(host.name, *should_run)
             report = Report(host.run(CHECK, *expected).stdout)
-            return [
-                unit
+            return {
+                unit: state
                 for unit, state in dict(report.of_kind("dependent")).items()
-                if state == "stopped" or (unit in expected and state != "running")
-            ]
+                if state in ("stopped", *IN_RECORD)
+                or (state == "idle" and unit in expected)
+            }
 
         results = fleet.try_all(stopped_units, names)
         for name in results.errors:
             yield Reason(f"could not check {', '.join(self.states[name])} on {name}")
         for name, units in results.items():
-            for unit in units:
+            for unit, state in units.items():
+                hint = f"on that host: `systemctl start {shlex.quote(unit)}`"
+                if state in IN_RECORD and self.scope == "any":  # etcd is not ready
+                    hint = "once etcd is ready: `inv start`"
                 yield Reason(
-                    f"{unit} depends on etcd, and is not running on {name}",
-                    f"on that host: `systemctl start {shlex.quote(unit)}`",
+                    f"{unit} depends on etcd, and is not running on {name}", hint
                 )
 
 

@@ -7,6 +7,7 @@ member, and then the cluster as a whole.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from urllib.parse import urlsplit
 
@@ -429,7 +430,7 @@ def _check_data_dir(member: RunningMember) -> Iterator[Refused]:
 
 def _check_drop_ins(member: RunningMember) -> Iterator[Refused]:
     """Refuse a package's drop-ins, which would also modify the etcdops unit."""
-    for path in member.unit.get("DropInPaths", "").split():
+    for path in shlex.split(member.unit.get("DropInPaths", "")):
         if f"/{paths.SERVICE}.d/" in path and not path.startswith(
             ("/etc/systemd/system/", "/run/systemd/system/")
         ):

@@ -277,8 +277,8 @@ def _starter_warnings(names: Sequence[str], facts: Facts) -> Iterator[Reason]:
         if units:
             yield Reason(
                 f"{', '.join(units)} can start etcd again",
-                "to keep etcd stopped, on that host:"
-                f" `systemctl stop {shlex.join(units)}`",
+                "stop that while etcd must stay down, and start it again afterward; on"
+                f" that host: `systemctl stop {shlex.join(units)}`",
                 name,
             )
 
@@ -397,8 +397,5 @@ def require_running(run: Run, facts: Facts, version: str) -> None:
         raise Unhealthy(
             f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} down, with etcd"
             f" {version} installed",
-            hint=(
-                "on that host: `systemctl start etcd`; if it fails:"
-                f" `journalctl -u etcd -e`; then `{run.command}`"
-            ),
+            hint=f"`inv start {','.join(down)}`; then `{run.command}`",
         )

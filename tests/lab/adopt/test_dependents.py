@@ -300,3 +300,84 @@ def test_restarting_service_cannot_fail_a_restore_over_another_unit(single, bare
     single.inv(*RESTORE).ok()
     assert bare.sh(FIRST, "find /run/systemd/system -name '*etcdops*'") == ""
     bare.eventually(lambda: running(bare) == {"test-app"})
+
+
+def add_service(hosts, name, dependency, command, extra=""):
+    unit = f"[Unit]\n{dependency}\nStartLimitIntervalSec=0\n[Service]\n{extra}\n"
+    unit += f"ExecStart=/bin/sh -c '{command}'\n[Install]\nWantedBy=multi-user.target"
+    hosts.put(FIRST, f"/etc/systemd/system/{name}.service", unit, 0o644)
+
+
+def listed_by(done):
+    marker = phrase(" depends on etcd, and is not running on ")
+    return {*re.findall(rf"(test-\w+)\S*{marker}", done.stderr)}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_services_come_back_or_are_named_after_a_failed_or_killed_restart(single, bare):
+    """Without After=, systemd restarts a service while etcd is still down."""
+    needs_etcd = "sleep .3; systemctl is-active etcd || exit {}; exec sleep 900"
+    commands = {"test-fails": needs_etcd.format(1), "test-exits": needs_etcd.format(0)}
+    for name, command in (commands | {"test-stopped": "exec sleep 900"}).items():
+        add_service(bare, name, "Requires=etcd.service", command)
+    gate = "until [ ! -e /run/test-gate ]; do sleep .1; done"
+    drop_in = f"[Service]\nExecStartPre=/bin/sh -c '{gate}'"
+    bare.put(FIRST, "/etc/systemd/system/etcd.service.d/gate.conf", drop_in, 0o644)
+    units = "test-fails test-exits test-stopped"
+    bare.sh(FIRST, f"systemctl daemon-reload; systemctl enable --quiet {units}")
+
+    for how, task in (("fails", "deploy"), ("killed", "start"), ("killed", "deploy")):
+        bare.sh(FIRST, f"systemctl start {units}; sleep 1; touch /run/test-gate")
+        if how == "fails":
+            with single.changed("cluster", start_timeout=5):
+                assert listed_by(single.inv("restart").failed(4)) == {*commands}
+        else:
+            kill_at_start(single, "restart")
+        bare.eventually(lambda: running(bare) == {"test-stopped"})
+        bare.sh(FIRST, "systemctl stop test-stopped; rm /run/test-gate")
+        bare.eventually(lambda: single.inv("health").code == 0)
+
+        done = single.inv(task).ok()
+        assert running(bare) == started_by(done) == {"test-fails"}, (how, task)
+        assert listed_by(done) == {"test-exits", "test-stopped"}, (how, task)
+        follow_advice(bare, done, "test-exits")
+    assert not listed_by(single.inv("deploy").ok())
+
+
+@pytest.mark.slow
+def test_job_that_systemd_has_repeated_is_neither_started_nor_listed(single, bare):
+    """systemd unloads the job that is not enabled as soon as it has ended."""
+    jobs = ("test-enabled", "test-unloaded")
+    job = "echo run >>/run/%N; [ $$(wc -l </run/%N) != 1 ] || exec sleep 900"
+    for name in jobs:
+        add_service(bare, name, "Requires=etcd.service\nAfter=etcd.service", job)
+        bare.sh(FIRST, f"rm -f /run/{name}; systemctl start {name}")
+    bare.sh(FIRST, "systemctl enable --quiet test-enabled")
+
+    done = single.inv("restart").ok()
+
+    assert not started_by(done) | listed_by(done)
+    for name in jobs:
+        assert bare.sh(FIRST, f"cat /run/{name}") == "run\nrun", name
+
+
+@pytest.mark.slow
+def test_escaped_names_are_started_and_stopped_starters_are_listed(single, bare):
+    sleep = "exec sleep 900"
+    add_service(bare, "test-wants@", "Wants=etcd.service", sleep, "Restart=always")
+    bare.sh(FIRST, r"systemctl enable --quiet --now 'test-wants@shop\x2deu'")
+    for task in ("start", "deploy"):
+        done = single.inv("stop", "--yes").ok()
+        (command,) = re.findall("systemctl stop 'test-wants.*", done.stderr)
+        bare.sh(FIRST, command)
+        done = single.inv(task).ok()
+        assert "test-wants" not in bare.sh(FIRST, "systemctl list-units 'test-*'")
+        (command,) = re.findall("systemctl start 'test-wants.*", done.stderr)
+        bare.sh(FIRST, rf"{command}; systemctl is-active 'test-wants@shop\x2deu'")
+
+    add_service(bare, "test-app@", "Requires=etcd.service", sleep)
+    bare.sh(FIRST, r"systemctl enable --quiet --now 'test-app@shop\x2deu'")
+    assert r"test-app@shop\x2deu.service" in single.inv("stop", "--yes").ok().stderr
+    assert not running(bare)
+    assert started_by(single.inv("start").ok()) == running(bare) == {"test-app"}

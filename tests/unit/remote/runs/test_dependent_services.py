@@ -134,6 +134,20 @@ def test_service_of_an_earlier_run_is_started_and_checked():
     assert listed(dependents, left="idle", job="idle") == ["left"]
 
 
+def test_recorded_service_is_listed_even_if_no_member_is_touched():
+    dependents = observed(etcd01={"left": "recorded", "job": "recorded"})
+    assert listed(dependents, left="idle", job="finished") == ["left"]
+
+
+@pytest.mark.parametrize(("scope", "is_listed"), [("any", True), ("restore", False)])
+def test_stopped_starter_is_listed_except_by_a_restore(scope, is_listed):
+    dependents = observed(etcd01={"app": "stopped-starter"})
+    dependents.scope = scope
+    fleet, run = responding()
+    assert not [*dependents.find_stopped(fleet, ["etcd01"])]
+    run.assert_called_once_with(CHECK, *["app"] * is_listed)
+
+
 @pytest.mark.parametrize(("scope", "units"), [("restore", ["app"]), ("none", [])])
 def test_restore_starts_the_noted_services_unless_told_not_to(scope, units):
     dependents = observed(etcd01={"app": "running"})

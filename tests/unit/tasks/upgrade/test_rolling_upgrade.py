@@ -158,7 +158,7 @@ def test_no_rollback_if_the_cluster_version_may_have_changed(
         str(error) == "etcd01: did not come back with etcd 3.6.16: broken; the cluster"
         " version may already be 3.6: not rolling back to etcd 3.5.35"
     )
-    assert "systemctl start etcd" in error.hint
+    assert "`inv start etcd01`" in error.hint
 
 
 def test_no_rollback_if_the_member_cannot_be_stopped(
@@ -313,7 +313,7 @@ def test_down_member_in_a_mixed_cluster_gets_a_systemctl_hint() -> None:
         Unhealthy, match=f"^etcd02 is down, with etcd {VERSION} installed$"
     ) as caught:
         rolling(NEXT, three(serving, AHEAD, down))._require_ready()
-    assert caught.value.hint.startswith("on that host: `systemctl start etcd`")
+    assert caught.value.hint.startswith("`inv start etcd02`")
 
 
 def test_member_that_was_not_restarted_yet_is_not_stopped(given_up: Any) -> None:

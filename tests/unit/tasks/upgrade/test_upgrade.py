@@ -97,7 +97,7 @@ def test_member_that_is_down_with_the_new_release_is_an_error(again: Any) -> Non
         Unhealthy, match=f"^etcd02 is down, with etcd {VERSION} installed$"
     ) as caught:
         again(three(serving, DOWN), WELL)
-    assert caught.value.hint.startswith("on that host: `systemctl start etcd`")
+    assert caught.value.hint.startswith("`inv start etcd02`")
     assert caught.value.hint.endswith("then `inv upgrade --to=X`")
 
 
