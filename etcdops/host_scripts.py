@@ -178,6 +178,7 @@ FOLLOW_WAL = _member_script(
     "client", "member-metric", "outvoted", "wal-files", "find-wal-file", "follow-wal"
 )
 WAL_SINCE = _member_script("wal-files", "pack", "wal-since")
+WAL_TAIL = _member_script("wal-files", "pack", "wal-tail")
 
 # Changes
 APPLY = _member_script(

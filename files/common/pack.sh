@@ -39,16 +39,17 @@ pack() { # FILE...: sends them as one
     announce $total
     for whole; do
         # It stays open, because etcd may delete it meanwhile.
-        pack_open_file 5<"$whole" || return
+        pack_open_file 0 5<"$whole" || return
     done
 }
 
-pack_open_file() {
-    offset=0
+pack_open_file() { # OFFSET: where to begin
+    offset=$1
     rest=$(stat -L -c %s /dev/fd/5) || return
+    rest=$((rest - offset))
     while [ "$rest" -gt 0 ]; do
         step=$((rest < block_size ? rest : block_size))
-        pack_block /dev/fd/5 $offset $step || return
+        pack_block /dev/fd/5 "$offset" $step || return
         offset=$((offset + step)) rest=$((rest - step))
     done
 }

@@ -46,7 +46,7 @@ def load(state: State, snapshot: Path, revision: int) -> None:
     The revision must be in the snapshot's history. Only keys have a history, so
     everything else is loaded as it was when the snapshot was taken.
     """
-    with Database(snapshot) as db, _translate_decode_errors(snapshot):
+    with Database(snapshot) as db, translate_decode_errors(snapshot):
         state.keys.load(_elements_until(db, revision))
         state.revision = revision
         state.compacted = max(compaction(dict(db.bucket(b"meta"))))
@@ -94,7 +94,7 @@ def keys_match(state: State, snapshot: Path) -> bool:
     state_elements = state.keys.elements()
     expected = next(state_elements, None)
     missing = set()
-    with Database(snapshot) as db, _translate_decode_errors(snapshot):
+    with Database(snapshot) as db, translate_decode_errors(snapshot):
         for revision_key, record in _elements_until(db, state.revision):
             if not record:  # written by `snapshot restore --bump-revision`
                 continue
@@ -128,7 +128,7 @@ def have_same_keys(first: Path, second: Path, revision: int) -> bool:
 
 
 @contextmanager
-def _translate_decode_errors(snapshot: Path) -> Iterator[None]:
+def translate_decode_errors(snapshot: Path) -> Iterator[None]:
     try:
         yield
     except DecodeError:

@@ -18,6 +18,7 @@ from typing import Self
 
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.leases import Holdings, holdings_in
 from etcdops.recovery.execution.restored_snapshot import edited_snapshot
 from etcdops.recovery.replay.edit import edit_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
@@ -51,6 +52,8 @@ class ApplicationCutover:
             hints.
         old_passwords: The applications whose password in pki.dir is known to be stale.
         failed_users: The problems with users that ``finish`` could not recreate.
+        leases: The leases in the snapshot, except those of Patroni and Kubernetes,
+            which check their locks by reading them.
     """
 
     run: Run
@@ -62,6 +65,7 @@ class ApplicationCutover:
     is_copy: bool = False
     old_passwords: Container[str] = ()
     failed_users: list[Reason] = field(default_factory=list)
+    leases: Holdings = field(default_factory=dict)
 
     @classmethod
     def plan(
@@ -75,6 +79,9 @@ class ApplicationCutover:
         old_passwords: Container[str] = (),
     ) -> Self:
         restored = state_keys.read_from_snapshot(snapshot.path)
+        prefixes = [*clusters_in(restored), *state_keys.prefixes_of(run, "kubernetes")]
+        if kubernetes := Kubernetes.find(restored):
+            prefixes.append(kubernetes.prefix)
         cutover = cls(
             run,
             old,
@@ -83,6 +90,7 @@ class ApplicationCutover:
             as_it_is,
             is_copy=is_copy,
             old_passwords=old_passwords,
+            leases=holdings_in(snapshot.path, tuple(map(str.encode, prefixes))),
         )
         return cutover.refreshed(old)
 
@@ -193,6 +201,8 @@ class ApplicationCutover:
             )
         if self._kubernetes:
             lines.append(f"wait for {self._kubernetes}, which is also rolled back")
+        if self.leases:
+            lines.append("end the leases of clients whose locks may have changed")
         for client in self._to_recreate:
             lines.append(f"recreate the user and role of {client.name}")
         return lines + [

@@ -26,7 +26,6 @@ from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.backup import schedule
 from etcdops.tasks.monitoring import expiry, export_metrics
-from etcdops.tasks.restore import leases
 
 APPLICATIONS_UNCHECKED = Reason("the applications were not checked", "`inv doctor`")
 NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
@@ -130,8 +129,6 @@ def finish_interrupted(
     timers: Collection[str] = (),
 ) -> None:
     """Run ``steps`` for a restore that was killed after its cluster had started."""
-    # Only the killed run saw the data that it replaced.
-    leases.request_restart(repository.run)
     stored = repository.catalog()
     run_steps(steps(repository, facts, stored, finish_cutover, timers, may_be_new=True))
     ports.for_restore(repository.run.without_password(), facts).remove.do()

@@ -53,6 +53,7 @@ from etcdops.remote.hosts.resources import (
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore import host_steps
+from etcdops.tasks.restore.leases import LeaseCutover, request_restart
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.stale_tokens import raise_raft_index
 
@@ -70,6 +71,7 @@ class DataSwap:
         changes: The other changes that each host needs.
         source: The manifest of the snapshot before it was edited for applications.
         last_entry: The last WAL entry that the unedited snapshot includes.
+        leases: The decision on which leases are ended in the staged data.
     """
 
     run: Run
@@ -81,6 +83,7 @@ class DataSwap:
     changes: Mapping[str, Sequence[Change]]
     source: Manifest | None = None
     last_entry: int = 0
+    leases: LeaseCutover | None = None
 
     @classmethod
     def plan(
@@ -90,6 +93,7 @@ class DataSwap:
         snapshot: Snapshot,
         known_revision: int = 0,
         data: Snapshot | None = None,
+        leases: LeaseCutover | None = None,
     ) -> Self:
         """Plan the swap with the certificates currently in pki.dir, changing nothing.
 
@@ -142,6 +146,7 @@ class DataSwap:
             changes,
             snapshot.manifest,
             snapshot.last_entry,
+            leases,
         )
 
     @property
@@ -174,11 +179,25 @@ class DataSwap:
         host_changes.push(run, early, self.old.facts)
         # Find configuration errors before the cluster is stopped.
         host_changes.test_config(run, self.changes)
+        with self.discard_on_error():
+            self._stage()
+            self._restage_if_leases_changed()
+
+    def _stage(self) -> None:
+        data = self.leases.apply(self.snapshot) if self.leases else self.snapshot
+        replace(self, snapshot=data)._send_and_restore()
+
+    def _restage_if_leases_changed(self) -> None:
+        if self.leases and self.leases.catch_up():
+            self._stage()
+
+    def _send_and_restore(self) -> None:
+        run = self.run
         run.ui.step(
             f"Send the snapshot to {', '.join(run.names)} and restore it next to the"
             " old data"
         )
-        with self.discard_on_error(), run.ui.transfer("send to") as progress:
+        with run.ui.transfer("send to") as progress:
             run.fleet.all(
                 lambda host: host_steps.stage(
                     host,
@@ -257,11 +276,14 @@ class DataSwap:
             name: [change for change in changes_on_host if not precedes_stop(change)]
             for name, changes_on_host in self.changes.items()
         }
+        may_have_served = False
         try:
             self._stop_old_cluster()
+            self._restage_if_leases_changed()
             run.ui.step("Swap the data and start the new cluster")
             run.fleet.all(lambda host: host_steps.step(host, "swap", id_))
             host_changes.push(run, late)
+            may_have_served = True
             run.fleet.all(lambda host: host_steps.step(host, "release"))
             restored = run.without_password()
             verbs = dict.fromkeys(run.names, "start")
@@ -276,6 +298,8 @@ class DataSwap:
         except BaseException as error:
             with run.interrupts.rolling_back("the old data was being put back"):
                 outcome = self._roll_back()
+            if may_have_served and self.leases and self.leases.kept:
+                request_restart(run)  # the old data has none of the locks taken since
             if isinstance(error, HostsFailed):
                 raise HostsFailed(error.reasons, hint=outcome) from None
             if isinstance(error, Denied):
@@ -350,9 +374,10 @@ class DataSwap:
         by_member = run.fleet.all(
             lambda host: compare_data.query_member_data(host, self.revision, size)
         )
-        check_restored_data(
-            by_member, self.snapshot.manifest, self.revision, bumped=bool(self.bump)
-        )
+        manifest = self.snapshot.manifest
+        if manifest and self.leases and self.leases.ended:  # the hash covers their IDs
+            manifest = manifest.model_copy(update={"hash": None})
+        check_restored_data(by_member, manifest, self.revision, bumped=bool(self.bump))
         for name, data in by_member.items():
             if data.hash is None:
                 run.ui.warn(

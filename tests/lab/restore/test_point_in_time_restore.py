@@ -59,11 +59,11 @@ def writing(project: Project) -> Iterator[None]:
 
 
 def content(project: Project, name: str, revision: int = 0) -> list[dict[str, Any]]:
-    """Return every key with its value, revisions and lease."""
+    """Return every key with its value, revisions and whether it has a lease."""
     pairs: list[dict[str, Any]] = json.loads(
         project.etcdctl(name, f"get '' --prefix --rev={revision} --write-out=json")
     )["kvs"]
-    return pairs
+    return [{**pair, "lease": "lease" in pair} for pair in pairs]
 
 
 def test_restore_to_a_time_undoes_a_deletion(with_store: Project, hosts: Hosts) -> None:
@@ -120,6 +120,8 @@ def test_restore_reproduces_keys_revisions_and_leases(
         < time.mktime(time.strptime(moment, "%Y-%m-%dT%H:%M:%SZ")) - time.timezone
     )
     # The lease must be able to expire, or Patroni would never elect a new leader.
+    leader = json.loads(new.etcdctl(NAMES[0], f"get {LEADER} --write-out=json"))
+    lease = f"{leader['kvs'][0]['lease']:x}"
     assert "granted with TTL(600s)" in new.etcdctl(
         NAMES[0], f"lease timetolive {lease}"
     )

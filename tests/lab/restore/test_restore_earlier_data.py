@@ -173,7 +173,7 @@ def test_restore_to_a_revision_undoes_a_break_in(
         return new.etcdctl(NAMES[0], words)
 
     def state() -> list[str]:
-        asked = ("user list", "user get anna", "role get anna", "lease list")
+        asked = ("user list", "user get anna", "role get anna")
         return [etcdctl(words) for words in asked]
 
     for words in (
@@ -207,7 +207,8 @@ def test_restore_to_a_revision_undoes_a_break_in(
     assert "mallory" in done.stderr
     assert state() == then
     assert etcdctl("--user=anna:old get /shop/session") == "/shop/session\n1"
-    left = json.loads(etcdctl(f"lease timetolive {lease} --write-out=json"))
+    (session,) = json.loads(etcdctl("get /shop/session --write-out=json"))["kvs"]
+    left = json.loads(etcdctl(f"lease timetolive {session['lease']:x} -w json"))
     assert left["ttl"] > 86_000
     assert kept.status(new)["dbSize"] < 1_000_000
 

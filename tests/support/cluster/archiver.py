@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Self
 
 from etcdops.recovery.store.archive.file_names import ArchiveFile, parse_listing
+from tests.support.cluster import kept
 from tests.support.hosts import NAMES, Project
 from tests.support.launcher import CLOCK
 
@@ -84,9 +85,9 @@ def deployed(project: Callable[..., Project], **sections: object) -> Project:
 
 
 def everything(project: Project, name: str = NAMES[0]) -> list[dict[str, object]]:
-    """Return every key with its value, revisions, version and lease."""
+    """Return every key with its value, revisions, version and TTL."""
     answer = project.etcdctl(name, "get --prefix '' --write-out=json")
-    return json.loads(answer).get("kvs", [])
+    return kept.with_ttls(project, json.loads(answer).get("kvs", []), name)
 
 
 def hinted(said: str, start: str) -> list[str]:

@@ -76,3 +76,18 @@ class Moment:
             revision(project),
             project.hosts.each("stat -c %i /var/lib/etcd/default.etcd", names),
         )
+
+
+def with_ttls(
+    project: Project, pairs: list[dict[str, Any]], name: str = NAMES[0]
+) -> list[dict[str, Any]]:
+    """Replace each key's lease ID, which a restore may change, with its granted TTL."""
+
+    def ttl(lease: int) -> Any:
+        query = f"lease timetolive {lease:x} --write-out=json"
+        return json.loads(project.etcdctl(name, query))["granted-ttl"]
+
+    return [
+        {**pair, "lease": ttl(pair["lease"])} if "lease" in pair else pair
+        for pair in pairs
+    ]

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from tests.support.clients.go_application import GoApplication, Report
+from tests.support.clients.go_application import PATIENCE, GoApplication, Report
 from tests.support.hosts import Project
 from tests.support.phrases import phrase
 from tests.support.process import Done
@@ -36,6 +36,7 @@ class Step:
             restarted, if the output asks for that.
         may_ask_for_restart: Whether asking for a restart would be justified. This never
             causes a restart.
+        patience: The seconds within which any other violation must end.
     """
 
     command: str
@@ -44,6 +45,7 @@ class Step:
     code: int = 0
     allowed: Collection[str] = ()
     may_ask_for_restart: bool = False
+    patience: int = PATIENCE
 
     @property
     def task(self) -> str:
@@ -63,7 +65,8 @@ class Operator:
             if COPY_REQUEST in output:
                 for application in self.applications:
                     application.copy_files()
-            self.check(f"{step.command} ({done.seconds:.0f} s)", step.allowed)
+            title = f"{step.command} ({done.seconds:.0f} s)"
+            self.check(title, step.allowed, step.patience)
             if any(request in output for request in RESTART_REQUESTS):
                 assert step.may_ask_for_restart, done
                 for application in self.applications:
@@ -72,10 +75,14 @@ class Operator:
             elif step.allowed:
                 self.check("    no restart was requested")
 
-    def check(self, title: str, allowed: Collection[str] = ()) -> None:
+    def check(
+        self, title: str, allowed: Collection[str] = (), patience: int = PATIENCE
+    ) -> None:
         """Print each application's figures, and assert that it saw no violation."""
         with ThreadPoolExecutor() as pool:
-            reports = list(pool.map(lambda app: app.check(allowed), self.applications))
+            reports = list(
+                pool.map(lambda app: app.check(allowed, patience), self.applications)
+            )
         print(f"{title:60}", *map(_describe, reports), sep=" | ", flush=True)
         for application, report in zip(self.applications, reports, strict=True):
             unexpected = sorted(report.violations.keys() - allowed)

@@ -50,8 +50,7 @@ COMPACTIONS_PER_WAL_FILE = WAL_FILE_BYTES // (len(FILLER) * PUTS_PER_COMPACTION)
 class Contents:
     """The keys, leases, users and roles that the cluster received while it aged."""
 
-    keys: list[dict[str, Any]]  # with their revisions, versions and leases
-    leases: dict[str, int]  # the granted TTL by lease ID
+    keys: list[dict[str, Any]]  # with their revisions, versions and TTLs
     users: dict[str, str]  # as etcdctl describes each user and its role
 
     @classmethod
@@ -62,13 +61,8 @@ class Contents:
             return json.loads(project.etcdctl(name, f"{words} --write-out=json"))
 
         keys = query("get --prefix /history/").get("kvs", [])
-        leases = {f"{key['lease']:x}" for key in keys if "lease" in key}
         return cls(
-            keys,
-            {
-                lease: query(f"lease timetolive {lease}")["granted-ttl"]
-                for lease in leases
-            },
+            kept.with_ttls(project, keys, name),
             {
                 user: project.etcdctl(name, f"user get --detail {user}")
                 for user in project.etcdctl(name, "user list").split()
@@ -125,7 +119,8 @@ class LongLivedCluster:
         read = f"get / --rev={history.compacted_revision - 1} 2>&1; true"
         assert "has been compacted" in project.etcdctl(NAMES[0], read)
 
-        assert sorted(history.contents.leases.values()) == sorted(LEASE_SECONDS)
+        ttls = {key["lease"] for key in history.contents.keys if "lease" in key}
+        assert ttls == {*LEASE_SECONDS}
         assert tuple(history.contents.users) == USERS
         self.assert_contents_survived(NAMES[0])
 

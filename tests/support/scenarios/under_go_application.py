@@ -20,13 +20,12 @@ from tests.support.scenarios.application_operator import Operator, Step
 
 # An outage may outlast the leases, which the application notices and repairs by itself.
 OUTAGE = ("session-lost", "registration-lost")
-# A restore also loses writes and reverts locks. It must still leave the application
-# able to write, with a correct cache and with revisions that never decrease.
-ROLLBACK = (
-    *OUTAGE,
-    *("not-linearizable", "not-registered", "two-leaders", "two-mutex-owners"),
-    *("false-leader", "no-leader", "mutex-stuck"),
-)
+# A restore also loses writes, and a client learns of a lost lock only at its next
+# renewal. Within one TTL, the application must have one leader and a working mutex.
+ROLLBACK = (*OUTAGE, "not-linearizable", "two-leaders", "two-mutex-owners")
+LEASE_SECONDS = 30  # as in locks.go
+# etcd adds an election timeout to every lease, and the application retries each second.
+ROLLBACK_SECONDS = LEASE_SECONDS + 5
 
 
 def change_setting(name: str, value: int) -> Step:
@@ -137,7 +136,7 @@ RESTORES = [
         "restore latest --yes",
         change_application_leader,
         allowed=ROLLBACK,
-        may_ask_for_restart=True,
+        patience=ROLLBACK_SECONDS,
     ),
     Step("snapshot.drop --yes", lambda operator: life.old_data(operator.project)),
     Step("restore-undo --yes", interrupt_restore, allowed=OUTAGE),
@@ -145,7 +144,7 @@ RESTORES = [
         "recover --yes",
         lambda operator: life.lose_two_hosts(operator.project),
         allowed=ROLLBACK,
-        may_ask_for_restart=True,
+        patience=ROLLBACK_SECONDS,
     ),
 ]
 SCENARIOS = [ROUTINE, ACCESS, MEMBERS, RESTORES]

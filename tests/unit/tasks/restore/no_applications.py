@@ -13,7 +13,7 @@ class NoApplications:
     as_it_is: bool = False
     is_copy: bool = False
     old_passwords: Any = ()
-    lines = postgres = known_passwords = failed_users = ()
+    lines = leases = postgres = known_passwords = failed_users = ()
 
     def reasons_against(self):
         return ()
