@@ -134,6 +134,41 @@ class DamagedDatabase(Database):
                 if revision_key >= first:
                     yield revision_key, page.read(start, stop)
 
+    def leaves_before(
+        self, end: bytes
+    ) -> Iterator[tuple[int, list[tuple[bytes, bytes]]]]:
+        """Yield the number and records of each leaf that ends before the key ``end``.
+
+        This includes free pages.
+        """
+        leaves = self._all_leaves
+        for packed in leaves[: bisect_left(leaves, end)]:
+            number = int.from_bytes(packed[-8:])
+            leaf = self._leaf(number)
+            if leaf.keys[-1] < end:
+                records = _valid_records(leaf)
+                yield number, [(key, leaf.read(*span)) for key, *span in records]
+
+    def branches_before(self, end: bytes) -> Iterator[list[int]]:
+        """Yield the leaves of each branch whose children start before the key ``end``.
+
+        This includes free branches, unless most of their leaves have been reused.
+        """
+        used = bytearray(self.meta.pages)
+        for number in range(2, self.meta.pages):
+            if self._header(number)[:2] != (number, BRANCH):
+                continue
+            branch = self._tree_page(number, used)
+            if not branch.children or branch.keys[-1] >= end:
+                continue
+            intact = [
+                child
+                for child, first in zip(branch.children, branch.keys, strict=True)
+                if self._leaf(child).keys[:1] == [first]
+            ]
+            if len(intact) > len(branch.children) / 2:
+                yield intact
+
     def suspects(self, *, after_compaction: bool = False) -> Iterator[Suspect]:
         """Yield the records that show signs of a lost write inside their value.
 

@@ -99,12 +99,8 @@ def unverified_values(
     return [(key, suspect) for (key, _), suspect in unverified.items()]
 
 
-def sign_of_damage(base: Snapshot, wal: ScannedWal) -> str:
+def sign_of_damage(base: Snapshot, commit: Meta, wal: ScannedWal) -> str:
     """Return why a --base copied from a member's disk seems damaged, or ''."""
-    if not base.info.raw:
-        return ""
-    with Database(base.path) as db:
-        commit = db.meta
     try:
         require_readable(base.path, commit)
     except DamagedData as damage:

@@ -151,6 +151,12 @@ def puts_in(entry: WalEntry) -> list[Put]:
     return [part for part in _parts(request) if isinstance(part, Put)]
 
 
+def deletes_in(entry: WalEntry) -> list[Delete]:
+    """Return an entry's deletions, including those in branches that were not taken."""
+    request = parse_request(entry)
+    return [part for part in _parts(request) if isinstance(part, Delete)]
+
+
 def _parts(request: Request | None) -> list[Condition | Get | Put | Delete]:
     """Return a request's conditions and operations, or [] if none can be decoded."""
     with suppress(DecodeError, UnsupportedRequest):

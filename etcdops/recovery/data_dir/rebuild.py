@@ -16,7 +16,7 @@ from pathlib import Path
 from etcdops.errors import DamagedData, Refused
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.output import count
-from etcdops.recovery.data_dir.audit import audit
+from etcdops.recovery.data_dir.audit import audit, format_sample_keys
 from etcdops.recovery.data_dir.comparison import (
     RecordComparison,
     compare,
@@ -85,11 +85,18 @@ class RebuildResult:
     def doubts(self) -> list[str]:
         """The reasons why the result is unconfirmed; empty if it is confirmed."""
         start = self.start
+        doubts = [*self.findings]
+        if hidden := start.hidden_keys:
+            doubts.append(
+                f"a lost page may be hiding {count(len(hidden), 'key')} that the"
+                f" database file still contains ({format_sample_keys([*hidden])})"
+            )
         if start.unverified_assumption and not self.reproduces_database:
-            return [start.assumption_warning, *self.findings]
+            return [start.assumption_warning, *doubts]
         if start.has_checksums:
             return []
-        doubts = [*self.findings, *filter(None, [start.doubt])]
+        if start.doubt:
+            doubts.append(start.doubt)
         if self.disagreement:
             doubts.append("the two starting points disagree")
         elif self.comparison.different:
@@ -179,10 +186,11 @@ def start_for_history(source: DataDirSource) -> StartPoint:
     raise no_start_point_error()
 
 
-def _risk_rank(start: StartPoint) -> tuple[bool, bool, bool, bool]:
+def _risk_rank(start: StartPoint) -> tuple[bool, ...]:
     """Return a sort key that puts the most trustworthy starting point first."""
     is_own = start.is_member_database
     return (
+        bool(start.hidden_keys),
         bool(start.unverified_assumption),
         not start.has_checksums,
         is_own,
@@ -234,6 +242,8 @@ def choose(earlier: RebuildResult, latest: RebuildResult) -> RebuildResult:
     chosen = earlier
     if earlier.start.has_checksums:
         why = "it is protected by checksums, and the database is not"
+    elif latest.start.hidden_keys and not earlier.start.hidden_keys:
+        why = "the other seems to have lost its oldest keys"
     elif len(earlier.findings) != len(latest.findings):
         chosen = min(earlier, latest, key=lambda result: len(result.findings))
         why = "it matches the WAL better"

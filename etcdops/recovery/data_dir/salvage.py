@@ -23,6 +23,7 @@ from etcdops.formats.etcd_state.keys import REVISION_KEY, Keys, encode_revision
 from etcdops.formats.etcd_state.state import AUTH_CHANGE_KINDS
 from etcdops.output import count
 from etcdops.recovery.data_dir.audit import format_sample_keys
+from etcdops.recovery.data_dir.hidden_keys import find_hidden_keys
 from etcdops.recovery.data_dir.last_changes import (
     LastChanges,
     find_last_changes,
@@ -40,6 +41,7 @@ from etcdops.recovery.data_dir.readable_history import (
 )
 from etcdops.recovery.data_dir.repeat_restore import highest_referenced_revision
 from etcdops.recovery.data_dir.source import DataDirSource
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.batching import BATCH_BYTES
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
 from etcdops.recovery.replay.etcd_requests import root_request
@@ -65,7 +67,7 @@ def salvage(source: DataDirSource, earlier: Snapshot | None) -> SalvageResult:
     history.replace_suspects(source.wal)
     readable_buckets = read_buckets(source.wal, history)
     changes = _find_changes(source, history, readable_buckets)
-    if _has_lost_oldest_keys(changes, history):
+    if _has_lost_oldest_keys(changes, history, source.wal):
         history.distrust_tree()
         changes = _find_changes(source, history, readable_buckets)
     with snapshots.empty_state(source.locator.work) as state:
@@ -114,14 +116,20 @@ def _find_changes(
     )
 
 
-def _has_lost_oldest_keys(changes: LastChanges, history: ReadableHistory) -> bool:
+def _has_lost_oldest_keys(
+    changes: LastChanges, history: ReadableHistory, wal: ScannedWal
+) -> bool:
     """Return whether a stale lower-level page seems to have replaced the root.
 
     The resulting `key` tree looks intact but starts too late: keys that the WAL wrote
-    before the tree's first record are missing.
+    before the tree's first record are missing, or leaked pages have keys that it does
+    not.
     """
     if history.is_scanned or any(after == 1 for after, _ in history.gaps):
         return False
+    database, commit = history.database, history.commit
+    if database and commit and find_hidden_keys(database, commit, wal):
+        return True
     return any(
         change.is_new and not 0 < changes.first_match <= change.entry
         for change in changes.keys.values()

@@ -18,6 +18,9 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import LATEST_PATCHES, SUPPORTED_MINORS, minor
 from etcdops.formats.etcd_files.bbolt import NotADatabase
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase
+from etcdops.formats.etcd_files.file_damage import DamagedFile
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.data_dir.files import MemberFiles, open_data_dir
 from etcdops.recovery.data_dir.local_etcd import LocalEtcdLocator
 from etcdops.recovery.data_dir.start_points import (
@@ -25,6 +28,7 @@ from etcdops.recovery.data_dir.start_points import (
     StartPoints,
     find_start_points,
     newest_release,
+    no_start_point_error,
 )
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
@@ -57,6 +61,7 @@ class DataDirSource:
         newer_snapshot: A message that names a snapshot in the directory which no replay
             reaches, or ''.
         is_release_known: False if ``release`` is only a default.
+        is_snapshot: Whether the "directory" is a snapshot file with a correct SHA-256.
     """
 
     database: Path | None
@@ -68,6 +73,7 @@ class DataDirSource:
     is_forced: bool = False
     newer_snapshot: str = ""
     is_release_known: bool = True
+    is_snapshot: bool = False
 
     @property
     def starts(self) -> list[StartPoint]:
@@ -108,8 +114,10 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
     with open_data_dir(parse_path_argument(flags.data, "--data"), work) as directory:
         run.ui.step(f"Read {flags.data}")
         wal = ScannedWal.read(directory.wal_files)
-        run.ui.line(str(wal))
-        if not wal.files:
+        intact = _as_snapshot(directory)
+        if not intact:
+            run.ui.line(str(wal))
+        if not (wal.files or intact):
             run.ui.warn(
                 "found no WAL files; if etcd ran with --wal-dir, or member/wal is a"
                 " symbolic link, copy those files into the directory's member/wal"
@@ -127,9 +135,12 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
         locator = LocalEtcdLocator(
             run, work, program=flags.etcd, is_version_known=bool(release)
         )
-        starts = find_start_points(
-            directory, wal, snapshot, locator, is_forced=is_forced
-        )
+        if intact:
+            starts = StartPoints([intact], no_start_point_error())
+        else:
+            starts = find_start_points(
+                directory, wal, snapshot, locator, is_forced=is_forced
+            )
         release = release or LATEST_PATCHES[SUPPORTED_MINORS[-1]]
         if newer := _newer_snapshot(directory, wal, starts):
             run.ui.warn(f"{newer}; to use it, pass it as --base")
@@ -143,7 +154,17 @@ def open_source(run: Run, flags: DataDirFlags, work: Path) -> Iterator[DataDirSo
             is_forced,
             newer,
             locator.is_version_known,
+            is_snapshot=bool(intact),
         )
+
+
+def _as_snapshot(directory: MemberFiles) -> StartPoint | None:
+    """Return a database without a WAL as a starting point, if its SHA-256 matches."""
+    if (path := directory.database) and not directory.wal_files:
+        with tolerate(DamagedFile):  # it is read like a member's database instead
+            snapshot = Snapshot("the snapshot", path, verify_snapshot(path), None)
+            return StartPoint(snapshot, last_entry_in(path))
+    return None
 
 
 def _newer_snapshot(

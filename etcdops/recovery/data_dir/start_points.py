@@ -22,6 +22,7 @@ from etcdops.formats.etcd_files.damaged_database import find_readable
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.data_dir import commits
 from etcdops.recovery.data_dir.files import MemberFiles
+from etcdops.recovery.data_dir.hidden_keys import find_hidden_keys
 from etcdops.recovery.data_dir.repeat_restore import (
     highest_referenced_revision,
     restore_again,
@@ -64,12 +65,14 @@ class StartPoint:
             consequence if it is false; empty if there is none. It is a clause that
             starts with "that", which ``assumption_warning`` completes.
         doubt: A sign of damage that is too weak to rule out this starting point.
+        hidden_keys: The keys that its tree seems to have lost; see hidden_keys.py.
     """
 
     snapshot: Snapshot | None
     entry: int = 0
     unverified_assumption: str = ""
     doubt: str = ""
+    hidden_keys: tuple[bytes, ...] = ()
 
     @property
     def revision(self) -> int:
@@ -182,7 +185,7 @@ def find_start_points(
         end = max([wal.last, *(start.entry for start in starts)])
         outcome = _from_base(base, directory, wal, locator, end)
         if isinstance(outcome, StartPoint):
-            starts.append(replace(outcome, doubt=commits.sign_of_damage(base, wal)))
+            starts.append(_with_signs_of_damage(outcome, base, wal))
         else:
             refusal = outcome
             if starts or (wal.beginning.is_empty and wal.first == 1):
@@ -224,6 +227,18 @@ def _too_old_error(start: StartPoint, wal: ScannedWal) -> Refused:
         hint=OTHER_SOURCES_HINT,
         kind="no-earlier-backup",
     )
+
+
+def _with_signs_of_damage(
+    start: StartPoint, base: Snapshot, wal: ScannedWal
+) -> StartPoint:
+    """Add the doubts about a --base that was copied from a member's disk."""
+    if not base.info.raw:
+        return start
+    with Database(base.path) as db:
+        hidden = find_hidden_keys(base.path, db.meta, wal)
+        doubt = commits.sign_of_damage(base, db.meta, wal)
+    return replace(start, doubt=doubt, hidden_keys=(*hidden,))
 
 
 def _with_skipped_entries(start: StartPoint, wal: ScannedWal) -> StartPoint:
@@ -295,7 +310,8 @@ def _from_commit(
     if not is_forced:
         commits.require_readable(database, meta)
     snapshot = Snapshot(name, copy, commits.copy_commit(database, meta, copy), None)
-    start = StartPoint(snapshot, last_entry_in(copy))
+    hidden = find_hidden_keys(database, meta, wal)
+    start = StartPoint(snapshot, last_entry_in(copy), hidden_keys=(*hidden,))
     if not start.entry and start.revision == 1:
         raise DamagedData("it is empty, which suggests that etcd recreated it")
     if commits.is_before_restart(start.entry, wal):

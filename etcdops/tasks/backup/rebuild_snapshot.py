@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from etcdops.errors import Refused, UsageError
+from etcdops.errors import NeedsAttention, Refused, UsageError
 from etcdops.formats.etcd.releases import unused_revision
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.formats.etcd_state.snapshots import alarms_in
@@ -78,7 +78,7 @@ def rebuild_snapshot(
         _show_salvaged(ui, to, result)
     else:
         _show_rebuilt(ui, to, result, source, target_revision)
-    if not target_revision:
+    if not (target_revision or source.is_snapshot):
         _show_position(ui, position, source.member_count)
     _show_alarms(ui, target)
     ui.result(
@@ -97,6 +97,21 @@ def rebuild_snapshot(
     )
     name = f"./{target}" if str(target).startswith("-") else str(target)
     ui.command(shlex.join([tool, "snapshot", "restore", name, "--data-dir=restored"]))
+    if isinstance(result, RebuildResult) and not allow_damage:
+        _require_exact(to, result, source, target_revision)
+
+
+def _require_exact(
+    to: str, result: RebuildResult, source: DataDirSource, target_revision: int | None
+) -> None:
+    """Raise ``NeedsAttention`` if the result may be wrong or may have lost writes."""
+    if result.doubts:
+        raise NeedsAttention(f"{to} was written, but it is unconfirmed")
+    is_short = _lost_writes(result, source) or _omits_readable_writes(
+        result, source.wal
+    )
+    if is_short and not target_revision:
+        raise NeedsAttention(f"{to} was written, but it may be missing writes")
 
 
 def _check_target(target: Path, data: Path) -> None:
@@ -127,13 +142,19 @@ def _best_effort(source: DataDirSource) -> RebuildResult | SalvageResult:
     saved = result.saved
     name = f"the replay up to revision {saved.info.revision}"
     earlier = Snapshot(name, saved.path, saved.info, None)
-    return salvage(source, source.base if result.findings else earlier)
+    return salvage(source, source.base if _seems_incomplete(result) else earlier)
 
 
 def _omits_readable_writes(result: RebuildResult, wal: ScannedWal) -> bool:
     saved = result.saved
     is_behind_database = result.comparison.reached > saved.info.revision
-    return is_behind_database or saved.last_entry < wal.last or bool(result.findings)
+    return (
+        is_behind_database or saved.last_entry < wal.last or _seems_incomplete(result)
+    )
+
+
+def _seems_incomplete(result: RebuildResult) -> bool:
+    return bool(result.findings or result.start.hidden_keys)
 
 
 def _require_not_behind(saved: SavedData, base: Snapshot | None) -> None:
@@ -192,7 +213,10 @@ def _show_rebuilt(
         f"{to}: revision {saved.info.revision}, {count(saved.keys, 'key')}, from"
         f" {result.start}, written by etcd {saved.release}{label}"
     )
-    _show_confirmation(ui, result)
+    if source.is_snapshot:
+        ui.result("confirmed: the snapshot's SHA-256 matches its content")
+    else:
+        _show_confirmation(ui, result)
     if source.member_count != 1:
         _show_uncommitted(ui, result)
     if target_revision:
@@ -202,7 +226,12 @@ def _show_rebuilt(
         return
     if lost := _lost_writes(result, source):
         ui.warn(lost)
-    elif not result.doubts:
+    elif source.wal.is_torn:
+        ui.warn(
+            "the last record of the WAL was only partly written and is omitted; if a"
+            " power cut caused this, the write was never acknowledged to a client"
+        )
+    elif not (result.doubts or source.is_snapshot):
         ui.result(
             "nothing is lost from the WAL, but it cannot show whether the cluster"
             " accepted writes after this directory was last used or copied"
@@ -280,6 +309,8 @@ def _show_position(ui: Reporter, position: Position, member_count: int) -> None:
 
 def _lost_writes(result: RebuildResult, source: DataDirSource) -> str:
     """Return a warning about later writes that the result may be missing, or ''."""
+    if source.is_snapshot:
+        return ""
     wal = source.wal
     revision = result.saved.info.revision
     reached = result.comparison.reached
@@ -291,11 +322,6 @@ def _lost_writes(result: RebuildResult, source: DataDirSource) -> str:
         )
     if trouble:
         return f"writes after revision {revision} may be lost: {trouble}"
-    if wal.is_torn:
-        return (
-            "the last record of the WAL was only partly written and is omitted; if a"
-            " power cut caused this, the write was never acknowledged to a client"
-        )
     return ""
 
 

@@ -129,6 +129,7 @@ def test_each_kind_of_damage_is_rebuilt_and_reported(
         assert start in done.stdout.splitlines()[0]
         assert said in done.stdout + done.stderr
         assert named_revision(done) == history.last - lost
+        assert done.returncode == (5 if lost > 1 else 0)  # a torn write is no loss
     etcd = dead.restored(done, history.etcd.programs, directory)
     with etcd.running():
         assert keys_of(etcd)[1] == history.states[history.last - lost]
@@ -148,11 +149,11 @@ def test_random_damage_is_rebuilt_correctly_or_refused(
         flags = chance.choice([[], [f"--base={history.base}"]])
         done = history.rebuild(tmp_path, *flags)
         if not done.returncode and named_revision(done) < history.last:
-            assert phrase("lost:") in done.stderr or TORN in done.stderr
+            assert TORN in done.stderr
         codes.append(done.returncode)
         shutil.rmtree(data)
-    assert {*codes} <= {0, 3}
-    assert codes.count(0) > len(codes) / 2
+    assert {*codes} <= {0, 3, 5}
+    assert codes.count(3) < len(codes) / 2
 
 
 @pytest.mark.slow

@@ -14,10 +14,12 @@ import pytest
 
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.damaged_database import find_readable
+from etcdops.recovery.data_dir.hidden_keys import find_hidden_keys
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from tests.support.cluster.releases import unpack
 from tests.support.hosts import VERSION
 from tests.support.local_etcd import dead_folder as dead
-from tests.support.local_etcd.dead_folder import DATABASE, PAGE, inv
+from tests.support.local_etcd.dead_folder import DATABASE, inv
 from tests.support.local_etcd.power_cuts import Recording, State
 from tests.support.local_etcd.random_requests import Etcd
 from tests.support.phrases import phrase
@@ -43,7 +45,7 @@ def outcome(recording: Recording, directory: Path, truth: State) -> str:
     result.unlink(missing_ok=True)
     words = "snapshot.rebuild", "data", "new.db", f"--etcd={recording.etcd.programs}"
     done = inv(directory, *words)
-    if done.returncode:
+    if done.returncode not in (0, 5):
         assert (done.returncode, result.exists()) == (3, False)
         assert "--allow-damage" in done.stderr
         done = inv(directory, *words, "--allow-damage")
@@ -53,6 +55,7 @@ def outcome(recording: Recording, directory: Path, truth: State) -> str:
         wrong = len(State.of(result).wrong_keys(truth))
         assert wrong < len(truth.records) / 20
         return f"refused; with --allow-damage, {wrong} of the keys wrong"
+    assert done.returncode == dead.expected_exit_code(done)
     is_exact = State.of(result) == truth
     if phrase("(unconfirmed)") in done.stdout:
         assert NOTHING_LOST not in done.stdout
@@ -98,17 +101,18 @@ def test_intact_commits_have_no_gaps(recording: Recording) -> None:
     assert not [step for step in recording.steps if find_readable(step / DATABASE).gaps]
 
 
+def test_intact_commits_have_no_hidden_keys(recording: Recording) -> None:
+    for step in recording.steps:
+        wal = ScannedWal.read([dead.wal_in(step)])
+        with Database(step / DATABASE) as db:
+            assert not find_hidden_keys(step / DATABASE, db.meta, wal)
+
+
 def test_last_branch_in_place_of_the_root_is_not_taken_for_a_compaction(
     recording: Recording, tmp_path: Path
 ) -> None:
     """That branch has every revision since the compaction, but few of the keys."""
     step = 20  # twelve commits after the first compaction
     data = recording.copy(step, tmp_path / "data")
-    with Database(data / DATABASE) as db:
-        root = db._root_of(b"key")
-        branch = db._tree_page(root.children[-1], bytearray(db.meta.pages))
-        assert not branch.is_leaf
-        content = branch.read(8, PAGE)  # without the page number
-    dead.overwrite(data / DATABASE, root.offset + 8, content)
-    dead.forget_previous_commit(data)
+    dead.copy_last_branch_over_root(data / DATABASE)
     assert outcome(recording, tmp_path, recording.state(step)).startswith("refused")

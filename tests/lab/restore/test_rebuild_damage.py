@@ -65,6 +65,8 @@ def rebuild(recording: Recording, data: Path, *flags: str, code: int = 0) -> str
     data.with_name("new.db").unlink(missing_ok=True)
     etcd = f"--etcd={recording.etcd.programs}"
     done = inv(data.parent, "snapshot.rebuild", "data", "new.db", etcd, *flags)
+    if not (code or "--allow-damage" in flags):
+        code = dead.expected_exit_code(done)
     assert done.returncode == code
     return done.stderr + done.stdout
 
@@ -284,7 +286,7 @@ def test_wal_gap_matters_only_after_the_starting_point(
     assert result(data) == truth
 
     early = f"--base={recording.etcd.data.with_name('first.db')}"
-    said = rebuild(recording, data, early)
+    said = rebuild(recording, data, early, code=5)
     assert phrase("are lost") in said and "--allow-damage" in said
     rebuild(recording, data, early, "--allow-damage")
     assert result(data).values == truth.values

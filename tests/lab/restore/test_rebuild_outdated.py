@@ -43,7 +43,8 @@ def rebuild(etcd: Etcd, data: str, *flags: str, code: int = 0) -> Done:
     (directory / "new.db").unlink(missing_ok=True)
     words = "snapshot.rebuild", data, "new.db", f"--etcd={etcd.programs}", *flags
     done = inv(directory, *words)
-    assert (done.returncode, (directory / "new.db").exists()) == (code, not code)
+    assert done.returncode == (code or dead.expected_exit_code(done))
+    assert (directory / "new.db").exists() == (code != 3)
     return done
 
 
@@ -132,7 +133,7 @@ def test_newer_snapshot_is_never_ignored(tmp_path: Path) -> None:
     shutil.copy(etcd.data / DATABASE, tmp_path / "copy" / name)
     subprocess.run(["tar", "czf", "copy.tgz", "copy"], cwd=tmp_path, check=True)
     for data in ("copy", "copy.tgz"):
-        done = rebuild(etcd, data)
+        done = rebuild(etcd, data, code=5)
         assert name in done.stderr and NOTHING_LOST not in done.stdout
     # Follow the advice of each message in turn.
     assert is_newer in rebuild(etcd, "copy", f"--base=copy/{name}", code=3).stderr

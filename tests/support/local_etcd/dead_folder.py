@@ -115,20 +115,27 @@ class History:
     def rebuild(self, directory: Path, *flags: str) -> subprocess.CompletedProcess[str]:
         """Run snapshot.rebuild on ``directory``/data.
 
-        If it succeeds, assert that the snapshot matches etcd's state at the reported
-        revision.
+        If it writes a snapshot, assert that this matches etcd's state at the reported
+        revision, and that the exit code matches the output.
         """
         target = directory / "new.db"
         target.unlink(missing_ok=True)
         etcd = f"--etcd={self.etcd.programs}/etcd"
         done = inv(directory, "snapshot.rebuild", "data", "new.db", etcd, *flags)
         assert not list(directory.glob("etcdops-*"))
-        if done.returncode:
+        if done.returncode not in (0, 5):
             assert not target.exists()
         else:
+            assert done.returncode == expected_exit_code(done)
             revision = named_revision(done)
             assert keys_in(target) == (bumped_revision(done), self.states[revision])
         return done
+
+
+def expected_exit_code(done: subprocess.CompletedProcess[str]) -> int:
+    """Return the exit code that a rebuild's output implies, without --allow-damage."""
+    signs = phrase("(unconfirmed)"), phrase("are lost: "), phrase("may be lost: ")
+    return 5 if any(sign in done.stdout + done.stderr for sign in signs) else 0
 
 
 def restored(done: subprocess.CompletedProcess[str], programs: Path, at: Path) -> Etcd:
@@ -198,6 +205,51 @@ def lose_last_record(data: Path) -> None:
     with bbolt.Database(data / DATABASE) as db:
         offset, header = db.truncation_headers(b"key", db.last_key(b"key") or b"")[-1]
     overwrite(data / DATABASE, offset, header)
+
+
+def copy_last_branch_over_root(database: Path) -> None:
+    """Hide the oldest keys in both commits, as a lost write of their root page can.
+
+    With 1,500 keys of 600 bytes, the root's last child is a branch; with a few hundred,
+    it is a leaf. The damage is obvious unless that child has every revision since the
+    last compaction, and the WAL no longer has the hidden keys: see ``write_old_keys``.
+    """
+    with bbolt.Database(database) as db:
+        root = db._root_of(b"key")
+        assert root and not root.is_leaf
+        last = db._tree_page(root.children[-1], bytearray(db.meta.pages))
+        content = last.read(8, PAGE)  # without the page number
+        metas = db.meta.pages_without_freelist()
+    overwrite(database, root.offset + 8, content)
+    overwrite(database, 0, metas)
+
+
+def write_old_keys(etcd: Etcd, count: int = 1500, updates: int = 70) -> None:
+    """Create a stopped member with ``count`` keys that predate its WAL and history.
+
+    Five other keys are then updated, with a compaction after the tenth update.
+    """
+    with etcd.running():
+        for first in range(0, count, 10):
+            keys = (f"/old/{number:04}" for number in range(first, first + 10))
+            puts = [{"request_put": put(key, key * 66)} for key in keys]
+            assert etcd.ask("kv/txn", {"success": puts})["succeeded"]
+    restart_wal(etcd)
+    with etcd.running():
+        for number in range(updates):
+            written = etcd.ask("kv/put", put(f"/busy/{number % 5}", str(number)))
+            if number == 9:
+                revision = written["header"]["revision"]
+                etcd.ask("kv/compaction", {"revision": revision, "physical": True})
+
+
+def restart_wal(etcd: Etcd) -> None:
+    """Back up and restore a stopped member, so that its WAL has no earlier writes."""
+    backup = etcd.data.with_name("restart.db")
+    with etcd.running():
+        etcd.save(backup)
+    shutil.rmtree(etcd.data)
+    etcd.restore(backup)
 
 
 def spoil_freelist(data: Path) -> None:
