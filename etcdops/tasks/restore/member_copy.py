@@ -19,7 +19,6 @@ from etcdops import host_scripts
 from etcdops.atomic_file import create_private_dir, file_errors
 from etcdops.errors import DamagedData, LockLost, OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import parse_object
-from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.output import Reporter
 from etcdops.recovery.data_dir.comparison import compare
@@ -30,7 +29,7 @@ from etcdops.recovery.data_dir.start_points import find_start_points
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.execution.restored_snapshot import rebuilt_snapshot
 from etcdops.recovery.plan.member_wal import FILE_NAME
-from etcdops.recovery.replay.etcd_locator import EtcdLocator, ReplaySite
+from etcdops.recovery.replay.etcd_locator import ClusterEtcdLocator
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.hosts.script_report import Report, decode
@@ -43,17 +42,6 @@ SALVAGE_HINT = (
     "to read whatever is left, copy that data directory from the host, and run"
     " `inv snapshot.rebuild --data=COPY --to=FILE --allow-damage`"
 )
-
-
-class ClusterEtcdLocator(EtcdLocator):
-    """A locator that prefers the cluster's own patch release.
-
-    A data directory records only the minor version of the etcd that wrote it.
-    """
-
-    def find(self, version: str) -> ReplaySite:
-        own = self.run.config.cluster.version
-        return super().find(own if minor(own) == minor(version) else version)
 
 
 @dataclass
