@@ -55,6 +55,7 @@ from etcdops.tasks.restore import (
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.candidates import Candidate
+from etcdops.tasks.restore.leases import LeaseCutover
 from etcdops.tasks.restore.member_copy import SALVAGE_HINT, MemberCopy
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import REBUILD_HINT, unread_data
@@ -313,9 +314,6 @@ class Recovery:
         self.run.left_to_do += [
             replace(reason, message=reason.message + where) for reason in self.unused
         ]
-        if not self.is_complete or leases.may_have_leases(self.cutover.snapshot.path):
-            has_patroni = bool(self.cutover.postgres)
-            leases.request_restart(self.run, may_have_patroni=has_patroni)
 
     def finish_cutover(self) -> list[Reason]:
         return self.cutover.finish()
@@ -362,7 +360,16 @@ class Recovery:
             reachable_run, hosts, snapshot, old_passwords=self.old_passwords
         )
         data = self.cutover.data(self.backups.work)
-        swap = DataSwap.plan(reachable_run, old, snapshot, known_revision, data)
+        sessions = LeaseCutover.for_recovery(
+            run,
+            self.backups.work,
+            self.cutover.leases,
+            hosts,
+            is_complete=self.is_complete,
+        )
+        swap = DataSwap.plan(
+            reachable_run, old, snapshot, known_revision, data, sessions
+        )
         swap.prepare()
         with swap.discard_on_error():
             # Saving and sending the data may have taken a long time, so check again.

@@ -21,13 +21,13 @@ from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import (
     from_member,
     interrupted,
-    leases,
     old_cluster,
     post_restore,
     restore_preflight,
     swap_data,
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.leases import LeaseCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.request import RestoreRequest
 from etcdops.tasks.restore.rescue import SAVE_LAST_SNAPSHOT, save_last_snapshot
@@ -119,7 +119,6 @@ class Restoration:
     stale: StaleDirectory
     firewall: ports.RuleChanges
     started_at: float = 0.0  # monotonic time of the confirmation
-    may_replace_leases: bool = True  # until the final snapshot shows otherwise
 
     def confirm(self) -> None:
         run = self.backups.run
@@ -175,7 +174,15 @@ class Restoration:
         self.cutover = self.cutover.refreshed(old)
         with patroni.paused(run, self.cutover.postgres):
             data = self.cutover.data(self.backups.work)
-            swap = DataSwap.plan(run, old, self.cutover.snapshot, known_revision, data)
+            leases = LeaseCutover.for_restore(
+                run,
+                self.backups.work,
+                self.cutover.leases,
+                old,
+                had_other_data=self.old.may_have_served,
+            )
+            snapshot = self.cutover.snapshot
+            swap = DataSwap.plan(run, old, snapshot, known_revision, data, leases)
             swap.prepare()
             with swap.discard_on_error():
                 swap = replace(swap, old=self._save_old_cluster())
@@ -185,18 +192,6 @@ class Restoration:
         seconds = time.monotonic() - self.started_at
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
         old_cluster.warn_abandoned_members(run, self.old)
-        if self._may_affect_locks():
-            leases.request_restart(run, may_have_patroni=bool(self.cutover.postgres))
-
-    def _may_affect_locks(self) -> bool:
-        old = self.old
-        if self.cutover.is_copy and not any(fact.data for fact in old.facts.values()):
-            return False  # a new copy, which no application has used yet
-        return (
-            self.may_replace_leases
-            or old.may_have_served  # with the data of an interrupted restore
-            or leases.may_have_leases(self.cutover.snapshot.path)
-        )
 
     def _save_old_cluster(self) -> OldCluster:
         """Inspect the old cluster again, take its last snapshot, and return its state.
@@ -211,7 +206,7 @@ class Restoration:
                 run, current.facts, "status"
             )
         )
-        self.may_replace_leases = save_last_snapshot(self.backups, current)
+        save_last_snapshot(self.backups, current)
         return current
 
     def follow_up(self) -> list[Step]:
