@@ -19,7 +19,7 @@ from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import ROOT
 from etcdops.pki import extra_cas, revocation
-from etcdops.pki.ca import BACKDATE, CA, CertPair, LeafRequest
+from etcdops.pki.ca import CA, CertPair, LeafRequest
 from etcdops.pki.layout import (
     CLIENT_CA,
     CLIENTS,
@@ -98,62 +98,68 @@ class _Leaf(NamedTuple):
     kept: CertPair | None = None  # the existing pair, if it is kept
 
 
+class LeafRotation(NamedTuple):
+    """An unfinished ``rotate-certs``.
+
+    Attributes:
+        started: For display only, because a clock can be wrong.
+        serials: The certificates to replace. Releases up to 0.7.0 recorded none, so
+            ``rotate-certs`` starts their rotations again.
+    """
+
+    started: datetime
+    serials: frozenset[int]
+
+
 @dataclass(frozen=True)
 class Keystore(PkiDir):
     """The ``pki.dir`` directory, with operations to create and renew its contents.
 
     Attributes:
         settings: The key type, lifetimes and names for new certificates.
-        since: Replace certificates issued before this time, even if they are valid.
+        retiring: The serial numbers of certificates to replace even if they are valid.
         ca_name_suffix: Text to append to the common name of a new CA.
     """
 
     settings: PkiSection
-    since: datetime | None = None
+    retiring: frozenset[int] = frozenset()
     ca_name_suffix: str = ""
 
-    def rotating_since(self, now: datetime) -> datetime | None:
-        """Return the start of the certificate rotation in progress, or None.
-
-        The result is capped at ``now``, in case the clock was wrong at the start.
-        """
-        since = self.since or self._recorded_rotation_start()
-        return min(since, now.replace(microsecond=0)) if since else None
-
-    def _recorded_rotation_start(self) -> datetime | None:
-        text = (self.read(ROTATING) or b"").decode(errors="replace").strip()
+    def rotation(self) -> LeafRotation | None:
+        """Return the rotation of certificates that is in progress, or None."""
+        words = (self.read(ROTATING) or b"").decode(errors="replace").split()
+        if not words:
+            return None
         try:
-            return datetime.fromisoformat(text).astimezone(UTC) if text else None
+            started = datetime.fromisoformat(words[0]).astimezone(UTC)
+            return LeafRotation(started, frozenset(int(word, 16) for word in words[1:]))
         except ValueError:
             raise UsageError(
-                f"{self.directory / ROTATING}: does not contain a date and time",
+                f"{self.directory / ROTATING}: is not a date and time followed by"
+                " serial numbers",
                 hint="delete this file, then repeat: `inv rotate-certs`",
             ) from None
 
-    def for_rotation(self, now: datetime) -> Keystore:
-        """Return a keystore that replaces every certificate.
+    def _retiring_serials(self) -> frozenset[int]:
+        rotation = self.rotation()
+        return self.retiring | rotation.serials if rotation else self.retiring
+
+    def for_rotation(self) -> Keystore:
+        """Return a keystore that replaces the members' and operator's certificates.
 
         After an interrupted rotation, it replaces only the remaining ones.
         """
-        since = self.rotating_since(now) or now.replace(microsecond=0)
-        return replace(self, since=since)
+        serials = self._retiring_serials() or revocation.in_use(self.directory)
+        return replace(self, retiring=serials)
 
     def start_rotation(self, now: datetime) -> None:
-        """Record the start of a rotation, so that an interrupted one can resume."""
-        since = self.rotating_since(now)
-        assert since is not None  # see ``for_rotation``
-        text = f"{since.isoformat()}\n".encode()
+        """Record what ``for_rotation`` replaces, so that any later run can resume."""
+        rotation = self.rotation()
+        started = rotation.started if rotation else now.replace(microsecond=0)
+        text = f"{started.isoformat()}\n".encode()
+        text += revocation.serials_text(self.retiring)
         with atomic_file.locked(self.directory):
             atomic_file.write([NewFile(self.directory / ROTATING, text, 0o644)])
-
-    def _clamp_rotation_start(self, now: datetime) -> None:
-        """Reset the rotation's start to ``now`` if a wrong clock put it in the future.
-
-        Otherwise, each run until then would replace the new certificates again.
-        """
-        since = self._recorded_rotation_start()
-        if since and since > now:
-            self.start_rotation(now)
 
     def finish_rotation(self) -> None:
         """Record that every certificate has been replaced, including on the hosts."""
@@ -189,8 +195,6 @@ class Keystore(PkiDir):
             raise UsageError(
                 f"{self.directory}: there is no CA yet", hint="run `inv gen-ca`"
             )
-        if leaves:
-            self._clamp_rotation_start(now)
         with atomic_file.locked(self.directory):
             ca_actions = self._create_cas(cas, now)
             return ca_actions + self._issue_leaves(leaves, now, on_hosts)
@@ -353,7 +357,7 @@ class Keystore(PkiDir):
         pair, why = self.check(stem, request, now)
         action: Action = "renew" if pair else "make"
         if pair and ca and not why:
-            action, why = _renewal_action(pair, ca, now, self.rotating_since(now))
+            action, why = _renewal_action(pair, ca, now, self._retiring_serials())
         if pair:
             request = request.with_names_of(pair.certificate_pem)
         if not pair or action != "keep":
@@ -443,19 +447,16 @@ def _actions(leaves: Sequence[_Leaf]) -> list[FileAction]:
 
 
 def _renewal_action(
-    pair: CertPair, ca: CA, now: datetime, since: datetime | None
+    pair: CertPair, ca: CA, now: datetime, retiring: Collection[int]
 ) -> tuple[Action, str]:
     """Decide whether to renew or keep a valid certificate, and give the reason.
 
-    A certificate issued before ``since`` is always renewed. One that expires soon is
+    A certificate listed in ``retiring`` is always renewed. One that expires soon is
     renewed only if the CA's key is available and a new certificate would last longer.
     """
     info = inspect(pair.certificate_pem)
-    if since and info.not_before < since - BACKDATE:
-        return (
-            "renew",
-            f"issued before the rotation that started {since:%Y-%m-%d %H:%M} UTC",
-        )
+    if info.serial in retiring:
+        return "renew", "its replacement was requested"
     why = _describe_validity(info.not_after, now)
     if (
         now >= renew_from(info)

@@ -10,8 +10,9 @@
     revoked.crl                    The revocation list in DER format, created when
                                    the first application or member is revoked.
     revoked/                       The directories of revoked applications and members.
-    rotating                       The start time of `inv rotate-certs`. The file
-                                   exists only until that rotation finishes.
+    rotating                       The start time of `inv rotate-certs`, and the serial
+                                   numbers that it replaces. The file exists only until
+                                   that rotation finishes.
 
 A ca.pem without a peer-ca.pem is a user-supplied CA that signs for both clients and
 peers.

@@ -34,8 +34,7 @@ def rotate_certs(run: Run) -> None:
     """
     started = time.monotonic()
     facts = inspect_cluster(run)
-    now = run.now()
-    keystore = run.keystore.for_rotation(now)
+    keystore = run.keystore.for_rotation()
     run.keystore = keystore
     plan = _plan(run, facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
@@ -44,7 +43,7 @@ def rotate_certs(run: Run) -> None:
     phases.record_plan(run, plan)
     if run.dry_run:
         return
-    keystore.start_rotation(now)
+    keystore.start_rotation(run.now())
     certificates.issue(run, facts)
     send_certificates(run, facts, _plan(run, facts).changes)
     keystore.finish_rotation()

@@ -35,7 +35,8 @@ def renew(run: Run, name: str = "") -> None:
     now = run.now()
     if name:
         clients = [application.find(keystore, name)]
-        keystore = replace(keystore, since=now)  # renew regardless of age
+        serials = revocation.serials_in(client_dir(keystore, name))
+        keystore = replace(keystore, retiring=serials)
     else:
         for warning in application.unreadable_warnings(keystore):
             run.ui.warn(warning)

@@ -361,6 +361,7 @@ def _with_pki(run: Run, state: Inspection) -> Inspection:
         if directory.name not in known and revocation.serials_in(directory)
     ]
     stage = ca_rollover.current_stage(keystore.directory)
+    rotation = keystore.rotation()
     return replace(
         state,
         desired=desired,
@@ -368,7 +369,7 @@ def _with_pki(run: Run, state: Inspection) -> Inspection:
         client_items=certificate.plan_all(keystore, state.now),
         prometheus_expiry=renewal_reason(run.config, state.now),
         former_members=sorted(former),
-        leaf_rotation_started=keystore.rotating_since(state.now),
+        leaf_rotation_started=rotation.started if rotation else None,
         ca_rotation=CaRotation(stage, find_pending(desired)) if stage else None,
         peers_accept_client_certificates=keystore.peers_trust_client_ca,
     )

@@ -6,7 +6,7 @@ Add a new one here, and test_local_writes.py holds it to the rules that all shar
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.config import edit_config
@@ -171,7 +171,7 @@ def record_password_count(run: Run) -> None:
 
 @writer(lock="pki", after=create_cas)
 def start_rotation(run: Run) -> None:
-    replace(run.keystore, since=NOW).start_rotation(NOW)
+    run.keystore.for_rotation().start_rotation(NOW)
 
 
 @writer(lock="pki", after=start_rotation)

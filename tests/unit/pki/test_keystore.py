@@ -515,7 +515,7 @@ def test_peer_names_include_those_of_the_existing_certificate(full: Keystore) ->
 
 def rotate(store: Keystore, now: datetime) -> list[str]:
     """Start or resume a leaf rotation, and return the paths that were issued."""
-    rotating = store.for_rotation(now)
+    rotating = store.for_rotation()
     plan_leaves(rotating, ONE, now)  # raises errors first, as rotate-certs does
     rotating.start_rotation(now)
     return [item.path for item in make_leaves(store, ONE, now) if item.action != "keep"]
@@ -524,63 +524,58 @@ def rotate(store: Keystore, now: datetime) -> list[str]:
 def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
     before = files(full)
-    assert {
-        item.action for item in plan_leaves(full.for_rotation(later), ONE, later)
-    } == {"renew"}
+    assert {item.action for item in plan_leaves(full.for_rotation(), ONE, later)} == {
+        "renew"
+    }
     assert files(full) == before
     assert len(rotate(full, later)) == 4
     after = files(full)
     assert {name for name in before if before[name] == after[name]} == CAS
-    assert full.rotating_since(later) == later
+    assert full.rotation().started == later
     again = later + timedelta(days=3)
     # A resumed rotation keeps the certificates that it has already issued.
     assert rotate(full, again) == []
-    assert full.rotating_since(again) == later
-    full.for_rotation(again).finish_rotation()
+    assert full.rotation().started == later
+    full.for_rotation().finish_rotation()
     assert files(full) == {
         name: data for name, data in after.items() if name != "rotating"
     }
-    assert full.rotating_since(again) is None
+    assert full.rotation() is None
     assert len(rotate(full, again)) == 4  # a new rotation
 
 
-def test_rotation_with_a_future_start_keeps_new_certificates(full: Keystore) -> None:
-    """The clock was two hours fast; certificates issued afterward must be kept."""
-    rotate(full, NOW + timedelta(hours=2))
-    for now in (NOW, NOW + timedelta(seconds=3)):
-        make_leaves(full, ONE, now)
-        assert full.member_files(ONE[0], now + timedelta(seconds=1)).server
-    assert full.rotating_since(NOW + timedelta(hours=3)) == NOW
-    assert rotate(full, NOW + timedelta(minutes=1)) == []
-
-
-@pytest.mark.parametrize(("seconds", "renewed"), [(0.5, 0), (1.5, 4)])
-def test_rotation_keeps_certificates_from_the_second_it_started(
-    full: Keystore, seconds: float, renewed: int
+@pytest.mark.parametrize("seconds", [0, 0.5, -60, 7200])
+def test_rotation_replaces_everything_once_whatever_the_clock_shows(
+    full: Keystore, seconds: float
 ) -> None:
-    """Certificates are dated in whole seconds."""
-    now = NOW + timedelta(seconds=seconds)
-    assert full.for_rotation(now).since == now.replace(microsecond=0)
-    assert len(rotate(full, now)) == renewed
+    assert len(rotate(full, NOW + timedelta(seconds=seconds))) == 4
     assert (full.directory / "rotating").stat().st_mode & 0o777 == 0o644
-    assert full.rotating_since(now - DAY) == now.replace(microsecond=0) - DAY
+    assert rotate(full, NOW + DAY) == []
+
+
+def test_rotation_recorded_without_serial_numbers_starts_again(full: Keystore) -> None:
+    """Release 0.7.0 recorded only the time."""
+    (full.directory / "rotating").write_text("2026-01-02T03:04:05+00:00\n")
+    assert len(rotate(full, NOW)) == 4
+    assert rotate(full, NOW) == []
+    assert f"{full.rotation().started:%F %T}" == "2026-01-02 03:04:05"
 
 
 def test_any_run_continues_a_rotation(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
-    full.for_rotation(later).start_rotation(later)
+    full.for_rotation().start_rotation(later)
     assert full.member_files(ONE[0], later).server is None
     server, *_ = make_leaves(full, ONE, later)
     assert (server.action, server.why) == (
         "renew",
-        f"issued before the rotation that started {later:%Y-%m-%d %H:%M} UTC",
+        "its replacement was requested",
     )
     assert full.member_files(ONE[0], later).server is not None
 
 
 def test_rotation_with_a_future_start_renews_only_once(full: Keystore) -> None:
     # The control machine's clock was wrong.
-    full.for_rotation(NOW + YEAR).start_rotation(NOW + YEAR)
+    full.for_rotation().start_rotation(NOW + YEAR)
     assert len(rotate(full, NOW + DAY)) == 4
     assert rotate(full, NOW + DAY) == []
 
@@ -598,7 +593,7 @@ def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
 
 def test_invalid_rotation_start_time_is_reported(full: Keystore) -> None:
     (full.directory / "rotating").write_bytes(b"soon\xff")
-    with pytest.raises(UsageError, match="rotating: does not contain a date and time"):
+    with pytest.raises(UsageError, match="rotating: is not a date and time"):
         plan_leaves(full, ONE, NOW)
 
 

@@ -56,7 +56,7 @@ def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
     for days in (0, 1, 2):
         now = NOW + timedelta(days=days)
         certificate.issue(
-            replace(store, since=now),
+            replace(store, retiring=frozenset(seen)),
             Application(name="shop", prefix="/shop/"),
             now,
         )
@@ -195,9 +195,10 @@ def test_interrupted_renewal_still_records_the_new_serial(
 
     monkeypatch.setattr(Path, "replace", rename_and_die)
     later = NOW + timedelta(days=1)
-    with pytest.raises(KeyboardInterrupt):
-        certificate.issue(replace(store, since=later), shop, later)
     directory = client_dir(store, "shop")
+    renewing = replace(store, retiring=revocation.serials_in(directory))
+    with pytest.raises(KeyboardInterrupt):
+        certificate.issue(renewing, shop, later)
     (directory / "client.pem").unlink()  # moved to the application's host
     assert len(revocation.serials_in(directory)) == 2
 

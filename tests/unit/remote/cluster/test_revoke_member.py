@@ -55,7 +55,7 @@ def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
     directory = run.keystore.directory / "members/etcd03"
     older = revocation.serials_in(directory)
     make_leaves(
-        run.keystore.for_rotation(NOW + timedelta(days=1)),
+        run.keystore.for_rotation(),
         run.config.members,
         NOW + timedelta(days=1),
     )
@@ -180,7 +180,7 @@ def test_replaced_certificates_without_a_mark_are_revoked_if_never_adopted(
 ) -> None:
     without_serial_marks(monkeypatch)
     for later in (NOW + DAY, NOW + 2 * DAY):
-        make_leaves(run.keystore.for_rotation(later), run.config.members, later)
+        make_leaves(run.keystore.for_rotation(), run.config.members, later)
     revoke_member.revoke(run, "etcd03")
     assert len(revocation.read(run.keystore.directory)) == 3 * 3
     assert run.ui.said == []
@@ -288,7 +288,7 @@ def renewed(run: Any, tmp_path: Path) -> Keystore:
     shutil.copytree(run.keystore.directory, tmp_path / "copy")
     store = Keystore(tmp_path / "copy", run.config.pki)
     later = NOW + timedelta(hours=1)
-    make_leaves(store.for_rotation(later), run.config.members, later)
+    make_leaves(store.for_rotation(), run.config.members, later)
     return store
 
 

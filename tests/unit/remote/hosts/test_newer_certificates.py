@@ -65,7 +65,7 @@ def test_deleting_a_member_directory_does_not_make_a_copy_stale(
     tmp_path: Path,
 ) -> None:
     here, on_host = copies(tmp_path)
-    make_leaves(here.for_rotation(NOW - DAY), [MEMBER], NOW - DAY)
+    make_leaves(here.for_rotation(), [MEMBER], NOW - DAY)
     shutil.copytree(here.directory, on_host.directory, dirs_exist_ok=True)
     shutil.rmtree(here.directory / "members")
     make_leaves(here, [MEMBER], NOW)
@@ -110,7 +110,7 @@ def test_newer_certificate_is_kept_only_if_it_is_a_valid_substitute(
     tmp_path: Path,
 ) -> None:
     new, old = copies(tmp_path)
-    make_leaves(new.for_rotation(NOW - DAY), [MEMBER], NOW - DAY)
+    make_leaves(new.for_rotation(), [MEMBER], NOW - DAY)
     pki, newer = (copy.member_files(MEMBER, NOW) for copy in (old, new))
     pems = {
         paths.SERVER: newer.server.certificate_pem.decode(),

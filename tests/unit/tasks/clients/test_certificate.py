@@ -48,8 +48,6 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
 
 
 def asks_for_restart(run: Run, task: Task) -> bool:
-    later = run.now() + timedelta(minutes=1)  # or a new certificate would be kept
-    run.now = lambda: later
     run.ui.reset_mock()
     task(run)
     return any(RESTART_APPLICATION in call.args[0] for call in run.ui.result.mock_calls)
@@ -87,3 +85,16 @@ def test_finished_rotation_needs_one_restart(run: Run, task: Task) -> None:
 def test_missing_ca_file_may_have_differed(run: Run, task: Task) -> None:
     (run.keystore.directory / "clients/shop/ca.pem").unlink()
     assert asks_for_restart(run, task)
+
+
+@pytest.mark.parametrize("seconds", [0, -60])
+def test_requested_renewal_does_not_depend_on_the_clock(run: Run, seconds: int) -> None:
+    now = run.now() + timedelta(seconds=seconds)
+    run.now = lambda: now
+    key = run.keystore.directory / "clients/shop/client-key.pem"
+    keys = {key.read_bytes()}
+    for _ in range(2):
+        renew(run, "shop")
+        keys.add(key.read_bytes())
+    renew(run)  # nothing is due
+    assert len(keys | {key.read_bytes()}) == 3

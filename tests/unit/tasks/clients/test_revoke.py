@@ -60,7 +60,7 @@ def planned(
     store = Keystore(directory, settings.pki)
     make_ca(store, NOW)
     if certified:
-        certificate.issue(replace(store, since=NOW), SHOP, NOW)
+        certificate.issue(store, SHOP, NOW)
     (directory / "clients/shop").mkdir(parents=True, exist_ok=True)
     (directory / "clients/shop/application.json").write_text(SHOP.model_dump_json())
     if listed:
