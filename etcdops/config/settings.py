@@ -5,6 +5,7 @@ docs/config.md describes every key.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable
 from datetime import timedelta
@@ -264,6 +265,22 @@ class SshSection(Section):
     host_keys: Literal["strict", "accept-new"] = "accept-new"
     connect_timeout: types.Seconds = Field(default=10, gt=0, le=600)
     command_timeout: types.Seconds = Field(default=120, gt=0, le=86400)
+    _max_tcp_timeout: float = PrivateAttr(default=math.inf)
+
+    @property
+    def tcp_timeout(self) -> float:
+        """The seconds to wait for the TCP connection, which precedes the login."""
+        return min(self.connect_timeout, self._max_tcp_timeout)
+
+    def with_brief_wait(self, seconds: float) -> SshSection:
+        """Return a copy that gives up on a silent host after ``seconds``.
+
+        If connect_timeout is set, the login may still take that long.
+        """
+        is_set = "connect_timeout" in self.model_fields_set
+        brief = self.model_copy(update={} if is_set else {"connect_timeout": seconds})
+        brief._max_tcp_timeout = seconds
+        return brief
 
 
 class FirewallSection(Section):

@@ -70,6 +70,33 @@ def test_connection_timeout_is_reported(sandbox: SshSandbox, silent_port: int) -
     assert time.monotonic() - start < 2
 
 
+@pytest.mark.parametrize("has_gateway", [False, True])
+def test_brief_wait_gives_up_on_a_silent_host(
+    sandbox: SshSandbox, sshd: Sshd, silent_port: int, has_gateway: bool
+) -> None:
+    gateway = f"127.0.0.1:{sshd.port}" if has_gateway else ""
+    ssh = sandbox.ssh(connect_timeout=30.0, gateway=gateway).with_brief_wait(1.0)
+    member = Member(name="m1", address="192.0.2.1", ssh="127.0.0.1", port=silent_port)
+    start = time.monotonic()
+    assert refused(Fleet([member], ssh, Path, ask=None)).message.endswith("within 1 s")
+    assert time.monotonic() - start < 15
+
+
+def test_brief_wait_allows_a_slow_login_if_the_timeout_is_set(
+    sandbox: SshSandbox, sshd: Sshd
+) -> None:
+    ssh = sandbox.ssh(connect_timeout=30.0).with_brief_wait(0.2)
+    member = Member(name="m1", address="192.0.2.1", ssh="127.0.0.1", port=sshd.port)
+    sshd.process.send_signal(signal.SIGSTOP)  # the kernel still accepts the connection
+    resume = threading.Timer(1.5, sshd.process.send_signal, [signal.SIGCONT])
+    resume.start()
+    try:
+        with Fleet([member], ssh, Path, ask=None) as fleet:
+            assert fleet["m1"].run("echo in").stdout == "in\n"
+    finally:
+        resume.join()
+
+
 @pytest.mark.parametrize(
     ("words", "hang_up", "message"),
     [

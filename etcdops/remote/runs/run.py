@@ -540,14 +540,11 @@ class Run:
     def best_effort(self) -> Run:
         """Return a run for optional queries, which never prompts and waits briefly.
 
-        A run that needs the hosts anyway returns itself, to avoid a second login. The
-        timeout also covers the login, so a value in config.yaml is never lowered.
+        A run that needs the hosts anyway returns itself, to avoid a second login.
         """
         if self._fleet or self.operation:
             return self
-        ssh = self.config.ssh
-        if "connect_timeout" not in ssh.model_fields_set:
-            ssh = ssh.model_copy(update={"connect_timeout": BRIEF_CONNECT_TIMEOUT})
+        ssh = self.config.ssh.with_brief_wait(BRIEF_CONNECT_TIMEOUT)
         other = replace(self, asks_for_passwords=False, _base=None)
         other.config = self.config.model_copy(update={"ssh": ssh})
         other._cluster_check = self._cluster_check

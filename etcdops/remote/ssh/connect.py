@@ -30,7 +30,12 @@ from paramiko.ssh_exception import NoValidConnectionsError
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
 from etcdops.remote.ssh.connection import SshConnection, close
-from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_hosts_name
+from etcdops.remote.ssh.known_hosts import (
+    HostKey,
+    KnownHosts,
+    known_hosts_for,
+    known_hosts_name,
+)
 from etcdops.remote.ssh.login import KeyAuthStrategy, agent_socket
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 from etcdops.remote.ssh.proxy_command import ProxyConnection, proxy_command
@@ -59,8 +64,9 @@ class Connector:
 
     Explicit settings in config.yaml take precedence over ~/.ssh/config, which takes
     precedence over the defaults of config.yaml. The supported ssh_config keywords are
-    CertificateFile, HostName, HostKeyAlias, IdentitiesOnly, IdentityAgent,
-    IdentityFile, Port, ProxyCommand, ProxyJump and User.
+    CertificateFile, GlobalKnownHostsFile, HostName, HostKeyAlias, IdentitiesOnly,
+    IdentityAgent, IdentityFile, Port, ProxyCommand, ProxyJump, StrictHostKeyChecking,
+    User and UserKnownHostsFile.
 
     Host keys are checked for jump hosts too. All members behind a jump host share one
     connection to it, whose user defaults to ssh.user.
@@ -69,9 +75,7 @@ class Connector:
     def __init__(self, ssh: SshSection, resolve: Callable[[str], Path]) -> None:
         self._ssh = ssh
         self._keys = [resolve(ssh.key)] if ssh.key else []
-        self._known_hosts = KnownHosts(
-            resolve(ssh.known_hosts), accept_new=ssh.host_keys == "accept-new"
-        )
+        self._resolve = resolve
         self._user_config = UserConfig()
         self._jump_hosts: dict[tuple[str, str, int], JumpHost] = {}
         self._lock = threading.Lock()
@@ -179,17 +183,18 @@ class Connector:
                 expand_path(name, token_values) for name in options.get(keyword, [])
             ]
 
+        known_hosts = known_hosts_for(
+            self._ssh, self._resolve, options, partial(expand_path, tokens=token_values)
+        )
         limit = self._ssh.connect_timeout
         # Set directly, because Fabric's argument accepts only whole seconds.
-        connection.connect_timeout = limit
-        connection.client.set_missing_host_key_policy(
-            HostKeyCheck(self._known_hosts, name)
-        )
+        connection.connect_timeout = self._ssh.tcp_timeout
+        connection.client.set_missing_host_key_policy(HostKeyCheck(known_hosts, name))
         connection.connect_kwargs = {
             "banner_timeout": limit,
             "auth_timeout": limit,
             "channel_timeout": limit,
-            "transport_factory": partial(self._transport, name),
+            "transport_factory": partial(self._transport, known_hosts, name),
             "auth_strategy": KeyAuthStrategy(
                 connection.user,
                 [*self._keys, *paths("identityfile")],
@@ -201,11 +206,15 @@ class Connector:
         return connection
 
     def _shared_jump_host(self, connection: Connection) -> JumpHost:
+        # Each of its channels is a TCP connection to another host.
+        connection.connect_kwargs["channel_timeout"] = self._ssh.tcp_timeout
         key = (connection.host, connection.user, connection.port)
         with self._lock:
             return self._jump_hosts.setdefault(key, JumpHost(connection))
 
-    def _transport(self, name: str, sock: Any, **options: Any) -> paramiko.Transport:
+    def _transport(
+        self, known_hosts: KnownHosts, name: str, sock: Any, **options: Any
+    ) -> paramiko.Transport:
         """Create a transport that detects a dead network.
 
         It prefers fast ciphers, and the host key types already known for ``name``.
@@ -232,7 +241,7 @@ class Connector:
         security.ciphers = sorted(
             security.ciphers, key=lambda cipher: "gcm" not in cipher
         )
-        known = self._known_hosts.types(name)
+        known = known_hosts.types(name)
         # rsa-sha2-512 and similar names are signature algorithms for ssh-rsa keys.
         security.key_types = sorted(
             security.key_types,
@@ -257,12 +266,14 @@ class Connector:
                 return
             except BaseException as error:
                 pre_banner = ""
+                timeout = self._ssh.tcp_timeout
                 if transport := connection.client.get_transport():
                     pre_banner = transport.pre_banner
+                    timeout = limit
                     close(transport)
                 endpoint = f"{connection.host}:{connection.port}"
                 seconds = time.monotonic() - start
-                host_error = explain(error, endpoint, seconds, limit, pre_banner)
+                host_error = explain(error, endpoint, seconds, timeout, pre_banner)
                 if host_error is None:
                     raise
                 delay = next(delays, limit)

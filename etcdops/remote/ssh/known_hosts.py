@@ -18,14 +18,18 @@ import hmac
 import os
 import re
 import shlex
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from etcdops import atomic_file
+from etcdops.config.settings import SshSection
 from etcdops.errors import HostError
 
 SYSTEM = Path("/etc/ssh/ssh_known_hosts")
+NO_FILE = Path(os.devnull)
 # Matches the host names, key type and key. Lines with unsupported types are ignored.
 LINE = re.compile(
     r"\s*(@revoked\s+)?([^\s@#]\S*)"
@@ -109,16 +113,24 @@ def known_hosts_name(host: str, port: int) -> str:
     return host.lower() if port == 22 else f"[{host.lower()}]:{port}"
 
 
+@dataclass(frozen=True)
 class KnownHosts:
-    """The known_hosts file at ``path``.
+    """The known_hosts files for a host, and what to do if they do not list it.
 
-    With ``accept_new``, the keys of unknown hosts are added to it. As in ``ssh``, names
-    are looked up and saved in lowercase, even if a HostKeyAlias has uppercase letters.
+    As in ``ssh``, names are looked up and saved in lowercase, even if a HostKeyAlias
+    has uppercase letters.
+
+    Attributes:
+        path: The user's first file, to which new keys are added.
+        accept_new: Whether to accept the key of an unknown host.
+        other_paths: The user's other files.
+        system_paths: The system-wide files.
     """
 
-    def __init__(self, path: Path, *, accept_new: bool) -> None:
-        self._path = path
-        self._accept_new = accept_new
+    path: Path
+    accept_new: bool
+    other_paths: Sequence[Path] = ()
+    system_paths: Sequence[Path] = ()
 
     def types(self, name: str) -> list[str]:
         """Return the types of the known keys for ``name``.
@@ -140,23 +152,25 @@ class KnownHosts:
         name = name.lower()
         if self._is_known(name, key):
             return
-        if not self._accept_new:
+        if not self.accept_new:
             server = NAME_WITH_PORT.sub(r"-p \2 \1", name)
             raise HostError(
-                f"the host key {key.fingerprint} of {name} is not in {self._path}",
+                f"the host key {key.fingerprint} of {name} is not in {self.path}",
                 hint=(
                     "check ssh.known_hosts in config.yaml; if it is correct, display"
                     " the fingerprints on the host's console:"
                     " `cat /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -`; if one of"
                     " them matches, add the key:"
-                    f" `ssh-keyscan {server} >> {shlex.quote(str(self._path))}`"
+                    f" `ssh-keyscan {server} >> {shlex.quote(str(self.path))}`"
                 ),
             )
+        if self.path == NO_FILE:
+            return
         try:
             self._add(name, key)
         except OSError as error:
             raise HostError(
-                f"could not add the host key of {name} to {self._path}:"
+                f"could not add the host key of {name} to {self.path}:"
                 f" {error.strerror}",
                 hint=(
                     "make the file writable, or set ssh.known_hosts in config.yaml to"
@@ -166,14 +180,14 @@ class KnownHosts:
 
     def _read(self) -> list[KnownHost]:
         entries: list[KnownHost] = []
-        for path in (self._path, SYSTEM):
+        for path in (self.path, *self.other_paths, *self.system_paths):
             try:
                 text = path.read_text(encoding="utf-8", errors="replace")
                 entries += parse(text, path)
             except FileNotFoundError:
                 continue
             except OSError as error:
-                if path == SYSTEM:  # ssh also ignores this error
+                if path in self.system_paths:  # ssh also ignores this error
                     continue
                 hint = "make it readable, or change ssh.known_hosts in config.yaml"
                 raise HostError(f"{path}: {error.strerror}", hint=hint) from None
@@ -223,9 +237,9 @@ class KnownHosts:
         A file lock keeps other threads and processes from adding the same host
         concurrently.
         """
-        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._path.touch(0o600)
-        with self._path.open("ab", buffering=0) as file:
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.path.touch(0o600)
+        with self.path.open("ab", buffering=0) as file:
             # Some network file systems do not support locks. At worst, a host is then
             # added twice.
             with suppress(OSError):
@@ -233,7 +247,7 @@ class KnownHosts:
             # Another thread or process may have added the key in the meantime.
             if self._is_known(name, key):
                 return
-            contents = self._path.read_bytes()
+            contents = self.path.read_bytes()
             separator = "" if contents.endswith(b"\n") or not contents else "\n"
             encoded = base64.b64encode(key.blob).decode()
             line = f"{separator}{name} {key.type} {encoded}\n".encode()
@@ -242,7 +256,35 @@ class KnownHosts:
                 file.truncate(len(contents))
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             atomic_file.sync_file(file)
-        atomic_file.sync(self._path.parent)
+        atomic_file.sync(self.path.parent)
+
+
+def known_hosts_for(
+    ssh: SshSection,
+    resolve: Callable[[str], Path],
+    settings: Mapping[str, Any],
+    expand: Callable[[str], Path],
+) -> KnownHosts:
+    """Return how to check a host's key: as config.yaml says, or else as ``ssh`` does.
+
+    Args:
+        resolve: Resolves a path from config.yaml.
+        settings: The host's settings from ``ssh -G``.
+        expand: Resolves a path from ``settings``.
+    """
+    checking = settings.get("stricthostkeychecking", "ask")
+    is_strict = checking in {"true", "yes"}
+    if "host_keys" in ssh.model_fields_set:
+        is_strict = ssh.host_keys == "strict"
+    paths = [*map(expand, settings.get("userknownhostsfile", ()))]
+    # Where ssh would ask at every login, we trust the first key, and so must save it.
+    must_save = checking == "ask" and paths[:1] == [NO_FILE]
+    if "known_hosts" in ssh.model_fields_set:
+        paths = [resolve(ssh.known_hosts)]
+    elif must_save or not paths:
+        paths.insert(0, resolve(ssh.known_hosts))
+    system_paths = [*map(expand, settings.get("globalknownhostsfile", ()))]
+    return KnownHosts(paths[0], not is_strict, paths[1:], system_paths or [SYSTEM])
 
 
 def _strip_port(name: str) -> str:

@@ -28,6 +28,10 @@ class BannerTransport(Transport):
         announced = self.server_extensions.get("server-sig-algs", b"ed25519")  # type: ignore[attr-defined]
         return b"ed25519" in announced and "25519" in self._offered_algorithms
 
+    def start_client(self, event: Any = None, timeout: float | None = None) -> None:
+        """Start the handshake, ignoring the TCP timeout that paramiko passes."""
+        super().start_client(event, self.banner_timeout)
+
     def _really_parse_kex_init(self, *args: Any, **options: Any) -> Any:
         lists = super()._really_parse_kex_init(*args, **options)  # type: ignore[misc]
         # The first message is the server's. Later, paramiko may parse its own.

@@ -9,6 +9,7 @@ import os
 import shlex
 import shutil
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any, NoReturn
 
 from etcdops.config.settings import Config, Member
@@ -16,7 +17,13 @@ from etcdops.errors import UsageError
 from etcdops.output import spinner
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.echo import HiddenArgument
-from etcdops.remote.ssh.openssh import Address, member_address, split_address
+from etcdops.remote.ssh.known_hosts import known_hosts_for
+from etcdops.remote.ssh.openssh import (
+    Address,
+    config_options,
+    member_address,
+    split_address,
+)
 
 # Returns the settings for a host from ~/.ssh/config.
 Lookup = Callable[[str], Mapping[str, Any]]
@@ -104,13 +111,18 @@ def _with_options(config: Config, address: Address, lookup: Lookup) -> list[str]
     """Return an ssh command with the options from config.yaml, but no host yet."""
     ssh = config.ssh
     key = f'"{config.resolve(ssh.key)}"' if ssh.key else ""
-    user = address.user or lookup(address.host).get("user") or ssh.user
+    settings = lookup(address.host)
+    known = known_hosts_for(
+        ssh, config.resolve, settings, lambda name: Path(name).expanduser()
+    )
     options = {
         "IdentityFile": key,
         "Port": address.port,
-        "StrictHostKeyChecking": ssh.host_keys.replace("strict", "yes"),
-        "User": user,
-        "UserKnownHostsFile": f'"{config.resolve(ssh.known_hosts)}"',
+        "StrictHostKeyChecking": "accept-new" if known.accept_new else "yes",
+        "User": address.user or settings.get("user") or ssh.user,
+        "UserKnownHostsFile": " ".join(
+            f'"{path}"' for path in (known.path, *known.other_paths)
+        ),
     }
     flags = [f"-o{name}={value}" for name, value in options.items() if value]
-    return ["ssh", *flags]
+    return ["ssh", *config_options(), *flags]

@@ -32,11 +32,6 @@ host1
 """
 
 
-@pytest.fixture(autouse=True)
-def _no_system_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(known_hosts, "SYSTEM", tmp_path / "missing")
-
-
 def hashed(name: str) -> str:
     digest = hmac.digest(b"salt", name.encode(), "sha1")
     return f"|1|c2FsdA==|{base64.b64encode(digest).decode()}"
@@ -71,13 +66,10 @@ def test_host_patterns_match_as_in_openssh(
     assert entry.covers(name) is covered
 
 
-def test_system_known_hosts_is_consulted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_system_known_hosts_is_consulted(tmp_path: Path) -> None:
     system, own = tmp_path / "ssh_known_hosts", tmp_path / "own"
-    monkeypatch.setattr(known_hosts, "SYSTEM", system)
     system.write_text(f"host1 {LINE_A}\n")
-    known = KnownHosts(own, accept_new=True)
+    known = KnownHosts(own, accept_new=True, system_paths=[system])
     known.check("host1", A)
     with pytest.raises(
         HostError, match=f"has changed: .* but {system}:1 has a different key"
@@ -89,12 +81,11 @@ def test_system_known_hosts_is_consulted(
         known.check("host1", A)
 
 
-def test_unreadable_system_known_hosts_is_ignored(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unreadable_system_known_hosts_is_ignored(tmp_path: Path) -> None:
     # Use a directory, because root can read any file.
-    monkeypatch.setattr(known_hosts, "SYSTEM", tmp_path)
-    KnownHosts(tmp_path / "own", accept_new=True).check("host1", A)
+    KnownHosts(tmp_path / "own", accept_new=True, system_paths=[tmp_path]).check(
+        "host1", A
+    )
 
 
 def test_unknown_host_error_includes_the_path(tmp_path: Path) -> None:
