@@ -1,6 +1,6 @@
 """Validate and write a snapshot file that the user has requested, as with --to.
 
-The file is created atomically, and only its owner can read it.
+The file is created atomically, only its owner can read it, and Git ignores it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from etcdops import atomic_file, local_files
+from etcdops import atomic_file, gitignore, local_files
 from etcdops.errors import UsageError
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -27,6 +27,7 @@ def new_snapshot_path(to: str) -> Path:
     require_new_file(target, hint)
     if to == "-" or to.endswith("/"):
         raise UsageError(f"{to} is not a file name", hint=hint)
+    gitignore.add(target)
     return target
 
 
@@ -55,6 +56,7 @@ def backup_copy_path(run: Run, name: str) -> Path:
                 stem += ".gz"
             path = path.with_name(f"{stem}.age")
         require_new_file(path, "choose a different file name")
+    gitignore.add(path)
     return path
 
 

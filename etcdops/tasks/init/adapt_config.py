@@ -12,6 +12,7 @@ from etcdops.config.load import member_from_options
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.recovery.store.address import with_login
+from etcdops.tasks.init.aliases import find_aliases, host_of
 
 # The member keys that depend on its host, and the values that they are reset to.
 HOST_SPECIFIC_DEFAULTS = {"ssh": "", "port": 0, "peer_address": None, "listen": None}
@@ -68,13 +69,18 @@ def with_pki_inside(draft: Draft) -> Draft:
     return draft.with_value("pki.dir", "pki") if escapes else draft
 
 
-def with_hosts(draft: Draft, logins: Sequence[str]) -> Draft:
-    """Move the members to the hosts in ``logins``, each ADDRESS or USER@ADDRESS.
+def with_hosts(draft: Draft, logins: Sequence[str], *, ask: bool = False) -> Draft:
+    """Move the members to the hosts in ``logins``, each HOST or USER@HOST.
 
-    This edits the text, so it must precede any other change to ``draft``.
+    This edits the text, so it must precede any other change to ``draft``. ``ask``
+    allows a prompt for an alias's address.
     """
     old = draft.valid_config.members
-    members = [*_reassign_members(draft.valid_config, logins)] or old
+    # A name that is already a member's address is known to work as one.
+    addresses = {member.address for member in old}
+    new_logins = [login for login in logins if host_of(login) not in addresses]
+    aliases = find_aliases(new_logins, ask=ask)
+    members = [*_reassign_members(draft.valid_config, logins, aliases)] or old
     if members == old:
         return draft
 
@@ -97,13 +103,15 @@ def with_hosts(draft: Draft, logins: Sequence[str]) -> Draft:
     return new
 
 
-def _reassign_members(config: Config, logins: Sequence[str]) -> Iterator[Member]:
+def _reassign_members(
+    config: Config, logins: Sequence[str], aliases: Mapping[str, str]
+) -> Iterator[Member]:
     """Yield one member for each login.
 
     A member whose address is among the logins keeps it. The other members get the
     remaining addresses in order, and any extra logins become new members.
     """
-    addresses = [login.rpartition("@")[2] for login in logins]
+    addresses = [aliases.get(host, host) for host in map(host_of, logins)]
     staying = {
         member.address: member
         for member in config.members
@@ -113,7 +121,7 @@ def _reassign_members(config: Config, logins: Sequence[str]) -> Iterator[Member]
     numbers = range(1, len(logins) + len(config.members) + 1)
     names = (name for n in numbers if (name := f"etcd{n:02}") not in config.names)
     for login, address in zip(logins, addresses, strict=True):
-        ssh = {"ssh": login} if "@" in login else {}
+        ssh = {"ssh": login} if login != address else {}
         if address in staying:
             yield staying[address].model_copy(update=ssh)
             continue

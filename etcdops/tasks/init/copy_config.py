@@ -7,10 +7,11 @@ original. It has its own hosts, CAs and store, and only reads from the original'
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from etcdops import gitignore
 from etcdops.config.edit_config import Draft
 from etcdops.config.load import parse_config
 from etcdops.config.settings import (
@@ -27,6 +28,7 @@ from etcdops.errors import UsageError
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init import new_config
 from etcdops.tasks.init.adapt_config import with_identity
+from etcdops.tasks.init.aliases import find_aliases, host_of
 from etcdops.tasks.init.fetch import warn_of_missing_files
 from etcdops.tasks.init.from_store import StoredProject, read_source
 
@@ -46,7 +48,14 @@ ADDRESS_FLAGS = re.compile(".*tracing.*|cors|host-whitelist|.*allowed-hostname")
 
 
 def write_copy(
-    run: Run, address: str, identity: str, of_cluster: str, hosts: str, name: str
+    run: Run,
+    address: str,
+    identity: str,
+    of_cluster: str,
+    hosts: str,
+    name: str,
+    *,
+    ask: bool = False,
 ) -> str:
     """Write config.yaml and ./inv, and return a message with the next step.
 
@@ -55,6 +64,7 @@ def write_copy(
         of_cluster: The name of the original cluster.
         hosts: The hosts of the copy, in the same format as for ``write_new``.
         name: The name of the copy.
+        ask: Prompt for an alias's address if necessary.
     """
     new_config.refuse_existing(run.path)
     logins = new_config.parse_logins(hosts)
@@ -68,8 +78,10 @@ def write_copy(
             ),
         )
     source = read_source(run, address, identity, of_cluster, "--of-cluster")
-    text = copy_text(run.path, source, logins, name)
+    text = copy_text(run.path, source, logins, name, find_aliases(logins, ask=ask))
     wrote = new_config.write_project_dir(run.path, text)
+    if source.identity:
+        gitignore.add(source.identity)
     warn_of_missing_files(run)
     if keys := excluded_keys(parse_config(source.text, run.path).cluster):
         run.ui.warn(
@@ -85,11 +97,15 @@ def write_copy(
 
 
 def copy_text(
-    path: Path, source: StoredProject, logins: Sequence[str], name: str
+    path: Path,
+    source: StoredProject,
+    logins: Sequence[str],
+    name: str,
+    aliases: Mapping[str, str] = {},
 ) -> str:
     """Return the text of the copy's config.yaml."""
     original = parse_config(source.text, path)
-    initial = new_config.render_initial_config(path, logins, name)
+    initial = new_config.render_initial_config(path, logins, name, aliases)
     copy = Draft.parse(initial.encode(), path)
     _reject_shared_hosts(original, copy.valid_config)
     overridden = {"cluster.name"}
@@ -154,12 +170,12 @@ def _remove(values: dict[str, Any], key: str, *below: str) -> None:
 def _reject_shared_hosts(original: Config, copy: Config) -> None:
     taken = {name for member in original.members for name in _names_of(member)}
     for member in copy.members:
-        if member.address in taken:
+        if shared := sorted(taken.intersection(_names_of(member)) - {""}):
             raise UsageError(
-                f"{member.address} is a host of {original.cluster.name}",
+                f"{shared[0]} is a host of {original.cluster.name}",
                 hint="a copy needs hosts of its own",
             )
 
 
 def _names_of(member: Member) -> list[str]:
-    return [*member.own_addresses, member.ssh.rpartition("@")[2]]
+    return [*member.own_addresses, host_of(member.ssh)]

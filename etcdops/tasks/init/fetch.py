@@ -15,7 +15,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from etcdops import atomic_file, local_files
+from etcdops import atomic_file, gitignore, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.config.edit_config import Draft
 from etcdops.config.settings import Config
@@ -37,12 +37,18 @@ from etcdops.tasks.init.adapt_config import (
     with_store,
 )
 from etcdops.tasks.init.from_store import StoredProject, existing_config, read_source
-from etcdops.tasks.init.new_config import parse_logins
-from etcdops.tasks.init.wrapper_script import wrapper_if_missing
+from etcdops.tasks.init.new_config import missing_companions, parse_logins
 
 
 def fetch_directory(
-    run: Run, address: str, identity: str, hosts: str, name: str, keep: str = ""
+    run: Run,
+    address: str,
+    identity: str,
+    hosts: str,
+    name: str,
+    keep: str = "",
+    *,
+    ask: bool = False,
 ) -> StoredProject:
     """Create or update the project directory of ``run``.
 
@@ -52,6 +58,7 @@ def fetch_directory(
         hosts: New addresses for the members, separated by commas.
         name: The name of the cluster, if it is known.
         keep: The side that wins every conflict, or '' to ask.
+        ask: Prompt for an alias's address if necessary.
     """
     if keep not in ("", "mine", "theirs"):
         raise UsageError(f"--keep must be mine or theirs, not '{keep}'")
@@ -67,14 +74,20 @@ def fetch_directory(
         )
 
     def adapted(content: bytes) -> bytes:
-        draft = with_hosts(Draft.parse(content, run.path), parse_logins(hosts))
+        draft = with_hosts(Draft.parse(content, run.path), parse_logins(hosts), ask=ask)
         draft = draft if existing else without_missing_key(run, with_pki_inside(draft))
         draft = with_identity(with_store(draft, source.store), source.identity)
         return draft.render("adapt the stored settings to this machine")
 
+    def write_companions() -> None:
+        atomic_file.write(missing_companions(run.path))
+        if source.identity:
+            gitignore.add(source.identity)
+
     if not source.record:
         config = NewFile(run.path, adapted(source.files[CONFIG]), 0o644)
-        atomic_file.write([*wrapper_if_missing(run.path), config])
+        write_companions()
+        atomic_file.write([config])
         return source
     stored = Draft.parse(source.files[CONFIG], run.path)
     directory = ProjectDir(existing or with_pki_inside(stored).valid_config)
@@ -101,7 +114,7 @@ def fetch_directory(
     with sync_lock(run.path):
         number = max(source.skipped_numbers, default=-1) + 1
         aside = update.apply(run.path.parent, merged, number)
-    atomic_file.write(wrapper_if_missing(run.path))
+    write_companions()
     if aside:
         run.ui.step(f"Set aside the previous files in {aside}")
     for warning in update.warnings(aside):

@@ -1,22 +1,24 @@
-"""Write an initial config.yaml and the ./inv wrapper script."""
+"""Write an initial config.yaml, and the files that go with it."""
 
 from __future__ import annotations
 
 import hashlib
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from jinja2 import Template
 
-from etcdops import atomic_file, local_files, paths
+from etcdops import atomic_file, gitignore, local_files, paths
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import NEW_LIFETIME_HOURS
 from etcdops.config.yaml_edit import format_yaml
 from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES
 from etcdops.output import Reporter
+from etcdops.tasks.init.aliases import find_aliases, host_of
 from etcdops.tasks.init.wrapper_script import wrapper_if_missing
 from etcdops.tolerated import tolerate
 
@@ -46,19 +48,17 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
     """Write ``path`` and ./inv, and return a message with the next step.
 
     Args:
-        hosts: The members as ADDRESS or USER@ADDRESS, separated by commas.
-        ask: Prompt for the cluster's name if ``name`` is empty.
+        hosts: The members as HOST or USER@HOST, separated by commas.
+        ask: Prompt for what is missing: the cluster's name, or an alias's address.
     """
     refuse_existing(path)
     logins = parse_logins(hosts)
-    text = render_initial_config(
-        path, logins or EXAMPLE_ADDRESSES, name or DEFAULT_NAME
-    )
+    aliases = find_aliases(logins, ask=ask)
+    render = partial(render_initial_config, path, logins or EXAMPLE_ADDRESSES)
+    text = render(name or DEFAULT_NAME, aliases)
     if ask and not name:  # prompt only after the hosts have been validated
-        text = render_initial_config(
-            path, logins or EXAMPLE_ADDRESSES, _prompt_for_name(path), "the name"
-        )
-        refuse_existing(path)
+        text = render(_prompt_for_name(path), aliases, "the name")
+    refuse_existing(path)  # a prompt may have been open for a long time
     first = "" if logins else " enter the addresses of your hosts in it, then"
     return f"{write_project_dir(path, text)}; next:{first} `inv check`"
 
@@ -78,12 +78,18 @@ def warn_of_files(ui: Reporter, hosts: str) -> None:
                 )
 
 
+def missing_companions(config: Path) -> list[atomic_file.NewFile]:
+    """Return ./inv and .gitignore for ``config``, omitting those that exist."""
+    return [*wrapper_if_missing(config), *gitignore.new_if_missing(config.parent)]
+
+
 def write_project_dir(path: Path, text: str) -> str:
-    """Write ``text`` to ``path``, add ./inv, and return a message that reports it."""
-    script = wrapper_if_missing(path)
+    """Write ``text`` to ``path``, add its companions, and return a message."""
+    files = missing_companions(path)
     # Write config.yaml last, because init cannot be retried once it exists.
-    atomic_file.write([*script, atomic_file.NewFile(path, text.encode(), 0o644)])
-    beside = ", and the script 'inv' next to it" if script else ""
+    atomic_file.write([*files, atomic_file.NewFile(path, text.encode(), 0o644)])
+    names = " and ".join(f"'{file.path.name}'" for file in files)
+    beside = f", with {names} next to it" if files else ""
     return f"wrote {path}{beside}"
 
 
@@ -116,15 +122,21 @@ def refuse_existing(path: Path) -> None:
 
 
 def render_initial_config(
-    path: Path, logins: Sequence[str], name: str, given_as: str = "--name"
+    path: Path,
+    logins: Sequence[str],
+    name: str,
+    aliases: Mapping[str, str] = {},
+    given_as: str = "--name",
 ) -> str:
     """Return the new file's text; raise ``UsageError`` for an invalid login or name."""
     users = {login.rpartition("@")[0] for login in logins}
     common_user = users.pop() if len(users) == 1 else ""
-    members = [
-        (login.rpartition("@")[2], "" if common_user or "@" not in login else login)
-        for login in logins
-    ]
+    members = []
+    for login in logins:
+        host = host_of(login)
+        destination = host if common_user else login
+        address = aliases.get(host, host)
+        members.append((address, "" if destination == address else destination))
     template = Template(
         (paths.TEMPLATES / "config.yaml.j2").read_text(encoding="utf-8"),
         keep_trailing_newline=True,
@@ -134,7 +146,7 @@ def render_initial_config(
         version=LATEST_PATCHES[DEFAULT_MINOR],
         members=members,
         lifetime=NEW_LIFETIME_HOURS,
-        user=format_yaml(common_user or "root"),
+        user=common_user and format_yaml(common_user),
         # Clusters that share a directory need separate keys and backups.
         suffix="" if path.name == "config.yaml" else f"-{path.stem}",
     )

@@ -72,7 +72,7 @@ class Fetch:
         patch = self.monkeypatch.setattr
         patch(fetch, "read_source", read_source)
         patch(fetch, "Syncer", syncer)
-        patch(fetch, "wrapper_if_missing", lambda path: [*path.parent.glob("none")])
+        patch(fetch, "missing_companions", lambda path: [*path.parent.glob("none")])
         patch(StoredProject, "keys", KEYS)
         assert fetch.fetch_directory(run, "store", "key", hosts, name).files is theirs
 

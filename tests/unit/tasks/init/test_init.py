@@ -44,11 +44,12 @@ def test_invalid_address_is_reported_and_nothing_is_written(tmp_path: Path) -> N
     assert list(tmp_path.iterdir()) == []
 
 
-def test_init_killed_between_its_two_files_can_be_repeated(tmp_path: Path) -> None:
+def test_init_killed_between_its_files_can_be_repeated(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     assert killed(2, lambda: write_new(path, "192.0.2.1"), "replace")
     write_new(path, "192.0.2.1")
     assert (tmp_path / "inv").exists()
+    assert (tmp_path / ".gitignore").exists()
 
 
 def test_existing_file_is_not_overwritten(tmp_path: Path) -> None:
