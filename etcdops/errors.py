@@ -100,7 +100,7 @@ def reason_lines(reasons: Iterable[Reason | OpsError]) -> list[str]:
         # After another message, one without a host would seem to be about that host.
         ordered = sorted(hosts.items(), key=lambda item: any(item[1]))
         *others, last = [
-            str(Reason(message, host=", ".join(filter(None, names))))
+            str(Reason(message, host=", ".join(filter(None, dict.fromkeys(names)))))
             for message, names in ordered
         ]
         lines += [*others, Reason(last, hint).text]

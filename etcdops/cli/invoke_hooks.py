@@ -17,6 +17,7 @@ import functools
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Sequence
 from typing import NoReturn
 
@@ -48,6 +49,10 @@ def install() -> None:
     Program.update_config = _update_config  # type: ignore
     Program.print_columns = _print_columns  # type: ignore
     atexit.register(_wait_for_threads)
+    # Libraries warn about input that etcd accepts, such as a CA with the serial number
+    # 0. Developers can still ask for the warnings with -W or PYTHONWARNINGS.
+    if not sys.warnoptions:
+        warnings.simplefilter("ignore")
 
 
 def _has_top_level_tasks(program: Program) -> bool:

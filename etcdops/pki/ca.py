@@ -41,6 +41,7 @@ from etcdops.pki.read_certificate import (
     general_name,
     inspect,
     load_key,
+    public_key_of,
     read_certificate,
     san_texts,
     signed_by,
@@ -245,10 +246,12 @@ class CA:
             matching = [
                 certificate
                 for certificate in bundle
-                if public is None or certificate.public_key() == public
+                if public is None or public_key_of(certificate) == public
             ]
             issuers = tuple(ca for ca in matching if not why_invalid_issuer(ca))
             curve = next(filter(None, map(unsupported_curve, bundle)), "")
+            for issuer in issuers if public else ():
+                _require_readable(issuer)
         except PARSE_ERRORS:
             raise PemError(
                 "certificate", *explain(certificate_pem, CERTIFICATE)
@@ -413,6 +416,13 @@ class CA:
             )
         missing_usage_names = missing_usages(certificate, USAGES[request.role])
         return f"it does not allow {missing_usage_names}" if missing_usage_names else ""
+
+
+def _require_readable(issuer: x509.Certificate) -> None:
+    """Parse the fields that signing needs, which `cryptography` parses only on use."""
+    issuer.subject.public_bytes()
+    extension(issuer, x509.NameConstraints)
+    _authority_key_id(issuer)
 
 
 def new_key_pem(kind: KeyKind) -> bytes:

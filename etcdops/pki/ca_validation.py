@@ -16,7 +16,14 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from cryptography.x509.oid import PublicKeyAlgorithmOID
 
 from etcdops.config.types import is_ip_address
-from etcdops.pki.read_certificate import CURVES, PublicKey, extension, general_name
+from etcdops.pki.extensions import extensions_of
+from etcdops.pki.read_certificate import (
+    CURVES,
+    PublicKey,
+    extension,
+    general_name,
+    public_key_of,
+)
 
 USAGE_NAMES = {
     Usage.SERVER_AUTH: "server authentication",
@@ -40,13 +47,12 @@ def unsupported_curve(certificate: x509.Certificate) -> str:
 
     etcd does not start if one of its files contains such a certificate.
     """
-    key = certificate.public_key()
-    return (
-        key.curve.name
-        if isinstance(key, ec.EllipticCurvePublicKey)
-        and not isinstance(key.curve, CURVES)
-        else ""
-    )
+    if certificate.public_key_algorithm_oid != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
+        return ""
+    key = public_key_of(certificate)
+    if not isinstance(key, ec.EllipticCurvePublicKey):
+        return "an unknown one"
+    return "" if isinstance(key.curve, CURVES) else key.curve.name
 
 
 def missing_usages(
@@ -63,14 +69,16 @@ def why_invalid_issuer(ca: x509.Certificate) -> str:
     """Return why etcd would reject every certificate from this CA, or ''."""
     basic = extension(ca, x509.BasicConstraints)
     usage = extension(ca, x509.KeyUsage)
-    if not (basic and basic.ca) or (usage and not usage.key_cert_sign):
+    # A version 1 certificate has no extensions with which to declare itself a CA.
+    is_ca = ca.version is x509.Version.v1 or (basic and basic.ca)
+    if not is_ca or (usage and not usage.key_cert_sign):
         return (
             "is not a CA certificate: it needs CA:TRUE and the key usage"
             " 'certificate sign'"
         )
     if ca.public_key_algorithm_oid == PublicKeyAlgorithmOID.RSASSA_PSS:
         return "has a key type that etcd does not support: RSA-PSS"
-    if not isinstance(ca.public_key(), PublicKey):
+    if not isinstance(public_key_of(ca), PublicKey):
         return "has a key type that etcd does not support"
     if missing := missing_usages(ca, USAGE_NAMES):
         return (
@@ -79,7 +87,7 @@ def why_invalid_issuer(ca: x509.Certificate) -> str:
         )
     unknown = ", ".join(
         extension.oid.dotted_string
-        for extension in ca.extensions
+        for extension in extensions_of(ca)
         if extension.critical and not _is_known(extension)
     )
     if unknown:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import ssl
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -71,8 +72,23 @@ def explain(data: bytes, wanted: str) -> tuple[str, str]:
     for pattern, diagnosis, hint in _file_formats(wanted):
         if re.match(pattern, normalize_pem(data), re.DOTALL):
             return f"{message}: {diagnosis}", hint
+    if wanted == CERTIFICATE and _is_read_by_openssl(data):
+        return (
+            "has a certificate that is not encoded as RFC 5280 requires",
+            "have it reissued with a current tool",
+        )
     block = wanted.upper().replace("SIGNING", "CERTIFICATE")
     return message, f"it must contain a -----BEGIN {block}----- block"
+
+
+def _is_read_by_openssl(data: bytes) -> bool:
+    """Return whether OpenSSL, which is more lenient, can read ``data``."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context.load_verify_locations(cadata=normalize_pem(data).decode("ascii"))
+    except (ValueError, ssl.SSLError):
+        return False
+    return True
 
 
 def _file_formats(wanted: str) -> Iterator[tuple[bytes, str, str]]:

@@ -6,8 +6,8 @@ A run inspects the same certificates several times, so the slow functions are ca
 from __future__ import annotations
 
 import ipaddress
-import warnings
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cache
@@ -17,10 +17,12 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
 from etcdops.errors import UsageError
+from etcdops.pki.extensions import extensions_of
 from etcdops.pki.pem_file import CERTIFICATE, KEY, explain, normalize_pem
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
@@ -28,10 +30,13 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519Public
 Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
 CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)  # supported by Go
-PARSE_ERRORS = (ValueError, UnsupportedAlgorithm)
-
-# Several Kubernetes installers create CAs with the serial number 0, which etcd accepts.
-warnings.filterwarnings("ignore", "Parsed a serial number which wasn't positive")
+PARSE_ERRORS = (
+    ValueError,
+    UnsupportedAlgorithm,
+    x509.InvalidVersion,
+    x509.DuplicateExtension,
+)
+EMPTY_SEQUENCE = b"\x30\x00"  # in DER
 
 
 class PemError(UsageError):
@@ -136,10 +141,19 @@ def to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
 
 def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
     """Return the extension of this type or None; raise ``ValueError`` if corrupt."""
-    try:
-        return certificate.extensions.get_extension_for_class(kind).value
-    except x509.ExtensionNotFound:
-        return None
+    for found in extensions_of(certificate):
+        if isinstance(found.value, kind):
+            return found.value
+        if found.oid == kind.oid and found.value.public_bytes() != EMPTY_SEQUENCE:
+            raise ValueError(f"invalid extension {found.oid.dotted_string}")
+    return None
+
+
+def public_key_of(certificate: x509.Certificate) -> CertificatePublicKeyTypes | None:
+    """Return the key, or None if its type is unknown, as may happen in a CA bundle."""
+    with suppress(UnsupportedAlgorithm):
+        return certificate.public_key()
+    return None
 
 
 def validity_error(certificate: x509.Certificate, now: datetime) -> str:

@@ -124,6 +124,8 @@ def client_context(pair: Path, trust: str | None = None) -> ssl.SSLContext:
     # By default, accept even an invalid certificate so that it can be inspected.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
+    # etcd accepts RSA keys of 1024 bits, which OpenSSL's default level does not.
+    context.set_ciphers("DEFAULT:@SECLEVEL=1")
     # The server's certificate can be inspected even if we have none to present.
     with contextlib.suppress(OSError):
         context.load_cert_chain(f"{pair}.pem", f"{pair}-key.pem")

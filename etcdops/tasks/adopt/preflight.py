@@ -366,7 +366,9 @@ def _check_certificate_files(member: RunningMember, prefix: str) -> Iterator[Ref
     try:
         ca = CA.load(member.files[ca_path], None)
     except PemError as error:
-        yield Refused(error.describe(ca_path), hint=error.hint, kind="unusable-ca")
+        # The error's own hint is for a file in pki.dir. etcd needs this one to start.
+        hint = f"leave that file as it is; {MIGRATE_HINT}"
+        yield Refused(error.describe(ca_path), hint=hint, kind="unusable-ca")
         return
     if not ca.has_signed(member.files[cert_path]):
         yield Refused(

@@ -69,6 +69,8 @@ def verify(run: Run) -> int:
         "--import-mode=importlib",
         "-p",
         "no:cacheprovider",
+        "-W",
+        "ignore",
         "-q",
         checks,
     ]

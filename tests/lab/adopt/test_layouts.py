@@ -6,11 +6,13 @@ import math
 import re
 import subprocess
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.read_certificate import inspect
+from tests.support.builders.unusual_cas import CA_TRUE, EMPTY_NAMES, unusual_ca
 from tests.support.cluster.adoption import unwrapped
 from tests.support.hosts import NAMES, install
 from tests.support.phrases import phrase
@@ -203,3 +205,47 @@ def test_ca_with_serial_number_zero_causes_no_warning(project, bare):
     serial = ["openssl", "x509", "-noout", "-serial", "-in", "pki/ca.pem"]
     assert subprocess.check_output(serial, cwd=ours.directory) == b"serial=00\n"
     assert bare.sh(FIRST, read) == "1"
+
+
+@pytest.mark.filterwarnings("ignore:Attribute")
+def test_unusual_cas_are_adopted_trusted_and_rotated_to(project, bare):
+    """The first has version 1, a short key, and three letters for its country."""
+    kind = LAYOUTS["one pair in etc"].installation
+    ours = built(project, bare, kind, [FIRST])
+    first = unusual_ca(version=1, bits=1024, country="USA")
+    request = LeafRequest("server", FIRST, tuple(guide.ALL))
+
+    def issue(ca):
+        pair = CA.load(*ca).issue(request, "rsa-2048", timedelta(9), datetime.now(UTC))
+        return pair.certificate_pem, pair.key_pem
+
+    def reads_with(ca):
+        files = files_in(HOME, "ca.pem none client.pem client-key.pem")
+        trusted = (ours.directory / "pki/ca.pem").read_bytes()
+        for path, pem in zip(files, (trusted, b"", *issue(ca)), strict=True):
+            bare.put(FIRST, path, pem.decode())
+        client = replace(kind, tls=files).etcdctl(FIRST)
+        return bare.sh(FIRST, f"{client} get /before --print-value-only") == "1"
+
+    def run(command):
+        done = ours.start(*command.split()).end(300).ok()
+        assert "Warning" not in done.stderr + done.stdout
+
+    for path, pem in zip(kind.tls, (*first, *issue(first)), strict=True):
+        bare.put(FIRST, path, pem.decode(), 0o644)
+    bare.sh(FIRST, "systemctl restart etcd")
+    ours.own_python = True  # with the default warning filters
+    for command in (f"adopt {guide.ALL[0]}", "backup", "deploy", "certs"):
+        run(command)
+    run("verify -- -k operator_gets_in")
+    assert reads_with(first)
+
+    here = ours.directory
+    extra = unusual_ca(version=1)
+    last = unusual_ca(CA_TRUE, EMPTY_NAMES)
+    for name, pem in (("extra.pem", extra[0]), ("c.pem", last[0]), ("k.pem", last[1])):
+        (here / name).write_bytes(pem)
+    run(f"trust-ca {here}/extra.pem")
+    run("deploy")
+    run(f"rotate-ca --ca-cert={here}/c.pem --ca-key={here}/k.pem --yes")
+    assert reads_with(extra) and reads_with(last)

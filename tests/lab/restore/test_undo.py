@@ -12,6 +12,7 @@ from tests.support.cluster.advice import expected_route
 from tests.support.cluster.archiver import hinted
 from tests.support.cluster.crashes import crash_with, large_hosts, member_dir
 from tests.support.cluster.held_commands import reached
+from tests.support.cluster.releases import archives
 from tests.support.cluster.repair import Outage
 from tests.support.hosts import NAMES, OLD, VERSION, Hosts, Project, members
 from tests.support.local_etcd.damaged_files import damage
@@ -184,9 +185,9 @@ def test_undo_after_an_upgrade_uses_the_release_that_wrote_the_data(
     kept.fill(ours, "later")
     everything = kept.keys(ours)
     ours.inv("restore", "latest", "--yes").ok()
-    ours.config["release"] = {"archive": str(hosts.archive(VERSION))}
-    ours.write()
+    ours.inv("config", "release.archive", archives(hosts, VERSION)["archive"]).ok()
     ours.inv("upgrade", f"--to={VERSION}", "--yes").ok()
+    ours.inv("config", "release.archive", str(hosts.archive(VERSION))).ok()
     done = undo(ours)
     assert OLD not in done.stderr and phrase("Left to do") not in done.stderr
     assert kept.keys(ours) == everything

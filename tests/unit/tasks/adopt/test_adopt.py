@@ -29,7 +29,7 @@ from ruamel.yaml import YAML
 from etcdops import host_scripts, paths
 from etcdops.config.load import parse_config
 from etcdops.config.settings import ClusterSection, Config, Member
-from etcdops.errors import Refused, UsageError
+from etcdops.errors import Refused, UsageError, reason_lines
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_scripts import HostScript
@@ -374,6 +374,19 @@ def test_unsupported_members_are_refused_with_a_hint(
     assert len(said) == bool(line), said
     assert not line or said[0].startswith(line), said
     assert all(reason.hint for reason in preflight.member_refusals(member))
+
+
+@pytest.mark.parametrize(
+    "content", [b"", b"\x30\x82\x01\x00", STRANGER.certificate_pem, STRANGER.pem]
+)
+def test_unusable_ca_on_a_host_is_named_once_and_left_alone(content: bytes) -> None:
+    """The advice for a file in pki.dir would keep etcd from starting again."""
+    member = running(files={**FILES, f"{SSL}/ca.pem": content})
+    refusals = [*preflight.member_refusals(member)]
+    assert {refusal.kind for refusal in refusals} == {"unusable-ca"}
+    (line,) = reason_lines(refusals)
+    assert line.count(member.name) <= 1
+    assert line.endswith(f"leave that file as it is; {preflight.MIGRATE_HINT}")
 
 
 @pytest.mark.parametrize("link", ["", "/member", "/member/wal", "/member/snap"])

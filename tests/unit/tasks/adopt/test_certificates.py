@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import ssl
 import subprocess
 import sys
 from datetime import timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from etcdops.config.load import parse_config
 from etcdops.pki.read_certificate import to_pem
@@ -78,18 +79,20 @@ def test_every_copy_of_the_ca_key_is_found() -> None:
     assert ca.key_locations == [f"{name}:/ca.key" for name in NAMES]
 
 
-def test_ca_with_serial_number_zero_loads_without_a_warning(tmp_path: Path) -> None:
+def test_unusual_ca_loads_without_a_warning() -> None:
     """Use a new interpreter, because pytest replaces the warning filters."""
-    create = (
-        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -set_serial 0 -keyout"
-        " ca-key.pem -addext basicConstraints=critical,CA:true"
-    )
-    ca = subprocess.run(create.split(), cwd=tmp_path, capture_output=True, check=True)
+    der = certificate("O=USA", IS_CA).public_bytes(Encoding.DER)
+    organization, country = bytes.fromhex("060355040a"), bytes.fromhex("0603550406")
+    pem = ssl.DER_cert_to_PEM_cert(der.replace(organization, country))
     load = (
-        "import sys; from etcdops.pki.ca import CA;"
-        " print(CA.load(sys.stdin.buffer.read(), None).issuers[0].serial_number)"
+        "import sys, etcdops.cli.tasks; from etcdops.pki.ca import CA;"
+        " print(CA.load(sys.stdin.buffer.read(), None).issuers[0].subject)"
     )
     loaded = subprocess.run(
-        [sys.executable, "-c", load], input=ca.stdout, capture_output=True, check=False
+        [sys.executable, "-c", load],
+        input=pem,
+        capture_output=True,
+        text=True,
+        check=False,
     )
-    assert (loaded.stdout, loaded.stderr) == (b"0\n", b"")
+    assert (loaded.stdout, loaded.stderr) == ("<Name(C=USA)>\n", "")
