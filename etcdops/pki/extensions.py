@@ -39,9 +39,10 @@ def _parse(der: bytes) -> x509.Extension[x509.ExtensionType]:
         .sign(Ed25519PrivateKey.generate(), None)
     )
     try:
-        return next(iter(request.extensions))
+        parsed = request.extensions[0].value
     except EXTENSION_ERRORS:
-        return x509.Extension(raw.oid, bool(critical), raw)
+        parsed = raw
+    return x509.Extension(raw.oid, bool(critical), parsed)
 
 
 def _split_der(data: bytes) -> list[tuple[int, bytes]]:
