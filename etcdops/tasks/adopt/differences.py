@@ -30,6 +30,7 @@ from etcdops.tasks.adopt.imported_settings import (
     BUILTIN_LIMITS,
     common_settings,
     drop_reason,
+    implicit_settings,
     most_common_value,
     translate_for_release,
 )
@@ -80,7 +81,6 @@ SET_BY_SYSTEMD = {
     "MEMORY_PRESSURE_WRITE",
     "CREDENTIALS_DIRECTORY",
 }
-COMPACTION = "auto-compaction-retention"
 ADDED_DEFAULT = "set by deploy; for other values use cluster.settings"
 Pair = tuple[str, str]  # the fields of a Difference
 
@@ -117,7 +117,7 @@ def find(
 def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterator[Pair]:
     """Yield deploy's defaults that neither the members nor config.yaml set."""
     given = {name for member in members for name in member.settings.values}
-    given.update(config.cluster.settings)
+    given.update(config.cluster.settings, implicit_settings(members))
     defaults = default_settings(newest_version(members))
     added = [f"{name} {value}" for name, value in defaults.items() if name not in given]
     if added:
@@ -126,12 +126,6 @@ def _added_defaults(config: Config, members: Sequence[RunningMember]) -> Iterato
         yield (
             f"{METRICS_URLS} {defaults[METRICS_URLS]}",
             "set by deploy, along with other defaults (docs/config.md#cluster)",
-        )
-    if COMPACTION not in given:
-        yield (
-            f"{COMPACTION} {defaults[COMPACTION]}",
-            "old revisions of keys will be deleted; to keep"
-            f' them, set {COMPACTION}: "0" in cluster.settings',
         )
 
 

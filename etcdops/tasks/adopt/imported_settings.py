@@ -7,6 +7,7 @@ import statistics
 from collections.abc import Mapping, Sequence
 
 from etcdops.config.settings import LISTEN_SETTINGS, MANAGED_SETTINGS
+from etcdops.formats.etcd.flag_values import RETENTION
 from etcdops.formats.etcd.flags import LOG_STREAMS, FlagValue
 from etcdops.formats.etcd.translate_settings import translate_flags
 from etcdops.remote.hosts.effective_settings import is_unknown
@@ -56,6 +57,17 @@ def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
             members[0].is_ours and inferred_config.is_default(members[0], name, value)
         )
     }
+
+
+def implicit_settings(members: Sequence[RunningMember]) -> dict[str, str]:
+    """Return those of etcd's own defaults that deploy's defaults must not replace.
+
+    Automatic compaction would delete history that the cluster has kept so far.
+    """
+    is_deployed = all(member.is_ours for member in members)
+    if is_deployed or most_common_value(members, RETENTION):
+        return {}
+    return {RETENTION: "0"}
 
 
 def translate_for_release(

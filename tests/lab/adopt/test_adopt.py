@@ -41,6 +41,7 @@ TAKE_OVER = phrase("take over the existing etcd")
 NOT_TO_START = (
     "systemctl is-active etcd; systemctl is-enabled etcd; pgrep -x etcd; true"
 )
+NO_COMPACTION = {"auto-compaction-retention": "0"}
 
 
 @pytest.fixture
@@ -144,8 +145,10 @@ def test_guide_cluster_is_taken_over_without_lost_writes(
         "name": "etcd-cluster",
         "version": VERSION,
         "tls": True,
-        "settings": {"quota-backend-bytes": "4294967296"},
+        "settings": {"quota-backend-bytes": "4294967296", **NO_COMPACTION},
     }
+    environ = "tr '\\0' '\\n' </proc/$(pidof etcd)/environ | grep COMPACTION_RETENTION"
+    assert {*hosts.each(environ).values()} == {"ETCD_AUTO_COMPACTION_RETENTION=0"}
     assert [member["name"] for member in config["members"]] == [*NAMES]
     assert all(member["names"] == guide.DNS for member in config["members"])
     greet(ours, "etcd02", guide.DNS[1])
@@ -219,7 +222,10 @@ def test_custom_layout_is_taken_over_without_the_ca_key(
             hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
         assert writer.lost() == {}
         assert config["cluster"]["name"] == "prod"
-        assert config["cluster"]["settings"] == {"snapshot-count": "20000"}
+        assert config["cluster"]["settings"] == {
+            "snapshot-count": "20000",
+            **NO_COMPACTION,
+        }
         assert config["cluster"]["unit"] == {"Service": {"MemoryMax": "2G"}}
         assert config["ssh"] == {"user": "root"}
         lines = unwrapped(said.stdout).splitlines()
@@ -275,6 +281,7 @@ def test_plain_http_takeover_resumes_after_a_power_cut(
         "name": "etcd-cluster",
         "version": "3.5.1",
         "tls": False,
+        "settings": NO_COMPACTION,
     }
     assert ours.inv("adopt", "--json").ok().json()["written"] == []
     assert phrase("loses data when") in unwrapped(ours.inv("adopt").ok().stdout)

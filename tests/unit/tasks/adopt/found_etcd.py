@@ -65,6 +65,8 @@ cluster:
   name: etcd-cluster
   version: 3.5.30
   tls: true
+  settings:
+    auto-compaction-retention: "0"
 members:
   - {name: etcd01, address: 192.0.2.11}
   - {name: etcd02, address: 192.0.2.12}

@@ -619,7 +619,7 @@ def found_differences(members: list[RunningMember]) -> list[differences.Differen
 
 def usual(line: str) -> bool:
     """Return whether ``line`` is a difference that every cluster has."""
-    return "set by deploy" in line or "old revisions" in line
+    return "set by deploy" in line
 
 
 @pytest.mark.parametrize(
@@ -653,16 +653,9 @@ def test_member_with_a_host_name_has_no_listen_differences() -> None:
 
 
 def test_settings_that_deploy_adds_are_reported() -> None:
-    added, metrics, compaction = map(str, found_differences(three()))
+    added, metrics = map(str, found_differences(three()))
     assert "127.0.0.1:2381" in metrics
     assert "snapshot-count 10000" in added
-    assert compaction.startswith(
-        "auto-compaction-retention 10h: old revisions of keys will be deleted"
-    )
-    added, _ = (
-        str(difference)
-        for difference in found_differences(three(auto_compaction_retention="1h"))
-    )
     assert "auto-compaction-retention" not in added
 
 
@@ -714,6 +707,9 @@ def test_sandbox_that_our_unit_also_has_is_not_reported_as_removed() -> None:
 PKI = 'pki: {leaf_lifetime: "87600h"}\n'
 
 
+NO_COMPACTION = {"auto-compaction-retention": "0"}
+
+
 def described(all_: list[RunningMember], old: str = "", **known: Any) -> str:
     return config_yaml.describe(ExistingConfig(FILE, old), all_, members(), **known)[0]
 
@@ -729,7 +725,7 @@ def test_a_new_file_has_settings_and_limits() -> None:
     limits = UNIT.replace("Type=", "MemoryMax=4G\nCPUAffinity=0\nCPUAffinity=1\nType=")
     new = described(three(log_level="warn", cors="*", of={"unit_text": limits}))
     config = parse_config(new, FILE)
-    assert config.cluster.settings == {"log-level": "warn", "cors": "*"}
+    assert config.cluster.settings == NO_COMPACTION | {"log-level": "warn", "cors": "*"}
     assert config.cluster.unit == {
         "Service": {"MemoryMax": "4G", "CPUAffinity": ["0", "1"]}
     }
@@ -751,9 +747,7 @@ def test_new_sections_come_after_the_start_of_the_document(start: str) -> None:
 
 def test_a_file_that_describes_the_cluster_already_is_not_changed() -> None:
     old = (
-        NEW.replace(
-            "  tls: true\n", "  tls: true # yes\n  settings: {log-level: debug}\n"
-        )
+        NEW.replace("  settings:\n", "  settings: # mine\n    log-level: debug\n")
         + "ssh: {user: ops}\n"
     )
     assert described(three(), old) == old
@@ -767,7 +761,7 @@ def test_only_a_section_that_differs_is_replaced() -> None:
     new = described(three(heartbeat_interval="200"), old)
     config = parse_config(new, FILE)
     assert (config.cluster.name, config.cluster.version) == ("prod", VERSION)
-    assert config.cluster.settings == {
+    assert config.cluster.settings == NO_COMPACTION | {
         "log-level": "debug",
         "heartbeat-interval": "200",
     }
@@ -783,7 +777,10 @@ def test_a_replaced_section_keeps_its_timeout_in_whole_seconds() -> None:
 def test_words_that_are_booleans_in_yaml_1_1_stay_strings() -> None:
     new = described(three(log_level="on"), "%YAML 1.1\n---\nssh: {}\n", name="no")
     cluster = parse_config(new, FILE).cluster
-    assert (cluster.name, cluster.settings) == ("no", {"log-level": "on"})
+    assert (cluster.name, cluster.settings) == (
+        "no",
+        NO_COMPACTION | {"log-level": "on"},
+    )
 
 
 def test_sections_may_be_in_any_order() -> None:
@@ -1391,10 +1388,8 @@ def test_second_adopt_keeps_the_operators_edits() -> None:
     own = own.replace("members:", f"{unit}members:", 1)
     assert described(three(), own) == own
     larger = described(three(max_request_bytes="5242880"), own)
-    assert larger == own.replace(
-        "  unit:", '  settings:\n    max-request-bytes: "5242880"\n  unit:'
-    )
-    wanted = own.replace("  unit:", "  settings: {max-request-bytes: 9999999}\n  unit:")
+    assert larger == own.replace("  unit:", '    max-request-bytes: "5242880"\n  unit:')
+    wanted = own.replace("  unit:", "    max-request-bytes: 9999999\n  unit:")
     assert described(three(max_request_bytes="5242880"), wanted) == wanted
     config = parse_config(wanted, FILE)
     (told,) = {
@@ -1415,7 +1410,7 @@ def test_second_adopt_keeps_the_operators_edits() -> None:
 def test_limits_and_settings_that_config_yaml_changes_are_reported() -> None:
     own = NEW.replace(
         "members:",
-        "  settings: {max-request-bytes: 9, quota-backend-bytes: 8GiB}\n"
+        "    max-request-bytes: 9\n    quota-backend-bytes: 8GiB\n"
         "  unit: {Service: {MemoryMax: 2G}}\nmembers:",
         1,
     )

@@ -35,6 +35,28 @@ def described(members: list[RunningMember], old: str = "") -> tuple[str, Config]
     return config_yaml.describe(config_yaml.ExistingConfig(FILE, old), members, listed)
 
 
+NO_COMPACTION = {"auto-compaction-retention": "0"}
+
+
+@pytest.mark.parametrize(
+    ("flags", "mode", "retention"),
+    [
+        ({}, "periodic", "0"),
+        ({"auto_compaction_mode": "revision"}, "revision", "0"),
+        ({"auto_compaction_retention": "8"}, "periodic", "8"),
+    ],
+)
+def test_takeover_keeps_the_members_compaction(flags, mode, retention) -> None:
+    members = cluster(**flags)
+    text, config = described(members)
+    settings = config.cluster.all_settings
+    assert settings["auto-compaction-mode"] == mode
+    assert settings["auto-compaction-retention"] == retention
+    assert "retention" not in str(differences.find(config, members))
+    chosen = text.replace(f'retention: "{retention}"', 'retention: "1h"')
+    assert described(members, chosen)[0] == chosen != text
+
+
 @pytest.mark.parametrize(
     ("name", "value", "written"),
     [
@@ -52,7 +74,7 @@ def test_per_member_values_become_placeholders(
 ) -> None:
     members = cluster(**{name: value})
     _, config = described(members)
-    assert config.cluster.settings == {name: written}
+    assert config.cluster.settings == NO_COMPACTION | {name: written}
     for member in members:
         own = config.cluster.settings_of(config.member(member.name))
         assert own[name] == member.settings.get(name)
@@ -63,7 +85,9 @@ def test_per_member_values_become_placeholders(
 def test_extra_address_of_one_host_is_omitted_and_reported() -> None:
     members = cluster(listen_metrics_urls="http://10.9.9.1:2381,http://127.0.0.1:2381")
     _, config = described(members)
-    assert config.cluster.settings == {"listen-metrics-urls": "http://127.0.0.1:2381"}
+    assert config.cluster.settings == NO_COMPACTION | {
+        "listen-metrics-urls": "http://127.0.0.1:2381"
+    }
     left = dict(differences.find(config, members)["etcd01"])
     why = left["listen-metrics-urls http://10.9.9.1:2381,http://127.0.0.1:2381"]
     assert "write 0.0.0.0" in why
@@ -76,7 +100,7 @@ def test_flags_become_feature_gates_also_on_a_second_adopt(version: str) -> None
     gates = {"feature-gates": "CompactHashCheck=true,InitialCorruptCheck=true"}
     for members, old in ((cluster(version, **flags), ""), (cluster(version), text)):
         _, config = described(members, old)
-        assert config.cluster.settings == gates
+        assert config.cluster.settings == NO_COMPACTION | gates
         assert config.cluster.version == version
 
 
