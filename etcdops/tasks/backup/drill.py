@@ -95,6 +95,9 @@ def _normalize_compact_revision(
 def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
     """Compare the restored data with one running member, at the same revision.
 
+    The snapshot shares any damage with the member that it came from, so that one is
+    used only if the cluster has no other.
+
     Return True if the hashes match and False if they cannot be compared. Raise
     ``Unhealthy`` if they differ.
     """
@@ -104,8 +107,14 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
         if view.healthy and view.status
         if f"{view.status.cluster_id:x}" == manifest.cluster_id
     }
+    independent = [
+        name
+        for name, status in statuses.items()
+        if name != manifest.member and f"{status.member_id:x}" != manifest.member_id
+    ]
+    candidates = independent if len(run.names) > 1 else [*statuses]
     # Hashing pauses a member's writes, so spare the leader.
-    names = sorted(statuses, key=lambda name: statuses[name].is_leader)
+    names = sorted(candidates, key=lambda name: statuses[name].is_leader)
     results = run.fleet.try_all(
         lambda host: compare_data.query_member_data(
             host, manifest.revision, manifest.size

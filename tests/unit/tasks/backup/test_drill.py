@@ -201,3 +201,26 @@ def test_older_etcd_is_not_used_for_an_unknown_release(tmp_path, monkeypatch) ->
     ) as why:
         EtcdLocator(run, tmp_path)._nearest("3.99.0")
     assert why.value.hint == "update etcdops"
+
+
+@pytest.mark.parametrize(
+    ("source", "responding", "compared"),
+    [
+        ("etcd02", ["etcd01", "etcd02", "etcd03"], "etcd03"),
+        ("etcd03", ["etcd01", "etcd02", "etcd03"], "etcd02"),
+        ("etcd02", ["etcd01", "etcd02"], "etcd01"),
+        ("etcd02", ["etcd02"], None),
+    ],
+)
+def test_backup_is_compared_with_a_member_other_than_its_source(
+    tmp_path, monkeypatch, source, responding, compared
+) -> None:
+    """The leader, etcd01, is paused only if no other member will do."""
+    monkeypatch.setattr(Run, "names", ["etcd01", "etcd02", "etcd03"])
+    views = {name: cluster_state.view(name) for name in responding}
+    arguments = answer(), of(member=source), views, MemberData(40, 20, 8, 33)
+    if compared:
+        with pytest.raises(OpsError, match=f"the data on {compared} differs"):
+            drilled(tmp_path, monkeypatch, *arguments)
+    else:
+        assert not drilled(tmp_path, monkeypatch, *arguments)["hash_as_in_cluster"]
