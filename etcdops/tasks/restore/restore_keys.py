@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from etcdops.errors import OpsError, UsageError
+from etcdops.errors import LockLost, OpsError, Refused, UsageError
 from etcdops.formats.etcd.key_format import (
     KeyValue,
     parse_key,
@@ -17,15 +17,18 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, parse_point_target
+from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot_file import reject_address
 from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys.history.before_deletion import last_revision_with
+from etcdops.tasks.keys.history import before_deletion
+from etcdops.tasks.keys.history.before_deletion import LatestBackup
 from etcdops.tasks.keys.history.historical_keys import (
     OTHER_SOURCE_HINT,
     read_backup,
     read_document,
+    read_from,
     read_history,
 )
 from etcdops.tasks.restore import write_objects
@@ -63,6 +66,25 @@ class Selection:
             " --exact" if self.exact else ""
         )
 
+    def among(self, keys: Mapping[bytes, KeyValue]) -> dict[bytes, KeyValue]:
+        """Return the selected ones of ``keys``, which all start with ``start``."""
+        return {
+            key: entry
+            for key, entry in keys.items()
+            if key == self.start or not self.exact
+        }
+
+    def read_current(self, client: KeyClient) -> Iterable[KeyValue]:
+        """Read the keys that a restore would write to."""
+        if self.exact:
+            return client.read_each([self.target])
+        return client.read(self.target or b"\0", range_end(self.target))
+
+    def command_for(self, wanted: AtRevision | None) -> str:
+        """Return the command that reads a revision, or else the latest backup."""
+        backup = None if wanted else "latest"
+        return RestoreHints(self.arguments, backup, wanted, in_hex=self.in_hex).again
+
     def describe_missing(self, source: str) -> str:
         """Return the message for a ``source`` that has none of the selected keys."""
         if self.exact:
@@ -85,6 +107,8 @@ def restore_keys(
 ) -> None:
     """Restore the keys that start with ``prefix`` to an earlier state.
 
+    Without a source or ``to``, that is the state just before they were deleted.
+
     Args:
         which: The backup or JSON export to read.
         at: The point in time to restore.
@@ -106,7 +130,12 @@ def restore_keys(
     client = KeyClient(run)
     old = None
     source_hint = OTHER_SOURCE_HINT
-    if isinstance(wanted, AtRevision) and not stored:
+    selection = Selection(start, target, exact, in_hex)
+    if {which, wanted, to} == {None}:
+        with find.open_backups(run, client.cluster_id()) as backups:
+            default = _read_default(backups, client, selection, overwrite)
+        source, old, source_hint, wanted = default
+    elif isinstance(wanted, AtRevision) and not stored:
         source = f"revision {wanted.revision}"
         run.ui.step(f"Read the keys at {source}")
         old = read_history(client, start, wanted.revision)
@@ -124,26 +153,10 @@ def restore_keys(
         source, old, source_hint = read_backup(
             run, client.cluster_id(), wanted or stored, start
         )
-    selection = Selection(start, target, exact, in_hex)
     run.ui.step("Compare the old keys with the cluster")
     differences = _compare_with_cluster(
         run, client, selection, source, old, source_hint
     )
-    if differences.missing and {which, wanted, to} == {None}:
-        last, newer = _read_before_deletion(client, start, differences.missing)
-        if newer:
-            source = f"revision {last} (just before they were deleted)"
-            old = newer
-            wanted = AtRevision(last)
-            differences = _compare_with_cluster(
-                run, client, selection, source, old, source_hint
-            )
-        else:
-            run.ui.warn(
-                f"{source} does not include later writes, and the cluster no longer"
-                " has these keys in its history; use --at=TIME to restore them from a"
-                " specific time"
-            )
     if not differences.missing and not differences.changed:
         run.ui.line(
             f"any keys that are still missing were deleted earlier; {source_hint}"
@@ -187,37 +200,106 @@ def _compare_with_cluster(
     """Compare the ``old`` keys with the current ones and report the differences."""
     start = selection.start
     target = selection.target
-    if selection.exact:
-        old = {key: entry for key, entry in old.items() if key == start}
+    old = selection.among(old)
     if not old:
         raise OpsError(selection.describe_missing(source), hint=source_hint)
     renamed = [
         entry._replace(key=target + key.removeprefix(start))
         for key, entry in old.items()
     ]
-    if selection.exact:
-        current: Iterable[KeyValue] = client.read_each([target])
-    else:
-        current = client.read(target or b"\0", range_end(target))
-    differences = compare(renamed, current)
+    differences = compare(renamed, selection.read_current(client))
     run.ui.line(f"{source} has {count(len(old), 'key')}: {differences}")
     return differences
 
 
-def _read_before_deletion(
-    client: KeyClient, prefix: bytes, missing: Sequence[KeyValue]
-) -> tuple[int, dict[bytes, KeyValue] | None]:
-    """Return the last revision that had the ``missing`` keys, and the keys at it.
+def _read_default(
+    backups: find.Backups, client: KeyClient, selection: Selection, overwrite: bool
+) -> tuple[str, dict[bytes, KeyValue], str, AtRevision | None]:
+    """Read the keys from just before their deletion, or else from the latest backup.
 
-    The keys are None if the cluster no longer has that history.
+    Return the same as ``read_backup``, and the revision unless the backup is used.
     """
-    names = [key.key for key in missing]
-    begin = max(key.changed for key in missing)
-    revision = last_revision_with(client, names, begin)
-    keys = read_history(client, prefix, revision)
-    # An intervening restore may have recreated the keys, so check that this revision
-    # really has all of them.
-    return revision, keys if keys and keys.keys() >= {*names} else None
+    ui = backups.run.ui
+    start = selection.start
+    name = ""
+    stored: dict[bytes, KeyValue] = {}
+    hint = OTHER_SOURCE_HINT
+    no_backup = None
+    try:
+        name, stored, hint = read_from(backups, None, start)
+    except LockLost:
+        raise
+    except OpsError as error:  # the history may be enough
+        no_backup = error
+    backup, existing = _compare_backup(client, selection, stored, overwrite)
+    for manifest in backups.repository.manifests():
+        if manifest.name == name:
+            backup = replace(backup, revision=manifest.revision)
+    ui.step("Find the deletion")
+    try:
+        choice = before_deletion.find_deletion(
+            backups, start, existing, backup, exact=selection.exact
+        )
+    except OpsError as error:
+        if name:
+            instead = f"to use the backup instead: {selection.command_for(None)}"
+            error.hint = "; ".join(filter(None, [error.hint, instead]))
+        raise
+    others = before_deletion.describe(
+        choice.others, selection.command_for, selection.in_hex
+    )
+    if choice.is_ambiguous:
+        raise Refused(
+            f"cannot tell which of {len(choice.others):,} deletions to undo",
+            details=others,
+            hint="to undo several, run their commands in this order",
+            kind="several-deletions",
+        )
+    for other in others:
+        ui.line(f"not restored: {other}")
+    left_deleted = {key for loss in choice.others for key in loss.missing}
+    wanted = AtRevision(choice.loss.first - 1) if choice.loss else None
+    if wanted:
+        name = f"revision {wanted.revision} (just before they were deleted)"
+        hint = OTHER_SOURCE_HINT
+        stored = (
+            read_history(client, start, wanted.revision)
+            or read_from(backups, wanted, start)[1]
+        )
+    elif no_backup:
+        raise no_backup
+    elif backup.missing - left_deleted:
+        ui.warn(
+            f"the history does not show when these keys were deleted, and {name} does"
+            " not include later writes; use --at=TIME to restore them from a specific"
+            " time"
+        )
+    keys = {key: entry for key, entry in stored.items() if key not in left_deleted}
+    return name, keys, hint, wanted
+
+
+def _compare_backup(
+    client: KeyClient,
+    selection: Selection,
+    stored: Mapping[bytes, KeyValue],
+    overwrite: bool,
+) -> tuple[LatestBackup, set[bytes]]:
+    """Compare the ``stored`` keys with the cluster; also return the existing keys."""
+    existing = set()
+
+    def current() -> Iterator[KeyValue]:
+        for entry in selection.read_current(client):
+            existing.add(entry.key)
+            yield entry
+
+    stored = selection.among(stored)
+    differences = compare(stored.values(), current())
+    backup = LatestBackup(
+        has_keys=bool(stored),
+        missing={entry.key for entry in differences.missing},
+        would_overwrite=overwrite and bool(differences.changed),
+    )
+    return backup, existing
 
 
 def _restore(restorer: KeyRestorer, plan: WritePlan, in_hex: bool) -> None:

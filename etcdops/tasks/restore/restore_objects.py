@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
-from datetime import timedelta
 
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.kubernetes.keys import REGISTRY
@@ -15,7 +14,7 @@ from etcdops.formats.kubernetes.object_selector import ObjectSelector
 from etcdops.formats.kubernetes.objects import KubernetesObject, read_objects, summary
 from etcdops.formats.kubernetes.restore_order import ObjectGraph
 from etcdops.output import count
-from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, parse_point_target
+from etcdops.recovery.plan.recovery_target import AtRevision, parse_point_target
 from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot_ref import parse_snapshot_ref
 from etcdops.remote.cluster.key_client import KeyClient
@@ -25,6 +24,7 @@ from etcdops.tasks.keys.history.collect_changes import (
     ChangeLog,
     KeyFilter,
     collect_until_now,
+    earlier_change_logs,
 )
 from etcdops.tasks.keys.history.historical_keys import read_from
 from etcdops.tasks.restore import write_objects
@@ -33,9 +33,6 @@ from etcdops.tasks.restore.plan_objects import find_harmful
 from etcdops.tasks.restore.write_keys import compare
 from etcdops.tasks.restore.write_objects import KeyRestorer
 
-# How far back to search if etcd's own history does not have the deletion. Shorter spans
-# come first because they replay less WAL.
-LOOKBACK_SPANS = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
 DELETION_TIMEOUT = 120  # seconds; a pod's grace period is usually 30
 POLL_INTERVAL = 2  # seconds
 SPECIFY_TIME_HINT = (
@@ -133,12 +130,7 @@ def _widening_change_logs(backups: find.Backups) -> Iterator[ChangeLog]:
     """Yield the changes in etcd's own history, then those in each lookback span."""
     keys = KeyFilter(REGISTRY)
     yield (change_log := collect_until_now(backups, None, keys))
-    for span in LOOKBACK_SPANS:
-        since = AtTime(backups.run.now() - span)
-        if since.revision_before(change_log.known) < change_log.after:
-            yield (change_log := collect_until_now(backups, since, keys))
-        if since.revision_before(change_log.known) < change_log.after:
-            return  # no older history is available
+    yield from earlier_change_logs(backups, change_log, keys)
 
 
 def _family(

@@ -6,8 +6,9 @@ The WAL is used if the snapshot's history does not go back far enough.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from functools import cache
 from itertools import pairwise
 from typing import NamedTuple
@@ -33,6 +34,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Latest, SnapshotRef
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.tasks.keys.history.lost_keys import KeyRemoval, RemovalTracker
 from etcdops.tasks.keys.history.writers import (
     UNKNOWN,
     Writer,
@@ -41,6 +43,9 @@ from etcdops.tasks.keys.history.writers import (
     member_names,
 )
 
+# How far back to search if etcd's own history does not have a deletion. Shorter spans
+# come first because they replay less WAL.
+LOOKBACK_SPANS = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
 NO_WRITERS_WARNING = (
     "cannot show who made the changes, because the WAL had to be replayed by etcd"
     " itself; a --since after the next backup may show the clients"
@@ -59,6 +64,8 @@ class ChangeLog:
         is_current: Whether the log extends to the present.
         deletions: The Kubernetes deletions, which are not part of ``groups``. They are
             not filtered by revision or prefix.
+        removals: The requests that deleted keys, if the filter has ``with_removals``.
+        deleted: Likewise, every deleted key, including noise and keys with a lease.
     """
 
     name: str
@@ -70,6 +77,14 @@ class ChangeLog:
     has_writers: bool
     is_current: bool = False
     deletions: Sequence[Deletion] = ()
+    removals: Sequence[KeyRemoval] = ()
+    deleted: Set[bytes] = frozenset()
+
+    def with_removals(self, tracker: RemovalTracker | None) -> ChangeLog:
+        if not tracker:
+            return self
+        removals = tracker.removals(self.deletions)
+        return replace(self, removals=removals, deleted=tracker.deleted)
 
     def preceded_by(self, earlier: ChangeLog) -> ChangeLog:
         groups = ChangeGroups(
@@ -85,6 +100,8 @@ class ChangeLog:
             known=[*earlier.known, *self.known],
             has_writers=earlier.has_writers or self.has_writers,
             deletions=[*earlier.deletions, *self.deletions],
+            removals=[*earlier.removals, *self.removals],
+            deleted=earlier.deleted | self.deleted,
         )
 
 
@@ -92,11 +109,16 @@ class KeyFilter(NamedTuple):
     """A selection of the keys under ``prefix``.
 
     Routine Kubernetes objects, such as leases and events, are included only if
-    ``with_noise`` is set or the prefix selects them explicitly.
+    ``with_noise`` is set or the prefix selects them explicitly. With ``with_removals``,
+    the deleted keys are collected, and it does not matter who changed what.
     """
 
     prefix: bytes
     with_noise: bool = False
+    with_removals: bool = False
+
+    def tracker(self, after: int) -> RemovalTracker | None:
+        return RemovalTracker(self.prefix, after) if self.with_removals else None
 
 
 def classify_changes(
@@ -104,12 +126,17 @@ def classify_changes(
     keys: KeyFilter,
     after: int,
     writer_of: Callable[[int], Writer] = lambda revision: UNKNOWN,
+    tracker: RemovalTracker | None = None,
 ) -> tuple[ChangeGroups, list[Deletion]]:
     """Return the grouped ordinary changes, and separately the Kubernetes deletions."""
     deletions = Deletions(
         with_noise=keys.with_noise or selects_routine_objects(keys.prefix)
     )
+    if tracker:
+        changes = tracker.watch_all(changes)
     others = deletions.filter_changes(changes, writer_of)
+    if tracker:
+        others = tracker.watch_ordinary(others)
     groups = group(others, keys.prefix, after, writer_of)
     deletions.mark_objects(groups.all)
     return groups, deletions.all
@@ -164,6 +191,18 @@ def collect_until_now(
     return change_log
 
 
+def earlier_change_logs(
+    backups: Backups, change_log: ChangeLog, keys: KeyFilter
+) -> Iterator[ChangeLog]:
+    """Yield the changes in each lookback span that starts before ``change_log``."""
+    for span in LOOKBACK_SPANS:
+        since = AtTime(backups.run.now() - span)
+        if since.revision_before(change_log.known) < change_log.after:
+            yield (change_log := collect_until_now(backups, since, keys))
+        if since.revision_before(change_log.known) < change_log.after:
+            return  # no older history is available
+
+
 def _collect_from_timeline(
     executor: Executor, timeline: Timeline, since: PointTarget | None, keys: KeyFilter
 ) -> ChangeLog:
@@ -214,12 +253,16 @@ def _collect_from_snapshot(
     keys: KeyFilter,
 ) -> ChangeLog:
     after = max(after, snapshot.info.compact_revision or 0)
-    writers = find_writers(backups.run, snapshot, after, backups.work)
+    tracker = keys.tracker(after)
+    writers = (
+        {} if tracker else find_writers(backups.run, snapshot, after, backups.work)
+    )
     groups, deletions = classify_changes(
         read_changes(snapshot.path),
         keys,
         after,
         lambda revision: writers.get(revision, UNKNOWN),
+        tracker,
     )
     stored = (
         snapshot.name if snapshot.manifest in backups.repository.manifests() else ""
@@ -228,7 +271,7 @@ def _collect_from_snapshot(
     change_log = ChangeLog(
         snapshot.name, stored, after, revision, groups, known, bool(writers)
     )
-    return replace(change_log, deletions=deletions)
+    return replace(change_log, deletions=deletions).with_removals(tracker)
 
 
 def _collect_from_wal(
@@ -250,7 +293,7 @@ def _collect_from_wal(
             run.ui.warn(f"later changes may be missing: {trouble}")
         name = last.name if last else wal.origin
         known = _times_since(timeline, change_log.after)
-        if not change_log.has_writers:
+        if not (change_log.has_writers or keys.with_removals):
             run.ui.warn(NO_WRITERS_WARNING)
         return replace(change_log, name=name, revision=wal.revision, known=known)
 
@@ -296,8 +339,9 @@ def collect_from_replay(
             )
             yield from written
 
-    groups, deletions = classify_changes(changes(), keys, first, writer_of)
+    tracker = keys.tracker(first)
+    groups, deletions = classify_changes(changes(), keys, first, writer_of, tracker)
     has_writers = isinstance(wal.replayer, PythonReplayer)
     return ChangeLog(
         wal.origin, "", first, wal.revision, groups, (), has_writers, True, deletions
-    )
+    ).with_removals(tracker)

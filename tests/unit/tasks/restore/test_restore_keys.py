@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -119,10 +120,8 @@ class Cluster:
         self,
         *keys: KeyValue,
         meanwhile: Iterable[KeyValue] = (),
-        before: Sequence[KeyValue] = (),
     ) -> None:
         self.keys = {pair.key: pair for pair in keys}
-        self._before = before
         self._meanwhile = meanwhile
         self.requests = 0
 
@@ -130,8 +129,6 @@ class Cluster:
         return ""
 
     def read(self, first: bytes, end: bytes, revision: int = 0) -> list[KeyValue]:
-        if revision and self._before:
-            return [*self._before]
         return [pair for key, pair in sorted(self.keys.items()) if first <= key < end]
 
     def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
@@ -177,7 +174,6 @@ def restore(
     **given: Any,
 ) -> None:
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: cluster)
-    monkeypatch.setattr(restore_keys, "last_revision_with", lambda *words: 7)
     monkeypatch.setattr(
         restore_keys,
         "read_backup",
@@ -189,7 +185,7 @@ def restore(
     )
     run = run_of(EtcdctlFleet(ended("")))
     run.yes = True
-    call(run, **given)
+    call(run, **{"snapshot": "latest"} | given)
 
 
 @pytest.mark.parametrize(
@@ -249,21 +245,6 @@ def test_only_missing_keys_are_written(
         "any keys that are still missing were deleted earlier; to use a different"
         " source, add --snapshot" in said.err
     )
-
-
-def test_keys_get_their_last_values_before_the_deletion(
-    monkeypatch: pytest.MonkeyPatch, capsys: Any
-) -> None:
-    """The values in the backup are older."""
-    before = [at("/new", "5", 6), at("/price", "99", 5)]
-    cluster = Cluster(before=before)
-    restore(monkeypatch, cluster, [at("/price", "10")])
-    said = capsys.readouterr()
-    assert "revision 7 (just before they were deleted) has 2 keys" in said.err
-    assert {key: pair.value for key, pair in cluster.keys.items()} == {
-        b"/new": b"5",
-        b"/price": b"99",
-    }
 
 
 def test_relative_time_uses_the_hosts_clocks(
@@ -489,24 +470,6 @@ def test_directory_error_suggests_the_file_in_it(
     assert caught.value.hint == f"pass a file in it, such as {path}"
 
 
-@pytest.mark.parametrize(
-    ("history", "is_used"), [("ab", True), ("abc", True), ("ac", False)]
-)
-def test_revision_before_the_deletion_must_have_every_missing_key(
-    monkeypatch: pytest.MonkeyPatch, history: str, is_used: bool
-) -> None:
-    client: Any = Cluster(before=[at(f"/{name}", "1") for name in history])
-
-    def last_revision(*args: object) -> int:
-        assert args == (client, [b"/a", b"/b"], 5)
-        return 7
-
-    monkeypatch.setattr(restore_keys, "last_revision_with", last_revision)
-    missing = [at("/a", "1", 3), at("/b", "1", 5)]
-    revision, keys = restore_keys._read_before_deletion(client, b"/", missing)
-    assert (revision, keys is not None) == (7, is_used)
-
-
 def test_empty_prefix_is_compared_with_every_key(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -531,10 +494,11 @@ def parts(monkeypatch: pytest.MonkeyPatch) -> Mock:
     parts.read_backup.return_value = ("nightly", backup, "try another")
     parts.read_history.return_value = history
     parts.read_document.return_value = export | {b"/b": at("/b", "not selected")}
-    parts._read_before_deletion.return_value = (7, newer)
+    parts._read_default.return_value = ("revision 7", newer, "", AtRevision(7))
+    parts.find.open_backups.return_value = nullcontext()
     for name in (
         *("KeyClient", "read_backup", "read_history", "read_document"),
-        *("_read_before_deletion", "objects_among", "with_current_owners"),
+        *("find", "_read_default", "objects_among", "with_current_owners"),
         *("KeyRestorer", "write_objects", "_restore"),
     ):
         monkeypatch.setattr(restore_keys, name, getattr(parts, name))
@@ -548,7 +512,6 @@ AT_5 = AtRevision(5)
     ("flags", "empty", "value", "source", "hint"),
     [
         ({}, "", "before the deletion", "revision 7", (None, AtRevision(7))),
-        ({}, "before the deletion", "backup", "nightly", ("nightly", None)),
         ({"to": "/a"}, "", "backup", "nightly", ("nightly", None)),
         ({"snapshot": "old"}, "", "backup", "nightly", ("old", None)),
         ({"snapshot": "a.json"}, "", "export", "a.json", ("a.json", None)),
@@ -570,8 +533,6 @@ def test_flags_select_the_source_of_the_written_values(
     """``empty`` is the source that the cluster's history does not cover."""
     if empty == "history":
         parts.read_history.return_value = None
-    elif empty:
-        parts._read_before_deletion.return_value = (7, None)
     run, client = parts.run, parts.client
     prefix = "2f61" if in_hex else "/a"
     call(run, prefix, **flags | {"to": flags.get("to") and prefix}, in_hex=in_hex)
@@ -586,7 +547,6 @@ def test_flags_select_the_source_of_the_written_values(
         parts.KeyClient: (run,),
         parts.read_history: (client, b"/a", 5),
         parts.read_document: (Path("a.json"), in_hex),
-        parts._read_before_deletion: (client, b"/a", [at("/a", "backup", 0)]),
     }.items():
         assert part.call_args in (None, (args, {}))
     parts.KeyRestorer.assert_called_once_with(
@@ -596,7 +556,6 @@ def test_flags_select_the_source_of_the_written_values(
         relations, plan
     )
     parts._restore.assert_called_once_with(restorer, plan, in_hex)
-    assert run.ui.warn.called is (empty == "before the deletion")
     assert [source in line.args[0] for line in run.ui.line.mock_calls][-1]
 
 
@@ -625,7 +584,7 @@ def test_changed_key_is_overwritten_or_reported_as_kept(
     parts: Mock, current: str, overwrite: bool
 ) -> None:
     parts.client.read.return_value = [at("/a", current, 9)]
-    call(parts.run, "/a", overwrite=overwrite)
+    call(parts.run, "/a", "latest", overwrite=overwrite)
     restorer = parts.KeyRestorer.return_value
     differs = current != "backup"
     restorer.plan.assert_called_once_with(
