@@ -88,7 +88,7 @@ class StoreWalk:
     def deploy_an_empty_cluster(self) -> None:
         chosen = everything(self.project)
         self.hosts.sh(HOST, BARE)
-        self.project.inv("deploy").ok()
+        self.project.inv("deploy", "--start-over").ok()
         self.choose(chosen)
 
     def choose(self, chosen: list) -> None:

@@ -7,6 +7,7 @@ health.py.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdops import paths
@@ -96,9 +97,15 @@ def start(run: Run, member: str = "") -> str:
     help={
         "details": "List every change instead of only counting them.",
         "from_kubeadm": "Move etcd out of kubeadm's static pods, one member at a time.",
+        "start_over": "On empty hosts, create an empty cluster despite its backups.",
     },
 )
-def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
+def deploy(
+    run: Run,
+    details: bool = False,
+    from_kubeadm: bool = False,
+    start_over: bool = False,
+) -> None:
     """Set up the cluster, or apply changes made to config.yaml.
 
         inv deploy --dry-run
@@ -116,12 +123,13 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
         paths.METRICS_TIMER: _update_metrics,
     }
     run.ui.details = details
+    confirm = partial(_confirm_empty_cluster, start_over=start_over)
     if from_kubeadm:
         from etcdops.tasks.adopt.migrate_from_kubeadm import migrate_from_kubeadm
 
         run.task = "deploy --from-kubeadm"
         migrate_from_kubeadm(run)
-    elif deploy(run, before_first=_confirm_empty_cluster, timers=timers):
+    elif deploy(run, before_first=confirm, timers=timers):
         from etcdops.tasks.deploy.new_cluster import record_timeline
 
         record_timeline(run)
@@ -139,10 +147,10 @@ def _update_metrics(run: Run, hosts: Sequence[str]) -> Step:
     return export_metrics.update(run, hosts)
 
 
-def _confirm_empty_cluster(run: Run) -> None:
+def _confirm_empty_cluster(run: Run, start_over: bool) -> None:
     from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 
-    confirm_empty_cluster(run)
+    confirm_empty_cluster(run, start_over=start_over)
 
 
 @task(

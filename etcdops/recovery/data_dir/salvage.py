@@ -127,7 +127,8 @@ def _has_lost_oldest_keys(
     """
     if history.is_scanned or any(after == 1 for after, _ in history.gaps):
         return False
-    database, commit = history.database, history.commit
+    database = history.database
+    commit = history.commit
     if database and commit and find_hidden_keys(database, commit, wal):
         return True
     return any(

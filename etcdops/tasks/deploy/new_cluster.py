@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import sys
 
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Refused
 from etcdops.recovery.plan.planner import MISSING_STORE_HINT
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.remote.runs.run import Run
 
 
-def confirm_empty_cluster(run: Run) -> None:
-    """Warn if the operator may have meant to restore instead of deploy.
+def confirm_empty_cluster(run: Run, *, start_over: bool = False) -> None:
+    """Raise ``Refused`` if the store has this cluster's data, unless ``start_over``.
 
-    If the store has backups or cannot be read, also ask for confirmation when running
-    in a terminal.
+    If the store cannot be read, warn, and ask for confirmation in a terminal.
     """
+    if start_over:
+        return
     creates = "this creates a new, empty cluster"
     try:
         catalog = Repository(run).catalog()
     except OpsError as error:
         run.ui.warn(f"{creates}, but could not check the store for backups: {error}")
-        _confirm_at_terminal(run)
+        if sys.stdin.isatty():
+            run.confirm("Clients will find none of their keys in the new cluster")
         return
     where = catalog.listing.where
     if catalog.listing.is_missing:
@@ -31,17 +33,15 @@ def confirm_empty_cluster(run: Run) -> None:
             " `inv restore latest`"
         )
     elif catalog.history.has_data:
-        run.ui.warn(
-            f"{creates}, although {where} has backups of {catalog.cluster}; to restore"
-            " that data instead, without any writes that are missing from the store:"
-            " `inv restore latest`"
+        raise Refused(
+            f"no host has any data, but {where} has backups of {catalog.cluster}, so"
+            " clients would find none of their keys in a new cluster",
+            hint=(
+                "to restore that data: `inv restore latest`; to create an empty cluster"
+                " instead: `inv deploy --start-over`"
+            ),
+            kind="store-has-data",
         )
-        _confirm_at_terminal(run)
-
-
-def _confirm_at_terminal(run: Run) -> None:
-    if sys.stdin.isatty():
-        run.confirm("Clients will find none of their keys in the new cluster")
 
 
 def record_timeline(run: Run) -> None:

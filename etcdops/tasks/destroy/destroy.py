@@ -148,7 +148,7 @@ def destroy(run: Run, *, delete_data: bool = False) -> None:
     run.ui.result(
         f"{run.config.cluster.name} was removed from its hosts; to restore it:"
         f" `inv restore {shlex.quote(destroy_plan.backup.restore_target)}`; for an"
-        " empty cluster: `inv deploy`"
+        " empty cluster: `inv deploy --start-over`"
     )
 
 

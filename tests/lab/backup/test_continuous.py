@@ -342,11 +342,11 @@ def test_archiver_detects_rollbacks_and_new_cluster_ids(
         archiver.catches_up()
         last = everything(cluster)
 
-        # The operator deploys to the new hosts by mistake, instead of restoring.
+        # The operator starts over on the new hosts, instead of restoring.
         archiver.process.signal(signal.SIGSTOP)
         hosts.begun.remove(archiver.process)
         hosts.bare()
-        cluster.inv("deploy").ok()
+        cluster.inv("deploy", "--start-over").ok()
         archiver.process.signal(signal.SIGCONT)
         archiver.says(phrase("this cluster ") + phrase("is new"))
         cluster.inv("restore", "latest", "--yes").ok()

@@ -62,8 +62,8 @@ def test_destroyed_cluster_can_be_restored(project: NewProject, hosts: Hosts) ->
     assert traces(hosts) == before
     assert hinted(done.stdout, "restore") == ["restore", "latest"]
     new.inv("install", "distribute", "configure").ok()
-    warning = new.inv("start", "--dry-run").ok().stderr
-    assert hinted(warning, "restore") == ["restore", "latest"]
+    refusal = new.inv("start", "--dry-run").failed(3).stderr
+    assert hinted(refusal, "restore") == ["restore", "latest"]
     new.inv("restore", "latest", "--yes").ok()
     assert kept.keys(new) == keys
     hosts.each("systemctl is-active etcdops-backup.timer")
@@ -187,7 +187,7 @@ def test_destroy_refuses_when_unsafe_and_keeps_foreign_files(
         "notes",
         "/opt:",
     ]
-    new.inv("deploy").ok()
+    new.inv(*hinted(done.stdout, "deploy")).ok()
     assert kept.keys(new) == {}
 
 

@@ -46,7 +46,7 @@ def test_no_restore_is_advised_during_or_after_a_restore(project):
         assert not ADVICE.search(archiver.process.complaints)
 
 
-def test_deploy_asks_before_it_replaces_a_lost_cluster(project, hosts):
+def test_deploy_does_not_replace_a_lost_cluster_at_a_terminal(project, hosts):
     cluster = project()
     cluster.terminal("deploy", answers={}).ok()
     cluster.etcdctl("etcd01", "put key value")
@@ -56,8 +56,7 @@ def test_deploy_asks_before_it_replaces_a_lost_cluster(project, hosts):
     assert phrase("may be newer than this backup") in plan.stderr
     hosts.bare()
     before = hosts.listing()
-    prompt = phrase("[yes/no]")
-    assert cluster.terminal("deploy", answers={prompt: "no"}).code == 3
+    assert cluster.terminal("deploy", answers={}).code == 3
     assert hosts.listing() == before
-    cluster.terminal("deploy", answers={prompt: "yes"}).ok()
+    cluster.terminal("deploy", "--start-over", answers={}).ok()
     cluster.inv("health").ok()

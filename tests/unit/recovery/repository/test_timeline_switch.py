@@ -21,7 +21,6 @@ from etcdops.recovery.repository.timeline_switch import (
 )
 from etcdops.recovery.store.local import LocalStore
 from etcdops.recovery.store.store import Store
-from etcdops.tasks.deploy.new_cluster import confirm_empty_cluster
 from etcdops.tasks.upkeep.due_jobs import STORE_JOBS
 from tests.support.builders.runs import build_run
 from tests.support.builders.wal_archives import ID, base, record
@@ -91,10 +90,8 @@ def test_existing_backup_dated_after_the_restore_is_not_ambiguous(desk):
 
 
 def test_empty_cluster_is_backed_up_only_after_it_is_chosen(desk):
-    desk.run.yes = True
-    confirm_empty_cluster(desk.run)
     desk.begin("c2", "deploy")
-    assert ["inv restore latest" in line for line in desk.said] == [True, True]
+    assert ["inv restore latest" in line for line in desk.said] == [True]
     with pytest.raises(TimelineNotChosen, match="this cluster is new") as caught:
         require_chosen(desk.catalog, "c2")
     assert caught.value.kind == "timeline-not-chosen"

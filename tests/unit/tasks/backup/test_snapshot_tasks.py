@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import json
-from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -721,29 +720,19 @@ def test_new_cluster_with_old_backups_suggests_a_restore(
     confirm_empty_cluster(run)
     assert capsys.readouterr().err == ""
     store(run, 2)
-    confirm_empty_cluster(run)
-    said = capsys.readouterr().err
-    assert "has backups of prod; to restore that data instead, without any" in said
-
-
-@pytest.mark.parametrize(
-    ("has_terminal", "yes", "has_data", "asks"),
-    [
-        (True, False, True, True),
-        (True, True, True, False),
-        (False, False, True, False),
-        (True, False, False, False),
-    ],
-)
-def test_deploy_asks_at_a_terminal_if_the_store_has_data(
-    run, monkeypatch, has_terminal, yes, has_data, asks
-):
-    store(run, 2, cluster="prod" if has_data else "other")
-    run.yes = yes
-    monkeypatch.setattr("sys.stdin", Mock(isatty=lambda: has_terminal))
-    monkeypatch.setattr(run.ui, "ask", lambda _: "no")
-    with pytest.raises(Refused, match="not confirmed") if asks else nullcontext():
+    with pytest.raises(Refused, match="has backups of prod") as caught:
         confirm_empty_cluster(run)
+    assert "`inv restore latest`" in caught.value.hint
+
+
+@pytest.mark.parametrize("has_terminal", [False, True])
+def test_only_its_own_flag_allows_starting_over(run, monkeypatch, has_terminal):
+    store(run, 2)
+    run.yes = True
+    monkeypatch.setattr("sys.stdin", Mock(isatty=lambda: has_terminal))
+    with pytest.raises(Refused, match="has backups of prod"):
+        confirm_empty_cluster(run)
+    confirm_empty_cluster(run, start_over=True)
 
 
 def test_deploy_asks_at_a_terminal_if_the_store_is_unreadable(run, monkeypatch, capsys):
@@ -753,6 +742,9 @@ def test_deploy_asks_at_a_terminal_if_the_store_is_unreadable(run, monkeypatch, 
     monkeypatch.setattr(run.ui, "ask", lambda _: "no")
     with pytest.raises(Refused, match="not confirmed"):
         confirm_empty_cluster(run)
+    monkeypatch.setattr("sys.stdin", Mock(isatty=lambda: False))
+    capsys.readouterr()
+    confirm_empty_cluster(run)
     assert "could not check the store" in capsys.readouterr().err
 
 
