@@ -23,6 +23,8 @@ from etcdops.errors import HostError, Refused
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import leader_last
 from etcdops.output import printable
+from etcdops.pki import extra_cas
+from etcdops.pki.bundled_cas import own_certificates, own_chain
 from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import (
     CA_STEMS,
@@ -32,7 +34,7 @@ from etcdops.pki.ca_rollover import (
     is_generated_ca,
 )
 from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA, RESTART_APPLICATION
-from etcdops.pki.layout import CLIENT_CA
+from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.remote.cluster import (
     certificates,
     compare_data,
@@ -102,6 +104,8 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     rotation = Rotation(run, external_ca.read(run, ca_cert, ca_key))
     facts = inspect_cluster(run)
     rotation.check(facts)
+    if not rotation.files.stage:
+        _warn_of_dropped_cas(run)
     unmanaged = host_changes.find_unmanaged_files(run, facts)
     host_changes.warn_of_drift(run, {}, unmanaged)
     host_changes.confirm_lockout(run, unmanaged)
@@ -149,6 +153,23 @@ def _warn_of_external_ca(run: Run) -> None:
             f"your CA {name} will be replaced by one that etcdops generates; to use a"
             " new CA of your own, add --ca-cert=FILE --ca-key=FILE"
         )
+
+
+def _warn_of_dropped_cas(run: Run) -> None:
+    """Name the other CAs in the files that a rotation replaces."""
+    for stem, ca in run.keystore.cas():
+        if not ca:
+            continue
+        directory = extra_cas.FOR_PEERS if stem == PEER_CA else extra_cas.FOR_CLIENTS
+        known = [*own_certificates(ca), *extra_cas.read_all(run.keystore, directory)]
+        for other in ca.bundle:
+            if other not in known:
+                source = "FILE" if other in own_chain(ca) else run.names[0]
+                run.ui.warn(
+                    "the members will also stop trusting"
+                    f" {printable(other.subject.rfc4514_string())}, which is in"
+                    f" {stem}.pem; to keep it, first: `inv trust-ca {source}`"
+                )
 
 
 @dataclass

@@ -11,6 +11,8 @@ from etcdops import atomic_file, local_files, paths
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import extra_cas
+from etcdops.pki.bundled_cas import own_certificates, own_chain
+from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.extra_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
 from etcdops.pki.read_certificate import extension, to_pem
 from etcdops.remote.cluster import certificates
@@ -31,7 +33,11 @@ def trust_ca(run: Run, source: str) -> None:
         if source in run.names
         else _cas_from_file(Path(source))
     )
-    pki_cas = [ca for _, files in keystore.cas() if files for ca in files.bundle]
+    # A parent of our own CA outlives a rotation only if the user passes its file.
+    own = own_chain if source in run.names else own_certificates
+    issuing = [ca for _, ca in keystore.cas() if ca]
+    issuing += CaRollover(keystore).new_cas.values()
+    pki_cas = [certificate for ca in issuing for certificate in own(ca)]
     steps = []
     admits_clients = False
     for directory, candidates in cas.items():

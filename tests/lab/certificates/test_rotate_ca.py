@@ -5,13 +5,17 @@ from __future__ import annotations
 import shutil
 import socket
 import ssl
+import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
-from etcdops.pki.ca import CA
+from etcdops.config.settings import PkiSection
+from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.keystore import Keystore
 from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
+from tests.support.builders import keystore
 from tests.support.clients.writer import Writer
 from tests.support.cluster.certificates import SSL, expire, expire_cas, issued, shown
 from tests.support.cluster.findings import findings
@@ -22,8 +26,9 @@ from tests.support.cluster.rotation_prompts import (
     RETIRE_PROMPT,
     START_PROMPT,
 )
-from tests.support.hosts import NAMES, NEW, Held, Hosts, Project
+from tests.support.hosts import NAMES, NEW, Held, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.procedures import code_blocks, run_tasks
 from tests.support.projects import NewProject
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
@@ -265,6 +270,51 @@ def test_stale_copy_of_the_pki_directory_is_refused(
     other.refuses(3, "#recover-a-lost-pki", kind="pki-of-other-cluster")
 
 
+def copy_pki_from_the_hosts(project: Project) -> str:
+    """Run the manual's shell commands, and return the task that follows them."""
+    (block,) = code_blocks("certificates.md", "Recover a lost `pki/`")
+    mkdir, scp, cp, task = block.splitlines()
+    ssh = project.config["ssh"]
+    login = f"-F none -i {ssh['key']} -o UserKnownHostsFile={ssh['known_hosts']}"
+    copies = [
+        scp.replace("10.0.0.11", member["address"])
+        .replace("etcd01", member["name"])
+        .replace("scp", f"scp {login}")
+        for member in project.config["members"]
+    ]
+    script = "\n".join([mkdir, *copies, cp])
+    subprocess.run(
+        ["bash", "-ec", script], cwd=project.directory, check=True, timeout=60
+    )
+    return task
+
+
+@pytest.mark.slow
+def test_additional_ca_survives_the_loss_of_the_pki_directory(
+    project: NewProject, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    company = Keystore(tmp_path_factory.mktemp("company"), PkiSection())
+    keystore.make_ca(company, keystore.NOW, "Company")
+    company.update(keystore.NOW, {"client": LeafRequest("client", "shop")})
+    new = project(members=members("etcd01"))
+    pki = new.directory / "pki"
+    new.inv("deploy").ok()
+    new.inv("trust-ca", str(company.directory / "ca.pem")).ok()
+    new.inv("deploy").ok()
+    lost = pki.rename(new.directory / "lost")
+
+    trust = copy_pki_from_the_hosts(new)
+    assert "Company" in new.inv("rotate-ca", "--dry-run").ok().stderr
+    run_tasks(new, trust)
+    assert "Company" not in new.inv("rotate-ca", "--yes", "--no-canary").ok().stderr
+
+    (member,) = new.config["members"]
+    assert handshake(member, 2379, pki / "ca.pem", company.directory / "client") == ""
+    assert handshake(member, 2379, pki / "ca.pem", lost / "client").startswith(
+        "refused"
+    )
+
+
 @pytest.mark.slow
 def test_lost_pki_directory_is_recreated_from_the_hosts(
     project: NewProject, hosts: Hosts
@@ -280,16 +330,8 @@ def test_lost_pki_directory_is_recreated_from_the_hosts(
     found = findings(new.inv("doctor", "--json"), "pki", "error")
     assert any("pki/ca.pem" in text and "pki/peer-ca.pem" in text for _, text in found)
     new.refuses(3, "docs/certificates.md#recover-a-lost-pki", task=["rotate-ca"])
-    for name in NAMES:
-        shutil.copytree(f"/proc/{hosts.pid(name)}/root{SSL}", pki / "members" / name)
-    for name in (
-        "ca.pem",
-        "peer-ca.pem",
-        "client.pem",
-        "client-key.pem",
-        "revoked.crl",
-    ):
-        shutil.copy(pki / "members/etcd01" / name, pki)
+    run_tasks(new, copy_pki_from_the_hosts(new))
+    assert not [*pki.glob("trusted*")]
     with Writer(new, fresh=True) as writer:
         new.start("rotate-ca", "--yes").end(LONG).ok()
     assert writer.lost() == {}

@@ -153,3 +153,23 @@ def test_access_of_root_is_mentioned_only_for_a_new_ca(
     for expected in (1, 0):
         trust_file(run, A, B)
         assert capsys.readouterr().err.count("CN root will have full") == expected
+
+
+def test_other_ca_in_a_copied_bundle_is_imported(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = run.keystore.certificate("ca")
+    path.write_bytes(path.read_bytes() + to_pem([A, B]))
+    trust_file(run, A)
+    assert trusted(run) == [[A], []]
+    trust_member(run, monkeypatch, ca_files={paths.CLIENT_CA: path.read_text()})
+    assert trusted(run) == [[A, B], []]
+
+
+def test_new_ca_of_a_rotation_is_not_imported(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    CaRollover(run.keystore).add_new_cas(NOW)
+    both = run.keystore.certificate("ca").read_text()
+    trust_member(run, monkeypatch, ca_files={paths.CLIENT_CA: both})
+    assert trusted(run) == [[], []]
