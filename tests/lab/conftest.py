@@ -11,13 +11,14 @@ import pytest
 
 from tests.stores.faulty_s3 import faulty
 from tests.support.cluster import kept
+from tests.support.cluster.retire import add_service_that_wants_etcd
 from tests.support.cluster.sftp_store import sftp_folder
 from tests.support.hosts import NAMES, VERSION, Hosts, Project, install, members
 from tests.support.local_etcd.random_requests import Etcd
 from tests.support.local_etcd.recorded import Recorded, programs_of, sites_in
 from tests.support.machines.control_machine import reader
 from tests.support.parts_plugin import is_slow
-from tests.support.projects import five, ours, project
+from tests.support.projects import NewProject, five, ours, project
 from tests.support.scenarios import guide, installations
 from tests.support.scenarios.long_lived import LongLived, SavedCluster
 from tests.support.services.notifications import Listener
@@ -75,6 +76,12 @@ def long_lived(
     """
     assert is_slow(request.node), "the cluster is slow to build; mark the test as slow"
     return lambda version=VERSION: _saved_clusters(version).start()
+
+
+@pytest.fixture
+def service_wants_etcd(project: NewProject, hosts: Hosts) -> None:
+    """Enable a service that wants etcd, after ``project`` has reset the hosts."""
+    add_service_that_wants_etcd(hosts)
 
 
 @pytest.fixture

@@ -28,13 +28,14 @@ WORDS = re.compile(
     r"|stop (?:it|th|all|etcd|other|Patroni|PostgreSQL)"
     r"|(?:re|un)?mount (?:a|it|the|one)|reboot (?:it|both|the)|reload sshd"
     r"|(?:enable|disable) (?:one|it|etcd)\b|open port|repair the disk|rename (?:it|the)\b"
-    r"|(?:delete|remove|move) (?:it|its|that|the|them|some)\b(?!.*(?:config\b|\bpki))"
+    r"|(?:delete|remove|move) "
+    r"(?:it|its|that|the|them|this|some|\S*\.pem)\b(?!.*config\b)"
     r"|change it|put it back|put /|make it listen|install CA|give (?:all|them)"
-    r"|synchronize the|free some space|restore that file)",
+    r"|synchronize the|free (?:some space|that port)|restore that file)",
     re.IGNORECASE,
 )
 # These packages advise only about the control machine or the lab.
-LOCAL = re.compile(r"etcdops/(cli|config|output|pki|tasks/(lab|init|config))/")
+LOCAL = re.compile(r"etcdops/(cli|config|output|tasks/(lab|init|config))/")
 # The arguments of these calls are scripts or plan lines.
 NOT_SHOWN_AS_ADVICE = re.compile(r"(\.run|\.then|check_output|\bStep(\.on)?|\.step)$")
 PLAN_LINE = re.compile(r"^(\{\}|here)  |  \(|\n")

@@ -65,6 +65,7 @@ def test_advice_is_listed_once_in_order() -> None:
         ("etcdops/a.py", 'x = "to restart it: `inv restart`"', None),
         ("etcdops/a.py", '"""Stop etcd."""', None),
         ("etcdops/a.py", 'host.run("systemctl stop etcd")', None),
+        ("etcdops/pki/a.py", 'x = "move this CA"', "etcdops/pki/a.py: move this CA"),
         ("files/a.sh", 'echo "restart etcd"', "files/a.sh: restart etcd"),
         ("docs/a.md", "# A disk\nWait. Stop\netcd.\n# Other\n", "docs/a.md#a-disk"),
     ],
@@ -72,6 +73,6 @@ def test_advice_is_listed_once_in_order() -> None:
 def test_advice_is_found_in_commands_and_in_words(
     tmp_path: Path, path: str, text: str, expected: str | None
 ) -> None:
-    (tmp_path / path).parent.mkdir()
+    (tmp_path / path).parent.mkdir(parents=True)
     (tmp_path / path).write_text(text)
     assert find_advice(tmp_path) == ({expected} if expected else set())

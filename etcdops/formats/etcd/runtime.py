@@ -15,6 +15,8 @@ from etcdops import paths
 
 CONTAINERS = "docs/kubernetes.md#manage-etcd-in-containers"
 MANUAL_REJOIN = "docs/adopt.md#rejoin-a-member-manually"
+OLD_HOSTS = "docs/restore.md#handle-old-hosts-that-come-back"
+RETIRE_MEMBER = "docs/members.md#retire-an-old-member"
 REPAIR_BEFORE_ADOPTING = "docs/adopt.md#repair-a-cluster-before-adopting-it"
 
 

@@ -370,10 +370,7 @@ def _host_problems(service: ServiceFacts) -> Iterator[Cause]:
     if service.port:
         what = f"port {service.port}, which etcd needs, is in use by"
         message = f"{what} {service.port_owner}"
-        # A process without a unit may be restarted by anything, or be a live etcd.
-        if service.port_owner.endswith(".service"):
-            stop = f"systemctl disable --now {service.port_owner}"
-            yield Cause(Fault.STOPPED, message, command=stop)
+        # No command: the owner may be a live etcd, or be started by another unit.
         yield Cause(Fault.STOPPED, message, "free that port permanently")
     # The start task corrects the ownership.
     if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):

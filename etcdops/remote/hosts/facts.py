@@ -336,14 +336,14 @@ class HostFacts:
     def may_serve(self) -> bool:
         """Whether this host is a member of the cluster and still has its data.
 
-        A stopped member whose unit is disabled does not count: it may belong to an old
-        cluster whose hosts came back after `inv recover`.
+        A stopped member whose unit is disabled or masked does not count: it may belong
+        to an old cluster whose hosts came back after `inv recover`.
         """
         return (
             bool(self.identity)
             and self.has_data
             and not self.view.has_lost_wal
-            and (self.is_running or self.unit.enabled != "disabled")
+            and (self.is_running or self.unit.enabled not in ("disabled", "masked"))
         )
 
 

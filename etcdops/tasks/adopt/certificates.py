@@ -108,7 +108,7 @@ def find(
     refusals += [
         Refused(
             f"{name} in pki.dir belongs to another cluster",
-            hint="move that directory away, or set a different pki.dir",
+            hint="set a different pki.dir",
             kind="pki-of-other-cluster",
         )
         for name in ca_files

@@ -193,8 +193,10 @@ def start_existing_members(
     stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
     preflight.refuse(preflight.restart_safety.data_at_risk(facts, [*stopped, *hanging]))
+    preflight.refuse(preflight.data.starts_second_cluster(facts, stopped))
     up = {name for name in members if name in stopped or not _is_down(facts[name])}
     needed = quorum(len(run.names))
+    in_place = [name for name in members if not facts[name].has_moved]
 
     def start_stopped() -> None:
         run.ui.step(f"Start {', '.join(stopped)}")
@@ -203,7 +205,7 @@ def start_existing_members(
             facts,
             dict.fromkeys(stopped, "start"),
             can_serve=len(up) >= needed,
-            waits=len(members) >= needed,  # otherwise, none would become ready
+            waits=len(in_place) >= needed,  # otherwise, none would become ready
         )
 
     steps = [
@@ -222,8 +224,8 @@ def start_existing_members(
 
 
 def _why_skipped(fact: HostFacts) -> str:
-    if fact.unit.enabled == "disabled":
-        return "its unit is disabled"
+    if fact.unit.enabled in ("disabled", "masked"):
+        return f"its unit is {fact.unit.enabled}"
     return "it has lost its data, or has never joined the cluster"
 
 

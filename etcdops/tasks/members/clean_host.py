@@ -11,6 +11,7 @@ from etcdops import host_scripts, paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, OpsError, OtherCluster, cause
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
@@ -35,13 +36,6 @@ MEMBER_FILES = (
     paths.RECEIVED,
     *paths.TIMES_FILES,
     paths.IDENTITY,
-)
-# This does not remove all of /etc/etcd: on an adopted host, other programs may keep
-# keys there.
-MANUAL_CLEANUP = (
-    f"`systemctl disable --now etcd etcdops-backup.timer`; `rm -f {paths.CONF}"
-    f" {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT} {paths.PEER_CA}"
-    f" {paths.REVOKED}`; `test -e {paths.INHERITED_CA} || rm -f {paths.CLIENT_CA}`"
 )
 FORGET_DEPENDENTS = host_scripts.DEPENDENTS.then("forget_dependents")
 
@@ -132,7 +126,7 @@ def clean(run: Run, name: str, fact: HostFacts) -> None:
     except HostsFailed as error:
         run.ui.warn(
             f"{cause(error)}; etcd may still be installed on that host; once the"
-            f" problem is fixed, run these commands on the host: {MANUAL_CLEANUP}"
+            f" problem is fixed, see {RETIRE_MEMBER}"
         )
 
 
@@ -180,5 +174,5 @@ def warn_not_cleaned(run: Run, name: str, error: OpsError) -> None:
         return
     run.ui.warn(
         f"{name} did not respond, so etcd is still installed on its host; when the"
-        f" host is back, run these commands on it: {MANUAL_CLEANUP}"
+        f" host is back, see {RETIRE_MEMBER}"
     )

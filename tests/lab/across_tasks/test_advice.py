@@ -134,12 +134,6 @@ MORE_HOST_FAULTS = {
         f"systemctl stop etcd; chown 0 {DATA}/member/snap/db; systemctl start etcd",
         ["start"],
     ),
-    "port taken": HostFault(
-        # The first sleep is the listener's command; the second lets it bind the port.
-        "systemctl stop etcd; systemd-run --unit=test-port systemd-socket-activate -l"
-        " 2380 sleep 600; sleep 0.5; timeout 5 systemctl start etcd",
-        ["etcd02: systemctl disable --now test-port.service", "start"],
-    ),
     "program that may not run": HostFault(
         f"chmod 644 {PROGRAM}; systemctl restart etcd", ["deploy"]
     ),
@@ -174,28 +168,6 @@ def test_advice_repairs_a_host_fault(
     hosts.sh("etcd02", fault.happen, check=False)
     assert follow(cluster) == fault.typed
     cluster.adopt()
-
-
-PORT_UNIT = """[Unit]
-Before=etcd.service
-[Service]
-ExecStart=systemd-socket-activate -l 2380 sleep 600
-ExecStartPost=sleep 0.5
-[Install]
-WantedBy=multi-user.target"""
-
-
-@pytest.mark.slow
-def test_service_on_a_port_of_etcd_stays_stopped_after_a_reboot(project, hosts):
-    ours = project()
-    ours.inv("deploy").ok()
-    hosts.put("etcd02", "/etc/systemd/system/test-port.service", PORT_UNIT, 0o644)
-    script = "systemctl stop etcd; systemctl enable --now test-port"
-    hosts.sh("etcd02", f"{script}; timeout 5 systemctl start etcd", check=False)
-    follow(ours)
-    hosts.lab.off("etcd02")
-    hosts.lab.on("etcd02")
-    hosts.eventually(lambda: ours.inv("health").code == 0)
 
 
 # The sleep stands in for an etcd that never reports readiness.

@@ -10,12 +10,13 @@ from etcdops.formats.etcd.credentials import PASSWORD_ENV_VAR
 from etcdops.paths import CONF, DATA_DIR, STATE_DIR
 from tests.support.cluster import kept
 from tests.support.cluster.releases import archives, on
+from tests.support.cluster.retire import retire, stays_down_after_a_reboot
 from tests.support.hosts import NAMES, OLD, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.procedures import code_blocks, filled_in, run_tasks
 from tests.support.projects import NewProject
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("service_wants_etcd")]
 
 
 def survives_restarts(project: Project, name: str, keys: dict[str, str]) -> None:
@@ -82,7 +83,6 @@ def test_unused_copy_is_set_aside_on_all_hosts_at_once(
 def test_documented_steps_free_a_host_of_a_former_cluster(
     project: NewProject, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    (commands,) = code_blocks("commands.md", "The cluster check")
     former = Project(
         hosts,
         tmp_path_factory.mktemp("former"),
@@ -93,10 +93,9 @@ def test_documented_steps_free_a_host_of_a_former_cluster(
     former.inv("deploy").ok()
     former.inv("put", "/former", "unwanted").ok()
 
-    hosts.sh("etcd02", f"set -e\n{commands}")
-    hosts.lab.off("etcd02")
-    hosts.lab.on("etcd02")
-    assert hosts.sh("etcd02", "systemctl is-active etcd; true") == "inactive"
+    retire(hosts, "etcd02", frees_host=True)
+    stays_down_after_a_reboot(hosts, "etcd02")
+    assert hosts.sh("etcd02", "grep -rls 'PRIVATE KEY' /etc/etcd; true") == ""
     ours.inv("deploy", "--yes").ok()
     survives_restarts(ours, "etcd02", {})
 

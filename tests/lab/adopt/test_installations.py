@@ -9,9 +9,15 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from tests.support.cluster.adoption import reread, skeleton, taken_over
 from tests.support.cluster.directories import elsewhere, run_all, stored_in
 from tests.support.cluster.findings import findings
+from tests.support.cluster.retire import (
+    add_service_that_wants_etcd,
+    retire,
+    stays_down_after_a_reboot,
+)
 from tests.support.hosts import BARE, NAMES, VERSION, Hosts, members
 from tests.support.phrases import phrase
 from tests.support.projects import NewProject
@@ -249,9 +255,11 @@ def test_stopped_installation_is_refused_until_it_is_moved_aside(
     bare.sh(FIRST, f"systemctl start {kind.unit_name}")
     assert old_client_reads(bare, kind)
 
-    (move_aside,) = re.findall(r"systemctl disable .*", said)
+    ((unit, move_aside),) = re.findall(r"retire (\S+\.service) .*?: (mv .*)", said)
+    add_service_that_wants_etcd(bare, unit, [FIRST])
+    retire(bare, FIRST, unit=unit)
     bare.sh(FIRST, move_aside)
-    assert bare.sh(FIRST, f"systemctl is-enabled {kind.unit_name}; true") == "disabled"
+    stays_down_after_a_reboot(bare, FIRST)
     bare.sh(FIRST, "rm -f /usr/local/bin/etcd*")
     assert "enable-tls" not in ours.inv("deploy").ok().stderr
 
@@ -265,9 +273,10 @@ def test_package_blocks_a_deploy_only_once_it_has_held_data(
     kind = replace(DEBIAN, version=version)
     kind.build(bare, [FIRST])
     bare.sh(FIRST, "systemctl restart etcd")
-    (stop,) = re.findall("systemctl disable .*", ours.refuses(3).stderr)
-    bare.sh(FIRST, stop)
+    ours.refuses(3, RETIRE_MEMBER)
+    retire(bare, FIRST)
     ours.inv("deploy", "--dry-run").ok()
+    bare.sh(FIRST, "systemctl unmask etcd")
 
     write = f"{kind.etcdctl(FIRST)} put /a 1"
     if version != VERSION:

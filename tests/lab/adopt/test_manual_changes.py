@@ -16,6 +16,7 @@ from tests.support.cluster.manual_steps import (
     survives_restarts,
     wait_until_healthy,
 )
+from tests.support.cluster.retire import retire
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.projects import NewProject
 from tests.support.scenarios import guide
@@ -28,7 +29,7 @@ from tests.support.scenarios.installations import (
     files_in,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("service_wants_etcd")]
 FIRST = NAMES[0]
 ADOPT = ("adopt", guide.ALL[0])
 # The settings are flags in the unit, so an edit has no effect without a reload.
@@ -273,9 +274,9 @@ def test_data_is_migrated_with_a_snapshot(project: NewProject, bare: Hosts) -> N
         bare.sh(FIRST, f"cd {RELEASE}; {save}")
         saved = guide.root(bare, FIRST) / RELEASE.lstrip("/") / "old.db"
         (ours.directory / saved.name).write_bytes(saved.read_bytes())
-        bare.sh(FIRST, commands.starting("systemctl").replace("etcd", kind.unit_name))
+        retire(bare, FIRST, unit=kind.unit_name)
     finally:
-        bare.sh(FIRST, f"systemctl disable --now {kind.unit_name}; rm {kind.unit}")
+        bare.sh(FIRST, f"systemctl disable --now {kind.unit_name}; rm {kind.unit}*")
     _, task, file = commands.starting("./inv").split()
     ours.inv(task, str(ours.directory / file), "--yes").ok()
     ours.healthy()

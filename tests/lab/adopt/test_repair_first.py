@@ -12,6 +12,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.formats.etcd.runtime import REPAIR_BEFORE_ADOPTING
+from tests.support.cluster.retire import retire
 from tests.support.hosts import NAMES, ROOT, Hosts, Project
 from tests.support.phrases import phrase
 from tests.support.projects import NewProject
@@ -26,7 +27,7 @@ from tests.support.scenarios.installations import (
     files_in,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("service_wants_etcd")]
 FIRST = NAMES[0]
 ADOPT = ("adopt", guide.ALL[0])
 REPLACES = phrase("this replaces another etcd installation")
@@ -117,7 +118,8 @@ def dead_cluster(project: NewProject, hosts: Hosts, kind: Installation) -> Proje
         f"systemctl stop etcd; dd if=/dev/zero of={database} bs=8k count=1"
         " conv=notrunc; ! systemctl start etcd"
     )
-    hosts.each(f"{from_manual('systemctl')}; rm -f /usr/local/bin/etcd*")
+    retire(hosts, *NAMES)
+    hosts.each("rm -f /usr/local/bin/etcd*")
     return project(version=kind.version)
 
 

@@ -7,10 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
+from tests.support.cluster.retire import retire
 from tests.support.hosts import Hosts, Project, members
 from tests.support.projects import NewProject
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("service_wants_etcd")]
 
 
 def survives_a_reboot(ours: Project, name: str) -> None:
@@ -66,8 +68,7 @@ def test_member_of_a_retired_cluster_is_set_aside_and_joins(
     ours.config["members"] = members("etcd01", "etcd02")
     ours.write()
     add = ("add-member", "etcd02")
-    advice = ours.refuses(3, task=add, kind="data-of-other-cluster").stderr
-    (set_aside,) = re.findall("systemctl disable .*", advice)
-    hosts.sh("etcd02", set_aside)
+    ours.refuses(3, RETIRE_MEMBER, task=add, kind="data-of-other-cluster")
+    retire(hosts, "etcd02", frees_host=True)
     ours.inv(*add).ok()
     survives_a_reboot(ours, "etcd02")

@@ -235,7 +235,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, list[str]]] = {
         "account",
         "note",
         "etcd02",
-        ["/bin/sh", "usermod --shell /usr/sbin/nologin etcd"],
+        ["/bin/sh"],
     ),
     "data of another cluster": (
         on(

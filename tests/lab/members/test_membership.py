@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.pki.ca import CA
 from tests.support.clients.writer import Writer
 from tests.support.cluster.members import (
@@ -24,6 +24,7 @@ from tests.support.cluster.members import (
     reread,
 )
 from tests.support.cluster.restarts import leader
+from tests.support.cluster.retire import retire
 from tests.support.hosts import BARE, LISTING, NAMES, NEW, VERSION, Hosts, Project
 from tests.support.phrases import phrase
 from tests.support.projects import NewProject
@@ -130,8 +131,7 @@ def test_only_the_dead_member_is_removable_and_it_cannot_rejoin(
         hosts.eventually(lambda: writer.acknowledged)
         done = ours.as_planned("remove-member", "etcd03", "--yes")
     assert writer.lost(without=[address("etcd03")]) == {}
-    by_hand = re.search(r"systemctl disable --now etcd etcdops-.*", done.stderr)
-    assert by_hand, done
+    assert RETIRE_MEMBER in done.stderr
     is_gone(ours, "etcd03")
     hosts.lab.on("etcd03")
     hosts.eventually(
@@ -144,9 +144,9 @@ def test_only_the_dead_member_is_removable_and_it_cannot_rejoin(
     assert hosts.sh("etcd03", "systemctl is-active etcd; true") == "activating"
     assert listed(ours, "etcd01") == {"etcd01", "etcd02"}
     assert let_in(ours, "etcd03") == []
-    hosts.sh("etcd03", by_hand[0])
+    retire(hosts, "etcd03", frees_host=True)
     keys = "grep -rls 'PRIVATE KEY' /etc/etcd"
-    assert hosts.sh("etcd03", f"{keys}; systemctl is-enabled etcd; true") == "disabled"
+    assert hosts.sh("etcd03", f"{keys}; systemctl is-enabled etcd; true") == "masked"
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from tests.support.clients.writer import Writer
 from tests.support.cluster import kept
 from tests.support.cluster.by_hand import restore_with_flags
@@ -216,7 +217,7 @@ def test_replacement_needs_quorum_and_network_and_can_resume(
     assert listed(ours, "etcd01") == set(OTHERS)
     assert (ours.directory / "config.yaml").read_text() == text
     done = ours.inv(*task).ok()
-    assert "systemctl disable --now etcd" in done.stderr
+    assert RETIRE_MEMBER in done.stderr
     five.lab.on("etcd02")
     # The old member never finds a leader.
     five.eventually(

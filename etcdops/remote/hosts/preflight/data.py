@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.cluster_health import cluster_id_mismatch
 from etcdops.formats.etcd.quorum_and_leader import has_quorum, quorum
+from etcdops.formats.etcd.runtime import OLD_HOSTS
 from etcdops.formats.etcd.why_down import LOST_WAL, STATUS_HINT, disk_problem
 from etcdops.formats.etcd.why_unhealthy import (
     IN_OLD_CLUSTER,
@@ -32,6 +33,8 @@ from etcdops.remote.hosts.preflight.member_list import (
 from etcdops.remote.hosts.preflight.restart_safety import moved_dir_hint
 from etcdops.remote.hosts.preflight.split_brain import separate_clusters
 
+CHOOSE_CLUSTER_HINT = f"to choose which one to keep, see {OLD_HOSTS}"
+
 
 def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
     """Refuse if data is missing, is from another cluster, or predates a restore."""
@@ -49,25 +52,59 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
             yield from reasons
         elif fact.has_data:
             tokens[name] = fact.token
-    if len(set(tokens.values())) > 1:
+    if stopped := [*newer_cluster_is_stopped({name: facts[name] for name in tokens})]:
+        yield from stopped
+    elif len(set(tokens.values())) > 1:
         shown = ", ".join(f"{name}: {token}" for name, token in tokens.items())
-        hint = (
-            "on the hosts with the wrong data: `systemctl stop etcd`; then,"
-            f" {MOVE_DATA_HINT}"
-        )
-        times = {name: token_time(token) for name, token in tokens.items()}
-        newest = max(times, key=lambda name: times[name])
-        serving = [times[name] for name in times if facts[name].view.has_quorum]
-        # If a stopped member has newer data, the serving cluster is the abandoned one.
-        if serving and times[newest] > max(serving) and not facts[newest].is_running:
-            hint = f"{newest} has the newer data; on it: `systemctl start etcd`"
         yield Refused(
             f"the hosts hold data from different clusters ({shown})",
-            hint=hint,
+            hint=(
+                "on the hosts with the wrong data: `systemctl stop etcd`; then,"
+                f" {MOVE_DATA_HINT}"
+            ),
             kind="data-of-different-clusters",
         )
     if not stale_hosts:
         yield from members_in_different_clusters(facts)
+
+
+def _creation_times(facts: Facts) -> dict[str, str]:
+    """Return when the cluster of each member's data was created, or '' if unknown."""
+    return {
+        name: token_time(fact.token)
+        for name, fact in facts.items()
+        if fact.has_data and not fact.runtime.is_adopted
+    }
+
+
+def newer_cluster_is_stopped(facts: Facts) -> Iterator[Refused]:
+    """Refuse if the serving cluster is older than the data of a stopped member."""
+    times = _creation_times(facts)
+    serving = [name for name in times if facts[name].view.has_quorum]
+    newest = [name for name in times if times[name] == max(times.values())]
+    if serving and not any(facts[name].is_running for name in newest):
+        yield Refused(
+            "the hosts hold data from different clusters: the older one is serving on"
+            f" {', '.join(serving)}, and the newer one is stopped on"
+            f" {', '.join(newest)}",
+            hint=CHOOSE_CLUSTER_HINT,
+            kind="data-of-different-clusters",
+        )
+
+
+def starts_second_cluster(facts: Facts, names: Collection[str]) -> Iterator[Refused]:
+    """Refuse to start members that could serve next to a different cluster."""
+    times = _creation_times(facts)
+    serving = {time for name, time in times.items() if facts[name].view.has_quorum}
+    starting = {name: time for name, time in times.items() if name in names}
+    others = [name for name, time in starting.items() if time not in serving]
+    if others and len({*serving, *starting.values()}) > 1:
+        yield Refused(
+            f"starting {', '.join(others)} could make two clusters serve, because the"
+            " hosts hold data from different clusters",
+            hint=CHOOSE_CLUSTER_HINT,
+            kind="data-of-different-clusters",
+        )
 
 
 def data_missing(fact: HostFacts) -> Iterator[Refused]:
@@ -112,8 +149,7 @@ def still_in_old_cluster(facts: Facts) -> Iterator[Refused]:
         yield facts[name].refused(
             IN_OLD_CLUSTER,
             "to stop it, set its data aside and join it to the new cluster:"
-            f" `inv add-member {name}`; to keep the older one instead:"
-            " docs/restore.md#handle-old-hosts-that-come-back",
+            f" `inv add-member {name}`; to keep the older one instead: {OLD_HOSTS}",
             kind="older-cluster",
         )
 
@@ -126,13 +162,9 @@ def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
     if known := [*still_in_old_cluster(facts)] or [*separate_clusters(facts)]:
         yield from known
     elif shown := cluster_id_mismatch(views_of(facts)):
-        hint = (
-            "to choose which one to keep, see"
-            " docs/restore.md#handle-old-hosts-that-come-back"
-        )
         yield Refused(
             f"the members run in different clusters ({shown})",
-            hint=hint,
+            hint=CHOOSE_CLUSTER_HINT,
             kind="different-clusters",
         )
 

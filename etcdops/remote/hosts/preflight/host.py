@@ -16,6 +16,7 @@ from etcdops.formats.etcd.releases import (
     minor,
     serves_http_and_https,
 )
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.output import format_size
 from etcdops.remote.hosts import other_etcd, tls_stage
@@ -103,8 +104,7 @@ def unsuitable_host(
     if facts.runs_foreign_etcd:
         yield facts.refused(
             f"{RUNS_FOREIGN_ETCD} ({facts.executable}, {facts.unit.fragment})",
-            f"{ADOPT_HINT}; if no client needs it, on that host:"
-            " `systemctl disable --now etcd`",
+            f"{ADOPT_HINT}; if no client needs it, see {RETIRE_MEMBER}",
             kind="foreign-etcd",
         )
 
@@ -279,7 +279,7 @@ def data_of_unknown_origin(config: Config, facts: HostFacts) -> Iterator[Refused
 def _stopped_installation(member: Member, facts: HostFacts) -> Refused:
     """Refuse to replace another tool's etcd, whose clients would find no keys.
 
-    Its unit must be disabled too, or it would start an empty member at the next boot.
+    Its unit must be retired too, or it would start an empty member at the next boot.
     """
     ours = {member.client_endpoint.port, member.peer_endpoint.port}
 
@@ -291,12 +291,11 @@ def _stopped_installation(member: Member, facts: HostFacts) -> Refused:
         " remove its unit and settings"
     )
     if data := [*filter(shares_port, facts.other_data)]:
-        units = filter(shares_port, facts.other_units)
-        commands = [["systemctl", "disable", "--now", unit] for unit in units]
-        commands += [["mv", path, f"{path}.old"] for path in data]
+        units = " and ".join(filter(shares_port, facts.other_units)) or "its unit"
+        commands = [["mv", path, f"{path}.old"] for path in data]
         hint = (
-            "to keep using it, start it, then run `inv adopt`; otherwise make sure that"
-            " nothing starts it again, and move it aside on that host:"
+            "to keep using it, start it, then run `inv adopt`; otherwise retire"
+            f" {units} ({RETIRE_MEMBER}), and move its data aside on that host:"
             f" `{' && '.join(map(shlex.join, commands))}`"
         )
     return facts.refused(
@@ -341,9 +340,7 @@ def cannot_join(
     elif facts.has_data and facts.token not in tokens:
         yield facts.refused(
             f"{paths.DATA_DIR} holds data from a different cluster",
-            "if that cluster no longer needs this member, on that host:"
-            " `systemctl disable --now etcd &&"
-            f" mv {paths.DATA_DIR} {paths.DATA_DIR}.old`",
+            f"if that cluster no longer needs this member, see {RETIRE_MEMBER}",
             kind="data-of-other-cluster",
         )
 

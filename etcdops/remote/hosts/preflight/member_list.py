@@ -229,7 +229,7 @@ def new_addresses_hint(config: Config, facts: Facts) -> str:
         if fact.has_data and not (fact.has_moved or fact.is_running)
     ]
     if steps and stopped:
-        steps.insert(0, f"on {', '.join(stopped)}: `systemctl start --no-block etcd`")
+        steps.insert(0, f"`inv start {','.join(stopped)}`")
     return steps[0] if len(steps) == 1 else "; then ".join(steps)
 
 

@@ -78,9 +78,9 @@ def account(cluster: Inspection) -> FindingsAndSummary:
         if shell and not shell.endswith(("/nologin", "/false")):
             yield Finding(
                 "note",
-                f"its user {paths.USER} has a login shell ({shell})",
+                f"its user {paths.USER} has a login shell ({shell}), so whoever logs"
+                " in with it can read etcd's data and keys",
                 name,
-                f"on the host: `usermod --shell /usr/sbin/nologin {paths.USER}`",
             )
     if missing := sum(not host.has_user for host in cluster.hosts.values()):
         yield f"deploy will create the user {paths.USER} on {count(missing, 'host')}"

@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 from etcdops.formats.etcd.releases import logs_json_by_default
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.output import count, format_duration
 from etcdops.pki.client_advice import RESTART_APPLICATION
 from etcdops.tasks.doctor.inspection import Inspection
@@ -52,8 +53,8 @@ HINTS_BY_ERROR = {
     ),
 }
 NOT_A_MEMBER_HINT = (
-    "only members use the peer port; if that host was replaced or removed, run there:"
-    " `systemctl disable --now etcd`"
+    "only members use the peer port; if that host was replaced or removed, see"
+    f" {RETIRE_MEMBER}"
 )
 MEMBER_HINT = (
     "that is a member; to compare its files with pki.dir: `inv deploy --dry-run`"

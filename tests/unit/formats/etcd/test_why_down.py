@@ -144,8 +144,8 @@ CAUSES: dict[str, tuple[dict[str, Any], Fault, str]] = {
     "its port is taken by a service": (
         {"port": "2380", "port_owner": "other.service"},
         Fault.STOPPED,
-        "port 2380, which etcd needs, is in use by other.service; `systemctl disable"
-        " --now other.service`",
+        "port 2380, which etcd needs, is in use by other.service; free that port"
+        " permanently",
     ),
     "its port is taken by a program": (
         {"port": "2380", "port_owner": "nc (pid 12)"},

@@ -97,7 +97,7 @@ def test_hint_never_discards_the_newer_data() -> None:
         reason.hint
         for reason in preflight.data.data_of_other_cluster(config(), three(away, newer))
     ]
-    assert hints == ["etcd01 has the newer data; on it: `systemctl start etcd`"]
+    assert hints == [preflight.data.CHOOSE_CLUSTER_HINT]
 
 
 def test_a_new_token_is_later_than_the_old_one_if_the_clock_is_behind() -> None:

@@ -525,7 +525,8 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         [
             "etcd02: runs an etcd that etcdops did not set up (/usr/bin/etcd,"
             " /etc/systemd/system/etcd.service); if it belongs to this cluster, run inv"
-            " adopt; if no client needs it, on that host: systemctl disable --now etcd"
+            " adopt; if no client needs it, see"
+            " docs/members.md#retire-an-old-member"
         ],
     ),
     "TLS wanted, plain http runs": (
@@ -1305,7 +1306,7 @@ RECOVER = (
             NAMES,
             NAMES[2:],
             (
-                "on etcd01, etcd02: `systemctl start --no-block etcd`; then"
+                "`inv start etcd01,etcd02`; then"
                 " `inv move-member etcd03 --address=192.0.2.13`"
             ),
         ),
@@ -1313,7 +1314,7 @@ RECOVER = (
             NAMES,
             NAMES[1:],
             (
-                "on etcd01: `systemctl start --no-block etcd`; then"
+                "`inv start etcd01`; then"
                 " `inv move-member etcd02 --address=192.0.2.12`; then"
                 " `inv move-member etcd03 --address=192.0.2.13`"
             ),

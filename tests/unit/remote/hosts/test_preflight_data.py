@@ -33,7 +33,7 @@ NEWER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2027")}
 OLDER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2025")}
 MOVED = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"}
 FIVE = {"ETCD_INITIAL_CLUSTER": ",".join(f"m{n}=https://m{n}:2380" for n in range(5))}
-STOP, START = "`systemctl stop etcd`", "`systemctl start etcd`"
+STOP = "`systemctl stop etcd`"
 
 # The host, the kind and a part of the hint of each refusal.
 Expected = list[tuple[str, str, str]]
@@ -135,7 +135,7 @@ DIFFERENT = "data-of-different-clusters"
         "older data": (three(serving, down(conf=OLDER)), [("", DIFFERENT, STOP)]),
         "newer data on a stopped member": (
             three(serving, down("etcd02", conf=NEWER)),
-            [("", DIFFERENT, START)],
+            [("", DIFFERENT, data.CHOOSE_CLUSTER_HINT)],
         ),
         "newer data on a running member": (
             three(serving, serving(conf=NEWER, view=silent())),

@@ -16,6 +16,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import start_stop_restart
 from tests.support.builders.cluster_state import (
     NAMES,
+    TOKEN,
     config,
     fresh,
     hanging,
@@ -93,12 +94,40 @@ def test_member_stuck_after_a_partial_upgrade_counts_as_down(state, is_down):
     assert start_stop_restart._is_down_between_releases(config(), facts) == is_down
 
 
-def test_member_that_would_not_start_at_boot_stays_down(start: Start) -> None:
+@pytest.mark.parametrize("state", ["disabled", "masked"])
+def test_member_that_would_not_start_at_boot_stays_down(start: Start, state) -> None:
     """Old hosts that return after `inv recover` could form the old cluster's quorum."""
-    disabled = UnitFact("inactive", "disabled")
+    disabled = UnitFact("inactive", state)
     assert (
         start(serving("etcd02", unit=disabled), serving("etcd03", unit=disabled)) == []
     )
+
+
+NEWER = {"ETCD_INITIAL_CLUSTER_TOKEN": TOKEN.replace("2026", "2027")}
+
+
+def down(name: str, **known: Any) -> HostFacts:
+    return stopped(name, view=silent(), **known)
+
+
+@pytest.mark.parametrize("other", [serving, down])
+def test_member_is_not_started_next_to_a_different_cluster(start: Start, other) -> None:
+    with pytest.raises(Refused) as caught:
+        start(other("etcd01", conf=NEWER), down("etcd02"))
+    assert [reason.kind for reason in caught.value.reasons] == [
+        "data-of-different-clusters"
+    ]
+
+
+def test_member_of_the_serving_cluster_starts_next_to_an_old_one(start: Start) -> None:
+    new = serving("etcd01", conf=NEWER), down("etcd02", conf=NEWER)
+    assert start(*new, serving("etcd03")) == [("until ready", ["etcd02"])]
+
+
+def test_members_that_have_moved_do_not_count_toward_the_quorum(start: Start) -> None:
+    old_address = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://192.0.2.99:2380"}
+    moved = serving("etcd02", conf=serving().conf | old_address, view=silent())
+    assert start(stopped("etcd01"), moved) == [("begin", ["etcd01"])]
 
 
 AWAY = Unreachable("no answer")

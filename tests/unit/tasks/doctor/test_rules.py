@@ -704,8 +704,8 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
         "check account",
         hosts(host(fresh("etcd02"), account="etcd:x:1001:1001::/home/etcd:/bin/bash")),
         [
-            "note etcd02: its user etcd has a login shell (/bin/bash); on the host:"
-            " usermod --shell /usr/sbin/nologin etcd"
+            "note etcd02: its user etcd has a login shell (/bin/bash), so whoever logs"
+            " in with it can read etcd's data and keys; "
         ],
     ),
     "account for a service": (

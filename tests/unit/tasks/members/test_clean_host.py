@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import HostError, HostsFailed, Refused
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.host_scripts import CLEAN_HOST, REMOVE_SCHEDULE
-from etcdops.output.markup import plain
 from etcdops.paths import BACKUP_FILES, BACKUP_TIMER, CONF, CURRENT, IDENTITY
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.members import clean_host
@@ -76,7 +76,7 @@ def test_failed_cleanup_is_only_a_warning(
     )
     said = capsys.readouterr().err
     assert "Read-only file system; etcd may still be installed on that host" in said
-    assert plain(clean_host.MANUAL_CLEANUP) in said
+    assert RETIRE_MEMBER in said
 
 
 def test_host_that_waits_for_its_disk_is_not_cleaned() -> None:

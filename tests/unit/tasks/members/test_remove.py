@@ -17,6 +17,7 @@ from etcdops.config.load import load_config
 from etcdops.errors import Refused, Unreachable, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.host_results import HostResults
 from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import Facts, HostFacts
@@ -452,7 +453,7 @@ def test_manual_cleanup_is_advised_only_for_an_unreachable_host(
     monkeypatch.setattr(cluster.run.ui, "warn", warnings.append)
     cluster.facts["etcd03"] = host
     cluster.remove("etcd03")
-    advice = [text for text in warnings if remove.clean_host.MANUAL_CLEANUP in text]
+    advice = [text for text in warnings if RETIRE_MEMBER in text]
     assert [text.split()[0] for text in advice] == warned
 
 
