@@ -267,6 +267,7 @@ def _read_default(
             or read_from(backups, wanted, start)[1]
         )
     elif no_backup:
+        ui.line("the history has no deletion to undo")
         raise no_backup
     elif backup.missing - left_deleted:
         ui.warn(
