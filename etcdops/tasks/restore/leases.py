@@ -19,7 +19,6 @@ from typing import Self
 
 from etcdops.errors import OpsError, Reason
 from etcdops.formats.etcd.quorum_and_leader import quorum
-from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.formats.etcd_state.leases import HeldKeys, Holdings, holdings_in, renumber
@@ -167,14 +166,7 @@ class LeaseCutover:
         return replace(snapshot, path=path, info=info)
 
 
-def may_have_leases(snapshot: Path) -> bool:
-    """Return whether a snapshot has a lease, or cannot be read."""
-    with tolerate(OpsError), Database(snapshot) as db:
-        return any(True for _ in db.bucket(b"lease"))
-    return True
-
-
-def request_restart(run: Run, *, may_have_patroni: bool = True) -> None:
+def request_restart(run: Run) -> None:
     """List the restart of the applications as left to do, once.
 
     This is for data that goes into service with leases that could not be ended. Patroni

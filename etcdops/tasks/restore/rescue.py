@@ -18,7 +18,6 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots import create
 from etcdops.remote.hosts.facts import views_of
-from etcdops.tasks.restore import leases
 from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
 
 SAVE_LAST_SNAPSHOT = "save a final snapshot of the current cluster"
@@ -29,15 +28,13 @@ SAVE_LAST_SNAPSHOT = "save a final snapshot of the current cluster"
 RETRYABLE_ERRORS = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
 
 
-def save_last_snapshot(backups: Backups, old: OldCluster) -> bool:
+def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
     """Store a rescue backup of the running cluster, or of each after a split brain.
 
-    Without a quorum, the snapshot comes from the most up-to-date member. Return whether
-    the cluster may have leases, which only a complete snapshot can rule out.
+    Without a quorum, the snapshot comes from the most up-to-date member.
     """
     run = backups.run
     parts = find_subclusters(views_of(old.facts))
-    without_leases = []
     for part in parts:
         views = HostResults({name: old.facts[name].view for name in part.names})
         path = backups.work / "last-snapshot.db"
@@ -45,9 +42,6 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> bool:
         run.ui.step(f"Take a final snapshot of {what}")
         try:
             manifest = create.snapshot_best_effort(run, views, path)
-            is_complete = create.can_take_complete_snapshot(views)
-            if is_complete and not leases.may_have_leases(path):
-                without_leases.append(part)
             backups.repository.add_rescue(path, manifest)
         except OpsError as error:
             # A full disk or damaged data may be the very reason for the restore.
@@ -64,4 +58,3 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> bool:
         finally:
             # This run may save another snapshot to the same path.
             path.unlink(missing_ok=True)
-    return not parts or without_leases != list(parts)
