@@ -6,14 +6,17 @@ import errno
 import os
 import shutil
 import sys
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from etcdops import atomic_file, local_files
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import OpsError
 from etcdops.output import Progress
+from etcdops.recovery.store import hung_directory
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import (
     AccessDenied,
@@ -28,6 +31,8 @@ from etcdops.recovery.store.store import (
 from etcdops.recovery.store.workspace import LOCK_TIMEOUT
 from etcdops.remote.ssh.timeouts import timeout_for_size
 from etcdops.tolerated import tolerate
+
+T = TypeVar("T")
 
 # The errors that indicate that a hard link is impossible, in order: vfat, CIFS, exFAT
 # on macOS (where ENOTSUP differs from EOPNOTSUPP), sshfs, and a link across mounts.
@@ -62,7 +67,7 @@ def pin_in_workspace(path: Path, store: Path, work: Path) -> Path:
     ``store`` is therefore hard-linked into ``work``, or copied if that is not possible.
     Any other path is returned unchanged, since no run deletes it.
     """
-    if path.parent.resolve() != store.resolve():
+    if path.parent.resolve() != hung_directory.resolve(store):
         return path
     pinned = work / path.name
     with file_errors(path, "read"):
@@ -85,6 +90,12 @@ class LocalStore(Store):
         self._directory = directory
 
     def files(self, directory: str = "") -> dict[str, int]:
+        return self._unless_hung(partial(self._list, directory))
+
+    def _unless_hung(self, work: Callable[[], T]) -> T:
+        return hung_directory.unless_hung(self._directory, work, self.activity)
+
+    def _list(self, directory: str) -> dict[str, int]:
         files: dict[str, int] = {}
         # A missing directory counts as empty.
         with (
@@ -100,19 +111,20 @@ class LocalStore(Store):
         return files
 
     def exists(self) -> bool:
-        return local_files.is_dir(self._directory)
+        return self._unless_hung(partial(local_files.is_dir, self._directory))
 
     def read(self, name: str) -> Iterator[bytes]:
-        path = self._directory / name
+        chunks = read_chunks(self._directory / name)
         with (
             _translate_errnos(NoAccess, TRANSIENT_ERRNOS),
             _translate_errnos(AccessDenied, PERMISSION_ERRNOS),
         ):
-            for chunk in read_chunks(path):
+            while chunk := self._unless_hung(partial(next, chunks, b"")):
                 self.activity.record()
                 yield chunk
 
     def put(self, name: str, content: bytes) -> None:
+        hung_directory.require_response(self._directory)
         path = self._directory / name
         part = self._directory / unique_part_name(name)
         with file_errors(path):
@@ -128,6 +140,7 @@ class LocalStore(Store):
                 part.unlink(missing_ok=True)
 
     def try_delete(self, names: Sequence[str]) -> dict[str, OpsError]:
+        hung_directory.require_response(self._directory)
         errors = {}
         for name in names:
             path = self._directory / name
@@ -145,6 +158,7 @@ class LocalStore(Store):
         return errors
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
+        hung_directory.require_response(self._directory)
         with file_errors(self._directory):
             atomic_file.create_secret_dir(self._directory, needs_chmod=False)
         with self._locked(manifest):
@@ -172,6 +186,7 @@ class LocalStore(Store):
         return atomic_file.locked(self._directory, timeout)
 
     def remove_each(self, manifests: Sequence[Manifest]) -> Iterator[Manifest]:
+        hung_directory.require_response(self._directory)
         for manifest in manifests:
             document = self._directory / manifest.document
             with (

@@ -16,6 +16,7 @@ from etcdops import atomic_file, local_files
 from etcdops.atomic_file import file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
+from etcdops.recovery.store.hung_directory import HungDirectory, require_response
 from etcdops.tolerated import report_tolerated, tolerate
 
 WORKSPACE_PREFIX = ".work-"
@@ -37,9 +38,11 @@ def workspace_for(config: Config) -> AbstractContextManager[Path]:
     if config.backup.age:
         # A run that was killed before backup.age was set may have left an unencrypted
         # snapshot. The cleanup is best-effort.
-        with suppress(OSError):
+        with suppress(OSError, HungDirectory):
+            require_response(directory)
             _delete_unused(directory)
         directory = config.resolve(PROJECT_WORK_DIR)
+    require_response(directory)
     return workspace(directory)
 
 
@@ -47,13 +50,15 @@ def workspace_for(config: Config) -> AbstractContextManager[Path]:
 def workspace_with_fallback(config: Config) -> Iterator[Path]:
     """Create a workspace like ``workspace_for``, or else in the project directory.
 
-    Fall back if backup.dir is unavailable, is read-only, or has less free space,
+    Fall back if backup.dir is unavailable, hung or read-only, or has less free space,
     because none of that should prevent a restore.
     """
+    directory = config.resolve(config.backup.dir)
     project_work_dir = config.resolve(PROJECT_WORK_DIR)
     with ExitStack() as stack:
         try:
-            config.resolve(config.backup.dir).stat()  # only a backup may create it
+            require_response(directory)
+            directory.stat()  # only a backup may create it
             work = stack.enter_context(workspace_for(config))
         except (OpsError, OSError) as error:
             report_tolerated(error)
