@@ -21,6 +21,7 @@ HELPERS = {
     "dependents",
     "find-wal-file",
     "firewall",
+    "hung-data",
     "leave-kubeadm",
     "member",
     "member-log",
@@ -143,7 +144,7 @@ FACTS = _member_script(
 )
 CHECKUP = FACTS.including("firewall", "checkup")
 METRICS_STATE = FACTS.including("metrics-state")
-STATUS = _member_script("pod-log", "client", "etcd-status")
+STATUS = _member_script("hung-data", "pod-log", "client", "etcd-status")
 SERVICE_STATUS = _member_script("pod-log", "etcd-status")
 DATA_REVISION = _member_script("client", "member-metric", "data-revision")
 ACCESS = _script("access")
@@ -173,6 +174,7 @@ SAVE_STOPPED_MEMBER = _member_script("temporary-etcd", "pack", "save-stopped-mem
 REPLAY = _script("temporary-etcd", "pack", "replay")
 REPLAY_SITE = _member_script("replay-site")
 SEND_WAL_FILE = _script("find-wal-file", "pack", "send-wal-file")
+STORED_DATA = _member_script("stored-data")
 SEND_MEMBER_FILE = _member_script("pack", "send-member-file")
 FOLLOW_WAL = _member_script(
     "client", "member-metric", "outvoted", "wal-files", "find-wal-file", "follow-wal"

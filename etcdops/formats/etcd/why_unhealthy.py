@@ -13,6 +13,7 @@ from dataclasses import replace
 from etcdops.errors import OpsError, Reason, Unhealthy, Unreachable
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.hung_data import HungData
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, member_list
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_down import (
@@ -61,6 +62,8 @@ def diagnose(name: str, views: Views) -> Cause | None:
     serving = {other: view for other, view in views.items() if view.has_quorum}
     is_outside = is_non_member(name, serving) and not find_split_brain(serving)
     if error := views.errors.get(name):
+        if isinstance(error, HungData):
+            return Cause(Fault.BAD_DISK, error.message, error.hint)
         if not isinstance(error, Unreachable):
             return Cause(Fault.INACCESSIBLE, error.message, error.hint)
         suffix = ", and it is no longer a member" if is_outside else ""

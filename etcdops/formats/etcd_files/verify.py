@@ -214,9 +214,7 @@ def _read_info(db: Database, size: int, sha256: str, raw: bool) -> SnapshotInfo:
         revision=max(stored, compacted, 1),
         stored_revision=stored,
         compact_revision=compacted or None,
-        members=tuple(
-            _member(db.path, key, value) for key, value in db.bucket(b"members")
-        ),
+        members=members_in(db),
         cluster_version=cluster.get(b"clusterVersion", b"").decode(errors="replace"),
         storage_version=meta.get(b"storageVersion", b"").decode(errors="replace"),
         auth_enabled=auth.get(b"authEnabled") == b"\x01",
@@ -228,6 +226,10 @@ def compaction(meta: dict[bytes, bytes]) -> tuple[int, int]:
     finished = meta.get(b"finishedCompactRev", b"")
     scheduled = meta.get(b"scheduledCompactRev", b"")
     return int.from_bytes(finished[:8]), int.from_bytes(scheduled[:8])
+
+
+def members_in(db: Database) -> tuple[RecordedMember, ...]:
+    return tuple(_member(db.path, key, value) for key, value in db.bucket(b"members"))
 
 
 def _member(path: Path, key: bytes, value: bytes) -> RecordedMember:

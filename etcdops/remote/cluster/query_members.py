@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from etcdops import host_scripts
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.hung_data import require_responsive_data
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.remote.hosts.facts import (
     QUERIES,
@@ -37,6 +38,7 @@ def query_member(host: Host, queries: str = QUERIES, also: Probes = ()) -> View:
     """
     program = with_queries(host_scripts.STATUS, queries, also)
     report = Report(retry_if_lost(lambda: host.run_with_credentials(program)).stdout)
+    require_responsive_data(report)
     if ended := report.get("ended"):
         host.record_clock_offset(parse_time(ended) - time.time())
     view = parse_member_view(report, also)

@@ -22,11 +22,13 @@ class RestoreSource:
         name: The argument for the restore task, or '' if there is no backup.
         end: The time of the last write that it has, if known.
         obstacle: What the operator must correct first, such as an unreadable store.
+        size: The size of the newest backup in bytes, or 0 if there is none.
     """
 
     name: str = "latest"
     end: str = ""
     obstacle: Reason | None = None
+    size: int = 0
 
 
 @dataclass(frozen=True)
@@ -40,6 +42,7 @@ class ClusterState(Membership):
         expired: The expired certificates that the members need.
         full_disks: The members that are still running on a full disk.
         hazards: The running members that must not restart with their settings.
+        stalled: The hosts on which SSH works, but a command did not finish.
         decisions: The problems that the operator must resolve before any repair, such
             as a split brain, each with its own hint.
     """
@@ -50,6 +53,7 @@ class ClusterState(Membership):
     expired: Sequence[Reason] = ()
     full_disks: Sequence[Reason] = ()
     hazards: Sequence[Reason] = ()
+    stalled: Sequence[str] = ()
     decisions: Sequence[Reason] = ()
     backup: RestoreSource = RestoreSource()
 

@@ -6,13 +6,14 @@ can, so both use this rule.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
 
 from etcdops.config.settings import Config
 from etcdops.errors import Reason
-from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.etcdctl_output import ClusterMember, url_address
+from etcdops.formats.etcd.known_bugs import PROMOTION_IS_LOST, known_bugs
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     has_quorum,
@@ -22,6 +23,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
 )
 from etcdops.formats.etcd.why_down import Cause, Fault
 from etcdops.formats.etcd.why_unhealthy import diagnose
+from etcdops.formats.etcd_files.stored_data import StoredData
 
 NOT_IN_CONFIG = Cause(Fault.UNREACHABLE, "is a member, but is not in config.yaml")
 WITHOUT_DATA = (Fault.EMPTY, Fault.DAMAGED, Fault.NEW, Fault.NOT_A_MEMBER)
@@ -34,12 +36,16 @@ class Membership:
     Attributes:
         recorded_members: The member names in each host's settings.
         deleted_files: The members that are still running after losing their files.
+        stored: What is on the disks of the members that are not serving.
+        never_joined: The hosts that have no record of having joined as a voter.
     """
 
     config: Config
     views: Views
     recorded_members: Sequence[Collection[str]] = ()
     deleted_files: Sequence[Reason] = ()
+    stored: Mapping[str, StoredData] = field(default_factory=dict)
+    never_joined: Collection[str] = ()
 
     @cached_property
     def has_quorum(self) -> bool:
@@ -74,7 +80,26 @@ class Membership:
         learners = [
             name for name, status in statuses_of(self.views).items() if status.learner
         ]
-        return names or learners
+        return names or learners or self._stored_learners
+
+    @property
+    def _stored_learners(self) -> list[str]:
+        """The learners in the newest database, if no member reports the member list."""
+        if self.listed or not self.stored:
+            return []
+        newest = max(self.stored.values(), key=lambda stored: stored.last_entry)
+        learners, voters = set[str](), set[str]()
+        for record in newest.members:
+            addresses = learners if record.learner else voters
+            addresses.update(map(url_address, record.peer_urls))
+        bugs = {bug.what for bug in known_bugs(self.config.cluster.version)}
+        return [
+            member.name
+            for member in self.config.members
+            # Older releases also keep the records of former members.
+            if str(member.peer_endpoint).lower() in learners - voters
+            and (PROMOTION_IS_LOST not in bugs or member.name in self.never_joined)
+        ]
 
     @cached_property
     def voters(self) -> list[str]:

@@ -187,6 +187,6 @@ def _without_doubtful_members(state: ClusterState) -> Iterator[Route]:
             gone if worst.is_lossless else sorted({*gone, *state.having(Fault.EMPTY)})
         )
         verb = {1: "is", 2: "are both"}.get(len(names), "are all")
-        is_reachable = all(name in state.views for name in gone)
-        fate = "beyond repair" if is_reachable else "permanently lost"
+        is_away = {*gone} & {*state.having(Fault.UNREACHABLE)}
+        fate = "permanently lost" if is_away else "beyond repair"
         yield worst.route(f"{join_names(names)} {verb} {fate}")

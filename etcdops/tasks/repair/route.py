@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -12,7 +12,8 @@ from etcdops.errors import Reason
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, NOSPACE
 from etcdops.formats.etcd.quorum_and_leader import statuses_of
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
-from etcdops.formats.etcd.why_down import FREE_SPACE, Fault
+from etcdops.formats.etcd.why_down import FREE_SPACE, WAL_FILE_SIZE, Fault
+from etcdops.formats.etcd_files.stored_data import SPACE_FOR_DATA, space_to_restore
 from etcdops.remote.hosts.runtime_support import is_supported
 from etcdops.tasks.repair import steps
 from etcdops.tasks.repair.cluster_state import ClusterState
@@ -27,6 +28,8 @@ NEEDING_START = (
     Fault.HUNG,
 )
 NEW_HOST = "ADDRESS"  # the placeholder for the address of a new host
+SSH_ERROR_HINT = "correct the SSH error above"
+STALLED_HINT = "find out why commands do not finish there"
 # etcd purges old files every 30 s, and exits if their directory is missing.
 URGENT_BACKUP = task("backup", label="right now, because etcd may exit within 30 s")
 
@@ -143,16 +146,29 @@ class Scenario:
         ]
         network = [*self._reconnect()]
         # Clients should not have to wait for a host if the others can serve without it.
-        is_delayed = network or self._unexplained
+        is_delayed = network or self._unexplained or self._with_hung_data
         first = self._startable_now(down) if is_delayed and not expired else []
         rest = [name for name in down if name not in first]
         yield from self._fix_hosts([*first, *self._full_but_running])
         yield from self._start(first)
         yield from network
-        yield from self._fix_hosts([*rest, *self._having(*WITHOUT_DATA)])
-        yield from steps.renew(expired, state.runtime, self.left_out)
+        new_data = dict.fromkeys(self._having(*WITHOUT_DATA), SPACE_FOR_DATA)
+        yield from self._fix_hosts([*rest, *new_data], new_data)
+        yield from self._renew(expired)
         yield from steps.follow_hints(self._unexplained)
         yield from self._start(rest, is_last=is_last)
+
+    def _renew(self, expired: Sequence[Reason]) -> list[RepairStep]:
+        state = self.state
+        unusable = (*self.gone, *state.views.errors)
+        away = [name for name in self.left_out if name in unusable]
+        return steps.renew(expired, state.runtime, self.left_out, away)
+
+    @property
+    def _with_hung_data(self) -> list[str]:
+        """The hosts that no task can inspect until their disks respond."""
+        errors = self.state.views.errors
+        return [name for name in self._having(Fault.BAD_DISK) if name in errors]
 
     @property
     def _full_but_running(self) -> list[str]:
@@ -166,7 +182,7 @@ class Scenario:
         unable = state.having(
             Fault.UNREACHABLE, Fault.CUT_OFF, Fault.MISCONFIGURED, Fault.UNCLEAR
         )
-        able = {*self.intact} - {*unable}
+        able = {*self.intact} - {*unable, *self._with_hung_data}
         is_connected = not any(
             port.target[0] in able and able.intersection(port.sources)
             for port in state.closed_ports
@@ -191,7 +207,7 @@ class Scenario:
             if name in state.having(Fault.HUNG) and not state.has_quorum:
                 manual.append(steps.stop_unit(name, runtime))
             # Given names, it also skips a disabled unit of ours.
-            service = state.views[name].service
+            service = state.views[name].service if name in state.views else None
             if service and service.is_disabled and not (is_last or runtime.is_adopted):
                 manual.append(steps.enable_unit(name))
         yield from steps.merged(manual)
@@ -202,7 +218,13 @@ class Scenario:
             # Without names, the task fails unless the whole cluster becomes healthy.
             yield task("start", *([] if is_last else units))
 
-    def _fix_hosts(self, names: Sequence[str]) -> list[RepairStep]:
+    def _fix_hosts(
+        self, names: Sequence[str], space_needed: Mapping[str, int] = {}
+    ) -> list[RepairStep]:
+        """Return the manual work on ``names``, and on hosts without enough space.
+
+        ``space_needed`` has the free bytes that the next task requires on each host.
+        """
         state = self.state
         fixes = []
         for name in dict.fromkeys(names):
@@ -214,6 +236,13 @@ class Scenario:
                 fixes += steps.fix_host(
                     name, state.causes[name], state.runtime_of(name)
                 )
+        for name, stored in state.stored.items():
+            unspecific = RepairStep(FREE_SPACE, hosts=(name,))
+            to_start = WAL_FILE_SIZE if unspecific in fixes else 0
+            needed = space_needed.get(name, to_start)
+            if stored.free < needed:
+                fixes = [fix for fix in fixes if fix != unspecific]
+                fixes.append(steps.free_space(name, stored.free, needed))
         return steps.merged(fixes)
 
     def _reconnect(self) -> Iterator[RepairStep]:
@@ -224,19 +253,37 @@ class Scenario:
             yield steps.bring_back(away)
         yield from steps.reconnect(state.closed_ports)
 
-    def prepare_hosts(self) -> list[RepairStep]:
+    def prepare_hosts(self, space_needed: Mapping[str, int] = {}) -> list[RepairStep]:
         """Return the steps after which every host can run a member of a new cluster."""
         names = self._having(*NEEDING_START, *WITHOUT_DATA)
         return [
             *self._reconnect(),
             *steps.follow_hints(self._inaccessible),
-            *self._fix_hosts([*names, *self._full_but_running]),
+            *self._fix_hosts([*names, *self._full_but_running], space_needed),
         ]
+
+    def _space_to_rebuild(self) -> dict[str, int]:
+        """Return the free bytes that recover or restore needs on each host."""
+        state = self.state
+        stored = {
+            name: data for name, data in state.stored.items() if name not in self.gone
+        }
+        sizes = [data.database_size for data in stored.values()]
+        size = max(sizes, default=0) or state.backup.size
+        empty = self._having(Fault.EMPTY, Fault.NEW)
+        return {
+            name: max(
+                space_to_restore(size, data.files_size if name in self.intact else 0),
+                SPACE_FOR_DATA if name in empty else 0,
+            )
+            for name, data in stored.items()
+        }
 
     @property
     def _inaccessible(self) -> list[Reason]:
+        stalled = self.state.stalled
         return [
-            Reason("", "correct the SSH error above", name)
+            Reason("", STALLED_HINT if name in stalled else SSH_ERROR_HINT, name)
             for name in self._having(Fault.INACCESSIBLE)
         ]
 
@@ -335,10 +382,15 @@ class Scenario:
         """Return the route that creates a new cluster from the best remaining data."""
         state = self.state
         loss = "the newest writes may be lost"
-        route = self.prepare_hosts()
+        route = self.prepare_hosts(self._space_to_rebuild())
         # A member with a damaged database still has its WAL, and vice versa.
         empty = [*self.gone, *self._having(Fault.EMPTY, Fault.NEW)]
         has_data = any(name not in empty for name in (*state.voters, *state.joining))
+        if has_data:  # both tasks issue certificates, but not from an expired CA
+            renewals = self._renew(state.expired)
+            route += [
+                step for step in renewals if step.command.startswith(steps.ROTATE_CA)
+            ]
         # Unlike restore, recover stops a member before it reads its data.
         must_keep_running = {*self.intact} & {*state.without_files}
         if has_data and not (state.runtime.is_adopted or must_keep_running):

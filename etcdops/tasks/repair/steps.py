@@ -6,6 +6,7 @@ support the runtime, the step names the manual procedure instead.
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,11 +25,14 @@ from etcdops.formats.etcd.runtime import (
     Runtime,
 )
 from etcdops.formats.etcd.why_down import CORRECT_ERROR, Cause, Fault
+from etcdops.output import MIB
 from etcdops.output.markup import TaskHint
 from etcdops.remote.hosts.runtime_support import RESTORE_CONTAINERS
 from etcdops.tasks.repair.cluster_state import RENEWABLE, RestoreSource
 
 KUBEADM_REJOIN = "docs/kubernetes.md#repair-a-member-that-is-down"
+ROTATE_CA = "inv rotate-ca"
+SPACE_MARGIN = 16 * MIB  # for what is written until the task checks the space
 # The command that lists etcd's container, for each tool that can run it.
 LIST_CONTAINERS = {
     "kubeadm": "crictl ps --all --name etcd",
@@ -180,9 +184,16 @@ def reconnect(closed: Sequence[ClosedPort]) -> Iterator[RepairStep]:
 
 
 def renew(
-    expired: Sequence[Reason], runtime: Runtime, without: Sequence[str]
+    expired: Sequence[Reason],
+    runtime: Runtime,
+    without: Sequence[str],
+    away: Sequence[str],
 ) -> list[RepairStep]:
-    """Return the steps that renew certificates, except on the hosts ``without``."""
+    """Return the steps that renew certificates, except on the hosts ``without``.
+
+    rotate-ca needs to be told only about those that are ``away``. It gives the others
+    the new CAs, but does not start them.
+    """
     if not expired:
         return []
     if runtime.is_adopted and not runtime.in_container:
@@ -190,7 +201,21 @@ def renew(
         return [by_hand(text, _hosts_of(expired))]
     if all(reason.kind == RENEWABLE for reason in expired):
         return [task("distribute", without=without)]
-    return [*follow_hints(expired)]
+    return [
+        task("rotate-ca", label=step.text, without=away)
+        if step.command == ROTATE_CA
+        else step
+        for step in follow_hints(expired)
+    ]
+
+
+def free_space(name: str, free: int, needed: int) -> RepairStep:
+    missing = math.ceil((needed + SPACE_MARGIN - free) / MIB)
+    text = (
+        f"free at least {missing} MiB for {paths.STATE_DIR}, but delete none of etcd's"
+        " files"
+    )
+    return RepairStep(text, hosts=(name,))
 
 
 def rejoin_manually(names: Sequence[str], runtime: Runtime) -> RepairStep:

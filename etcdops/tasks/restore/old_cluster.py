@@ -5,7 +5,8 @@ This covers what runs on each host and what interrupted restores left there.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 
 from etcdops import paths
 from etcdops.config.settings import Config
@@ -16,9 +17,10 @@ from etcdops.formats.etcd.restore_state import NO_RESTORE, RestoreState
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.split_brain import SplitBrain
 from etcdops.formats.etcd.why_down import STATUS_HINT
+from etcdops.formats.etcd_files.stored_data import StoredData
 from etcdops.host_results import HostResults
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.hosts import preflight, runtime_support
+from etcdops.remote.hosts import preflight, runtime_support, stored_data
 from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.repair.membership import Membership
@@ -26,9 +28,14 @@ from etcdops.tasks.repair.membership import Membership
 
 @dataclass(frozen=True)
 class OldCluster:
-    """The cluster before a restore, as described by the facts of its hosts."""
+    """The cluster before a restore, as described by the facts of its hosts.
+
+    Attributes:
+        stored: What is on the disks of the members that are not serving.
+    """
 
     facts: HostResults[HostFacts]
+    stored: Mapping[str, StoredData] = field(default_factory=dict)
 
     @property
     def restores(self) -> dict[str, RestoreState]:
@@ -100,7 +107,15 @@ class OldCluster:
         # An interrupted restore would be reported in place of any damage.
         views = self.facts.map(lambda fact: replace(fact.view, restore=NO_RESTORE))
         recorded = (fact.next_start.member_names for fact in self.facts.values())
-        return Membership(config, views, [*filter(None, recorded)])
+        return Membership(
+            config,
+            views,
+            [*filter(None, recorded)],
+            stored=self.stored,
+            never_joined=[
+                name for name, fact in self.facts.items() if not fact.identity
+            ],
+        )
 
     def intact_quorum(self, config: Config) -> list[str]:
         """Return the voters that can start, or none if they cannot form a quorum.
@@ -307,4 +322,7 @@ def read_reachable(run: Run) -> OldCluster:
 
 def _read(run: Run) -> OldCluster:
     run.announce_inspection()
-    return OldCluster(run.fleet.try_all(read_facts))
+    facts = run.fleet.try_all(read_facts)
+    return OldCluster(
+        facts, stored_data.read_unless_serving(run.fleet, views_of(facts))
+    )

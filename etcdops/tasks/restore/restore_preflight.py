@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from etcdops import paths
 from etcdops.config.settings import Config
@@ -11,9 +11,11 @@ from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.releases import parse_version, unsupported_release_reason
-from etcdops.formats.etcd.why_down import MOUNT_POINT_HINT
+from etcdops.formats.etcd.why_down import FREE_SPACE, MOUNT_POINT_HINT
+from etcdops.formats.etcd_files.stored_data import SPACE_FOR_WAL, space_to_restore
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.host_results import HostResults
+from etcdops.output import format_size
 from etcdops.pki.layout import MEMBERS
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
@@ -23,6 +25,7 @@ from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.desired import DesiredHost
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.preflight.settings import exceeds_quota
+from etcdops.remote.hosts.stored_data import read_stored_data
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import client_access
 from etcdops.tasks.restore.old_cluster import OldCluster
@@ -36,6 +39,7 @@ def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> Non
     preflight.refuse(
         [
             *data_cannot_be_replaced(run, old),
+            *not_enough_space(run, old, snapshot.info.size),
             *preflight.tls.restore_changes_scheme(run.config, old.facts),
             *preflight.member_list.member_address_mismatches(run.config, old.facts),
             *running_members_not_in_config(run, old.facts, "status"),
@@ -177,6 +181,38 @@ def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
                 )
             )
     return reasons
+
+
+def not_enough_space(
+    run: Run, old: OldCluster, size: int, copied: Collection[str] = ()
+) -> Iterator[Refused]:
+    """Yield a refusal for each disk that has no room for a snapshot of ``size`` bytes.
+
+    ``copied`` are the members whose data is first saved from a copy.
+    """
+    if old.unfinished_swap:  # undoing it may free enough space
+        return
+    for name, fact in old.facts.items():
+        stored = old.stored.get(name)
+        copied_size = stored.files_size if stored and name in copied else 0
+        needed = space_to_restore(size, copied_size)
+        free = fact.free_space[paths.DATA_DIR]
+        if free < needed:  # a killed run may have left files that this one deletes
+            free = (stored or run.fleet.on(name, read_stored_data)).free
+        disks = {paths.STATE_DIR: (free, needed)}
+        if wal_path := run.config.member(name).wal_path:
+            disks[wal_path] = fact.free_space[wal_path], SPACE_FOR_WAL
+        for path, (free, needed) in disks.items():
+            if free < needed:
+                shown = f"{format_size(free)} free for {path}, {format_size(needed)}"
+                yield fact.refused(f"{shown} needed", FREE_SPACE, kind="no-space")
+
+
+def not_enough_space_to_recover(run: Run, old: OldCluster) -> Iterator[Refused]:
+    """Like ``not_enough_space``, before it is known whose data is the newest."""
+    sizes = [stored.database_size for stored in old.stored.values()]
+    smallest = min(filter(None, sizes), default=0)
+    return not_enough_space(run, old, smallest, old.survivors)
 
 
 def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Refused]:

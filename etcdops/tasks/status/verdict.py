@@ -9,7 +9,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.config.settings import Member
-from etcdops.errors import Reason
+from etcdops.errors import CommandTimeout, Reason
 from etcdops.formats.etcd import messages, restore_state, runtime
 from etcdops.formats.etcd.closed_port import ClosedPort
 from etcdops.formats.etcd.cluster_health import (
@@ -18,6 +18,7 @@ from etcdops.formats.etcd.cluster_health import (
     unfinished_members,
 )
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.hung_data import HungData
 from etcdops.formats.etcd.quorum_and_leader import (
     Views,
     has_lost_quorum,
@@ -45,6 +46,7 @@ from etcdops.remote.hosts.preflight.restart_safety import DISK_FULL, Risk, lack_
 from etcdops.remote.hosts.restart_state import NEXT_START
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.time_args import show
+from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.repair.cluster_state import RENEWABLE, ClusterState, RestoreSource
 from etcdops.tasks.repair.plan import RepairPlan, plan_repair
 from etcdops.tasks.status import quota
@@ -170,10 +172,16 @@ def cluster_state(situation: Situation) -> ClusterState:
             if (problem := lack_of_space(start))
         ],
         hazards=hazards,
+        stalled=[
+            name
+            for name, error in views.errors.items()
+            if isinstance(error, CommandKilled | CommandTimeout)
+        ],
         deleted_files=[risk.reason for risk in deleted],
         decisions=[
             _for_runtime(reason, views) for reason in situation.split or decisions
         ],
+        never_joined=[name for name, start in starts.items() if not start.has_identity],
         backup=_restore_source(situation),
     )
 
@@ -198,11 +206,12 @@ def _restore_source(situation: Situation) -> RestoreSource:
             and on_host.revision > end.revision
         )
         if not is_host_newer:
-            return RestoreSource(end=show(end.time) if end.time else "")
+            size = sum(base.size for base in latest.timeline.bases[-1:])
+            return RestoreSource(end=show(end.time) if end.time else "", size=size)
     elif store.catalog.history.has_data:
         return RestoreSource(obstacle=Reason(latest.message, latest.hint))
     return (
-        RestoreSource(on_host.name, show(on_host.taken))
+        RestoreSource(on_host.name, show(on_host.taken), size=on_host.size)
         if on_host
         else RestoreSource("")
     )
@@ -325,11 +334,12 @@ def _status_row(member: Member, views: Views, newest_index: int, now: datetime) 
     view = views.get(member.name, View())
     reason = why_unhealthy(member.name, views)
     errors = [(running_restore(views) or reason).text] if reason else []
+    is_hung = isinstance(views.errors.get(member.name), HungData)
     row: Row = {
         "member": member.name,
         "address": member.address,
         "healthy": bool(view.healthy),
-        "role": "down" if member.name in views else "unreachable",
+        "role": "down" if member.name in views or is_hung else "unreachable",
         "errors": errors,
     }
     if status := view.status:

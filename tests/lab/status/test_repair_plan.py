@@ -13,10 +13,10 @@ from etcdops import paths
 from etcdops.paths import ROOT
 from tests.support.cluster import alarms, kept
 from tests.support.cluster.advice import expected_route, printed_routes
-from tests.support.cluster.certificates import end, old_authorities
+from tests.support.cluster.certificates import end, expire, expire_cas, old_authorities
 from tests.support.cluster.crashes import crash_with
 from tests.support.cluster.members import FIVE, address
-from tests.support.cluster.repair import FAULTS, SMALL_DISK, Outage, screen
+from tests.support.cluster.repair import FAULTS, FILLER, SMALL_DISK, Outage, screen
 from tests.support.cluster.restores import killed
 from tests.support.hosts import BARE, NAMES, OLD, VERSION, Project, members
 from tests.support.local_etcd.damaged_files import damage
@@ -204,6 +204,65 @@ def test_plan_renews_expired_certificates(outage, fault):
     outage.cause("empty", fault)
     outage.follow(expected_route(outage.plan())[1])
     assert_repaired(outage.project)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("faults", "last_task"),
+    [
+        (("damaged", "stopped"), "replace-member"),
+        (("empty", "damaged"), "recover"),
+    ],
+    ids=["quorum", "no quorum"],
+)
+def test_plan_replaces_expired_cas_without_starting_lost_members(
+    outage, faults, last_task
+):
+    project = outage.project
+    deploy(project)
+    expire(project, expire_cas(project))
+    outage.cause(*faults)
+    tasks = outage.follow(expected_route(outage.plan())[1])
+    assert (tasks[0], tasks[-1]) == ("rotate-ca", last_task)
+    assert_repaired(project)
+    assert project.inv("status", "--json").json()["ca_rotation"] is None
+
+
+@pytest.mark.slow
+def test_plan_replaces_expired_cas_without_a_lost_host(outage, five):
+    project = outage.project
+    five.sh("etcd04", BARE)
+    deploy(project)
+    expire(project, expire_cas(project))
+    outage.cause("unreachable")
+    *_, steps = outage.plan().values()
+    assert outage.follow(steps) == ["rotate-ca", "replace-member"]
+    assert_repaired(project)
+
+
+@pytest.mark.slow
+def test_plan_knows_a_stopped_learner_and_the_space_for_recover(outage, hosts):
+    """One of two voters is empty, and the other has a full disk."""
+    project = outage.project
+    deploy(project)
+    hosts.change_disk("etcd01", SMALL_DISK)
+    hosts.sh("etcd03", f"systemctl stop etcd; rm -r {paths.DATA_DIR}/member")
+    hosts.sh("etcd03", f"rm {paths.IDENTITY}")
+    old_id = project.etcdctl("etcd01", "member list | grep etcd03 | cut -d, -f1")
+    add = f"member add etcd03 --learner --peer-urls=https://{address('etcd03')}:2380"
+    for change in (f"member remove {old_id}", add):
+        hosts.eventually(partial(project.etcdctl, "etcd01", f"{change} || :"))
+    existing = "s/^\\(ETCD_INITIAL_CLUSTER_STATE=\\).*/\\1existing/"
+    hosts.sh("etcd03", f"sed -i '{existing}' {paths.CONF}; systemctl start etcd")
+    hosts.eventually(lambda: kept.status(project, "etcd03").get("isLearner"))
+    outage.cause("stopped", "empty", "stopped")
+    hosts.sh("etcd01", f"cat /dev/zero >{FILLER}; truncate -s -100M {FILLER}")
+
+    project.refuses(3, task=("recover", "--dry-run"), kind="no-space")
+    heading, steps = expected_route(outage.plan())
+    assert LOSSLESS not in heading
+    assert outage.follow(steps) == ["recover"]
+    assert_repaired(project)
 
 
 @pytest.mark.slow

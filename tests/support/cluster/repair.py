@@ -146,11 +146,14 @@ class Outage:
     def _by_hand(self, step: str) -> None:
         hosts = self.project.hosts
         names = re.findall(NAME, step)
+        amount = re.search(rf"{phrase('free at least')} (\d+) MiB", step)
+        shrink = amount and f"truncate -s -{amount[1]}M {FILLER}"
         mount = f"mv {self.data}.unmounted {self.data}/member"
         actions = {
             phrase("back online"): lambda names: [*map(hosts.lab.on, names)],
             phrase("reconnect "): self._reconnect_and_wait,
             phrase("free some space"): lambda names: hosts.each(f"rm {FILLER}", names),
+            phrase("free at least"): lambda names: hosts.each(str(shrink), names),
             phrase("mount the data disk"): lambda names: hosts.each(mount, names),
             **self.manual,
         }

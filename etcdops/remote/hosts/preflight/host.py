@@ -18,6 +18,7 @@ from etcdops.formats.etcd.releases import (
 )
 from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.formats.etcd_files.stored_data import SPACE_FOR_DATA
 from etcdops.output import format_size
 from etcdops.remote.hosts import other_etcd, tls_stage
 from etcdops.remote.hosts.facts import HostFacts, Listener
@@ -43,7 +44,6 @@ REWRITTEN_PATHS = (
 )
 
 # In bytes. The first start alone preallocates two 64 MB WAL files.
-SPACE_FOR_DATA = 512 << 20
 SPACE_FOR_RELEASE = 256 << 20  # bytes; the archive plus the unpacked binaries
 
 
