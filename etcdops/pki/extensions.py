@@ -49,7 +49,8 @@ def _split_der(data: bytes) -> list[tuple[int, bytes]]:
     """Return the tag and content of each element in ``data``, which is valid DER."""
     elements = []
     while data:
-        start, length = 2, data[1]
+        start = 2
+        length = data[1]
         if length & 0x80:  # the other bits count the bytes that hold the length
             start += length & 0x7F
             length = int.from_bytes(data[2:start])

@@ -141,11 +141,11 @@ def to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
 
 def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
     """Return the extension of this type or None; raise ``ValueError`` if corrupt."""
-    for found in extensions_of(certificate):
-        if isinstance(found.value, kind):
-            return found.value
-        if found.oid == kind.oid and found.value.public_bytes() != EMPTY_SEQUENCE:
-            raise ValueError(f"invalid extension {found.oid.dotted_string}")
+    for present in extensions_of(certificate):
+        if isinstance(present.value, kind):
+            return present.value
+        if present.oid == kind.oid and present.value.public_bytes() != EMPTY_SEQUENCE:
+            raise ValueError(f"invalid extension {present.oid.dotted_string}")
     return None
 
 
