@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from etcdops import file_encoding, paths, program_name
+from etcdops.tolerated import report_tolerated
 
 
 def config_path(explicit: str | None, *, creates_config: bool = False) -> Path:
@@ -43,11 +44,24 @@ def _nearest_config() -> Path | None:
 def _may_be_cluster_config(path: Path) -> bool:
     """Return whether ``path`` may be our config.yaml rather than another program's.
 
-    An invalid or unreadable file counts as ours. Skipping it could make the task act on
-    the cluster of a different directory.
+    An incomplete, invalid or unreadable file counts as ours. Skipping it could make the
+    task act on the cluster of a different directory, or on a clone's sample cluster.
     """
     try:
         text = file_encoding.decode(path.read_bytes())
     except OSError:
         return True
-    return re.search(r"""\b(cluster|members)["']?\s*:""", text) is not None
+    if re.search(r"""\b(cluster|members)["']?\s*:""", text):
+        return True
+    # These imports are slow, and rarely needed here.
+    from etcdops.config.load import ConfigError, parse_values
+    from etcdops.config.settings import Config
+
+    try:
+        keys = [*parse_values(text, path)]
+    except ConfigError as error:
+        report_tolerated(error)
+        keys = re.findall(r"(?m)^[\s-]*(\w+)\s*:", text)
+        return not keys or not Config.model_fields.keys().isdisjoint(keys)
+    # Other programs also have sections such as `auth`, but mostly different ones.
+    return 2 * len(Config.model_fields.keys() & keys) >= len(keys)
