@@ -88,6 +88,13 @@ def find_leader(views: Mapping[str, View]) -> str:
     return ""
 
 
+def followed_leader(views: Mapping[str, View]) -> ClusterMember | None:
+    """Return the leader that all voters follow, even if its own view is missing."""
+    followed = {status.leader for status in voters(views).values()}
+    leaders = (member for member in member_list(views) if followed == {member.id})
+    return next(leaders, None)
+
+
 def leader_last(names: Iterable[str], views: Mapping[str, View]) -> list[str]:
     """Sort members for a rolling restart, with the leader last.
 

@@ -23,6 +23,8 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
     The default target is the most up-to-date voter. The request is retried with
     whichever member leads by then, because the leader gives up on a transfer after an
     election timeout, and because a successful one can be followed by an election.
+
+    If the leader's host is unreachable, the target's host sends the request to it.
     """
     leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
@@ -30,10 +32,13 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
     failed = f"could not transfer the leadership to {target}"
 
     def request_transfer(host: Host) -> None:
-        etcdctl(host, "move-leader", f"{id_:x}", seconds=5, failed=failed)
+        flags = [] if leader else _flags_to_reach_leader(views)
+        etcdctl(host, *flags, "move-leader", f"{id_:x}", seconds=5, failed=failed)
 
     for attempts_left in reversed(range(MAX_REQUESTS)):
-        responses = run.fleet.try_all(request_transfer, [leader])
+        responses = run.fleet.try_all(request_transfer, [leader or target])
+        if not leader:  # after a failure, no reachable member would become the leader
+            responses.raise_errors()
         current = health_gate.wait_until(
             run, lambda: query_members(run, views), _leader_blockers
         )
@@ -50,6 +55,11 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
             responses.raise_errors()
             raise lost
         run.ui.line(f"{next(iter(responses.errors.values()), lost)}; retrying")
+
+
+def _flags_to_reach_leader(views: Mapping[str, View]) -> list[str]:
+    leader = quorum_and_leader.followed_leader(views)
+    return [f"--endpoints={url}" for url in leader.client_urls[:1]] if leader else []
 
 
 def _leader_blockers(views: Views) -> Sequence[Reason]:

@@ -22,8 +22,11 @@ def move_leader(run: Run, to: str) -> None:
         run.config.member(to)
     views = query_members(run)
     leader = quorum_and_leader.find_leader(views)
+    followed = quorum_and_leader.followed_leader(views)
+    if not leader and followed and followed.name in views.errors:
+        leader = followed.name
     if not leader:
-        problem = "could not find the leader"  # its host may just be unreachable
+        problem = "could not find the leader"
         if quorum_and_leader.has_lost_quorum(views):
             problem = "the cluster has no leader"
         raise check_health(run.config.names, views).error(problem)
@@ -40,7 +43,11 @@ def move_leader(run: Run, to: str) -> None:
             kind="cannot-lead",
         )
     change = f"etcdctl move-leader: transfer leadership to {target}"
-    step = Step.on([leader], change, lambda: hand_over(run, views, target))
+    step = Step.on(
+        [leader if leader in views else target],
+        change,
+        lambda: hand_over(run, views, target),
+    )
     if (
         seconds := execute_plan(run, [step], effects=[ClientImpact.INTERRUPTION])
     ) is not None:

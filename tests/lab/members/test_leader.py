@@ -75,3 +75,16 @@ def leads_of_the_others(cluster: Project) -> str:
     rows = cluster.inv("status", "--json").failed(4).json()["members"]
     (leader,) = [row["member"] for row in rows if row["role"] == "leader"]
     return str(leader)
+
+
+@pytest.mark.slow
+def test_leadership_is_moved_off_a_host_without_ssh(cluster: Project) -> None:
+    before = leads(cluster)
+    cluster.hosts.firewall(before, "tcp dport 22 drop")
+    try:
+        done = cluster.inv("move-leader", before).ok()
+        assert phrase("is already the leader") in done.stdout
+        assert f"from {before}" in cluster.inv("move-leader").ok().stdout
+    finally:
+        cluster.hosts.firewall(before, "")
+    assert leads(cluster) != before
