@@ -20,6 +20,7 @@ from etcdops.formats.etcd.key_format import (
     KeyValue,
     request,
 )
+from etcdops.output import MIB, format_size
 from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
@@ -30,6 +31,8 @@ BATCH = 100  # requests per transaction; etcd allows 128
 FIRST_PAGE = 100  # number of keys in the first page of a range read
 MAX_PAGE = 10_000  # maximum number of keys in later pages
 PAGE_SIZE = 8 << 20  # target size of the values in one page, in bytes
+DEFAULT_SEND_LIMIT = 2 * MIB  # etcdctl's, unless the member has a higher limit
+REQUEST_LIMIT = 'variable ETCD_MAX_REQUEST_BYTES; echo "$value"'
 TOO_LARGE_HINT = (
     "for larger values, raise max-request-bytes under cluster.settings; values above 2"
     " MiB require etcd 3.6"
@@ -67,6 +70,23 @@ class KeyClient:
     def revision(self) -> int:
         """Return the cluster's current revision."""
         return int(self.send("get --keys-only", b"etcdops")["header"]["revision"])
+
+    def require_sendable(self, size: int) -> None:
+        """Raise ``OpsError`` if a value of ``size`` bytes exceeds the member's limit.
+
+        etcdctl would need seconds, and a lot of memory, to find that out.
+        """
+        if size <= DEFAULT_SEND_LIMIT:
+            return
+        configured = self._run.fleet.on(
+            self._host, lambda host: host.run_with_credentials(REQUEST_LIMIT).stdout
+        ).strip()
+        limit = int(configured) if configured.isdecimal() else DEFAULT_SEND_LIMIT
+        if size > limit:
+            raise OpsError(
+                f"the value of {format_size(size)} is too large for this cluster",
+                hint=TOO_LARGE_HINT,
+            )
 
     def send(self, command: str, *operands: bytes) -> dict[str, Any]:
         """Send a single get, put or del request and return etcd's response."""

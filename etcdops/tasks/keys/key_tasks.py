@@ -36,7 +36,7 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.formats.kubernetes.encodings import BINARY
 from etcdops.formats.kubernetes.objects import describe, read_object
-from etcdops.output import count, format_size, one_line, spinner
+from etcdops.output import MIB, count, format_size, one_line, spinner
 from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.client_impact import KeyEdit
@@ -44,6 +44,8 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.keys import yaml_hint
 
+# etcd accepts 1.5 MiB by default, and warns if it is configured for more than 10 MiB.
+MAX_VALUE_SIZE = 32 * MIB
 # The SSH errors that leave the outcome of a write unknown.
 UNCERTAIN = (CommandKilled, CommandTimeout, ConnectionLost)
 PAGE_SIZE = 50_000  # keys per request
@@ -284,10 +286,11 @@ def put(
             )
         value = "-"
     with spinner.paused():  # the user may be typing the value
-        content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
+        content = _read_value() if value == "-" else os.fsencode(value)
     name = parse_name(key, in_hex)
     # Reject an empty TTL, which usually comes from an unset shell variable.
     seconds = None if ttl is None else _parse_ttl(ttl)
+    KeyClient(run).require_sendable(len(content))
     run.announce(KeyEdit(name))
     command = "put" if seconds is None else f"put --lease={_grant_lease(run, seconds)}"
     revision = _write(run, command, name, content)["header"]["revision"]
@@ -299,6 +302,16 @@ def put(
             "the value ends with a newline; if that is unintended, use:"
             ' `printf %s "$(cat FILE)" | inv put KEY -`'
         )
+
+
+def _read_value() -> bytes:
+    content = sys.stdin.buffer.read(MAX_VALUE_SIZE + 1)
+    if len(content) > MAX_VALUE_SIZE:
+        raise UsageError(
+            f"the value is larger than {MAX_VALUE_SIZE // MIB} MiB, the limit for put",
+            hint="store it elsewhere, or split it",
+        )
+    return content
 
 
 def _is_unread_file(stream: BinaryIO) -> bool:

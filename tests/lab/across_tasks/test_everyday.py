@@ -11,10 +11,12 @@ from typing import Any
 import pytest
 
 from etcdops import host_scripts
+from etcdops.tasks.keys.key_tasks import MAX_VALUE_SIZE
 from tests.support.cluster.deployment import settled
 from tests.support.cluster.restarts import PROCESS, leader, one_at_a_time
-from tests.support.hosts import NAMES, VERSION, Hosts, Project
+from tests.support.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
+from tests.support.projects import NewProject
 
 RUNNING = "systemctl is-active etcd; true"
 LASTING = "pgrep -l 'etcdctl|journalctl'; true"
@@ -327,6 +329,9 @@ def test_oversized_value_is_rejected(cluster: Project) -> None:
     cluster.inv("put", "/large", "-", stdin=bytes(1_900_000)).failed(
         1, "request is too large"
     )
+    cluster.inv("put", "/large", "-", stdin=bytes(30 * 2**20)).failed(
+        1, phrase("is too large for this cluster")
+    )
 
 
 @pytest.mark.slow
@@ -542,3 +547,16 @@ def test_cluster_survives_a_power_cut_of_all_hosts(
     hosts.eventually(lambda: cluster.inv("health").code == 0)
     assert cluster.inv("get", "/before").ok().stdout == "the lights went out"
     settled(cluster)
+
+
+@pytest.mark.slow
+def test_largest_value_is_stored_if_etcd_accepts_it(project: NewProject) -> None:
+    ours = project(members=members("etcd01"))
+    ours.config["cluster"]["settings"] = {"max-request-bytes": "33MiB"}
+    ours.write()
+    ours.inv("deploy").ok()
+    value = b"x" * MAX_VALUE_SIZE
+    ours.inv("put", "/large", "-", stdin=value + b"x").failed(2, "32 MiB")
+    ours.inv("put", "/large", "-", stdin=value).ok()
+    size = ours.etcdctl("etcd01", "get /large --print-value-only | wc -c")
+    assert int(size) == len(value) + 1

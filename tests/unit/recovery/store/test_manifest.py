@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.recovery.store.manifest import FILE_NAME, Manifest, manifest_path
+from etcdops.recovery.store.manifest import FILE_NAME, MAX_SIZE, Manifest, manifest_path
 from tests.support.recordings import snapshots
 from tests.support.recordings.snapshots import manifest, put
 
@@ -128,3 +128,12 @@ def test_malformed_values_cause_no_traceback() -> None:
         Manifest.load(json.dumps(too_early).encode(), "x")
     document["members"][0]["peer_urls"].append("http://[")
     assert Manifest.load(json.dumps(document).encode(), "x").addresses == {"127.0.0.1"}
+
+
+def test_oversized_manifest_is_called_too_large(tmp_path: Path) -> None:
+    path = tmp_path / f"{NAME}.json"
+    path.write_bytes(manifest().dump().ljust(MAX_SIZE))
+    assert Manifest.read(path).revision == manifest().revision
+    path.write_bytes(path.read_bytes() + b" ")
+    with pytest.raises(OpsError, match="too large to be a manifest"):
+        Manifest.read(path)

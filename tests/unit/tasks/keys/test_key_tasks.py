@@ -157,6 +157,15 @@ def test_put_warns_about_a_trailing_newline(
     assert ("the value ends with a newline" in capsys.readouterr().err) is warned
 
 
+def test_endless_value_is_refused_before_any_host_is_contacted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with Path("/dev/zero").open() as endless:
+        monkeypatch.setattr("sys.stdin", endless)
+        with pytest.raises(UsageError, match="larger than 32 MiB"):
+            key_tasks.put(run_of(EtcdctlFleet(LOST)), "/a", "-", "1h")
+
+
 def test_put_shows_the_key_as_it_was_written(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
