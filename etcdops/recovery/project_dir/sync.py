@@ -248,9 +248,12 @@ class Syncer:
         if update.git_error and not update.merge.conflicts:
             self._warn(update.git_error)
         if any(map(is_file, update.pending)):
+            remedy = "copy it back"
+            if not comparison.directory.keys.identity_public_keys:
+                remedy += " or unset backup.age.identity"
             self._warn(
                 f"could not fetch the missing {describe(update.lost)} again, so this"
-                f" directory may not be stored until you copy it back; {DELETION_HINT}"
+                f" directory may not be stored until you {remedy}; {DELETION_HINT}"
             )
         elif update.lost and not comparison.directory.has_identity_setting:
             self._warn(

@@ -129,6 +129,17 @@ def test_machine_without_an_identity_keeps_storing(machines, capsys, name):
     assert machines.stored("first").warning is None
 
 
+def test_key_goes_offline_once_an_absent_identity_is_unset(machines, capsys):
+    machines.set("first", "backup.age.identity", "/media/safe/age.txt")
+    (machines.root / KEY).unlink()
+    machines.sync("first", Sync.REPORTS_STALE)
+    assert "or unset backup.age.identity" in capsys.readouterr().err
+    machines.set("first", "backup.age.identity", None)
+    machines.sync("first", Sync.REPORTS_STALE)
+    stored = machines.stored("second")
+    assert "pki/ca-key.pem" not in decrypt(stored.copy, stored.directory.keys)
+
+
 def test_lost_file_that_a_colleague_has_replaced_is_no_conflict(machines) -> None:
     with machines.task("second"):
         machines.write("second/pki/ca-key.pem", "new")
