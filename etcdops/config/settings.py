@@ -552,8 +552,11 @@ class Config(Section):
     def name_of(self, address: str) -> str:
         """Return the name of the member at ``address``, or ``address`` if none is.
 
-        This lets users identify a member by either its name or its address.
+        This lets users identify a member by either its name or its address. If a member
+        is named after another's address, the name wins, because messages show names.
         """
+        if address in self.names:
+            return address
         named = (member.name for member in self.members if member.address == address)
         return next(named, address)
 
@@ -562,6 +565,8 @@ class Config(Section):
 
         The user has probably typed two names or forgotten the address.
         """
+        if types.is_ip_address(word):
+            return
         stems = {name.rstrip("0123456789") for name in self.names}
         has_names = any(member.address == member.name for member in self.members)
         if word[-1:].isdigit() and word.rstrip("0123456789") in stems and not has_names:

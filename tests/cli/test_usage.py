@@ -222,14 +222,23 @@ def test_nearest_etcdops_config_is_found_in_parent_directories(
     deep.mkdir(parents=True)
     (project / "config.yaml").write_text(GOOD)
     # This one belongs to a different program.
-    (deep / "config.yaml").write_text("theme: dark\n")
+    (deep / "config.yaml").write_text("theme: dark\nport: 80\nauth: none\n")
     done = inv("gen-ca", cwd=deep)
     assert done.returncode == 0, done.stderr
     assert (project / "pki/ca.pem").exists()
 
 
 @pytest.mark.parametrize(
-    "content", [b"cluster: {name: b}\nmember: []\n", GOOD.encode("utf-16"), None]
+    "content",
+    [
+        b"cluster: {name: b}\nmember: []\n",
+        GOOD.encode("utf-16"),
+        b"ssh: {user: ops}\nrelease: {archive: etcd.tar.gz}\n",  # as before adopt
+        b'{"shh": {"user": "ops"}, "release": {}}',
+        b"ssh: {user: ops\n",
+        b"# to be adopted\n",
+        None,
+    ],
 )
 def test_invalid_local_config_does_not_fall_back_to_a_parent(
     tmp_path: Path, content: bytes | None, monkeypatch: pytest.MonkeyPatch
@@ -244,6 +253,30 @@ def test_invalid_local_config_does_not_fall_back_to_a_parent(
     monkeypatch.chdir(path.parent)
     monkeypatch.delenv("ETCDOPS_CONFIG", raising=False)
     assert config_path(None) == path
+
+
+@pytest.mark.parametrize(
+    ("command", "says"),
+    [
+        ("add-member 192.0.2.4 192.0.2.5 192.0.2.6", "one member at a time"),
+        ("config cluster.data_dir /srv/etcd/", "without the trailing slash"),
+    ],
+)
+def test_usage_error_names_the_mistake(
+    inv: Inv, config: Path, command: str, says: str
+) -> None:
+    done = inv(*command.split(), config=config)
+    assert done.returncode == 2 and says in done.stderr
+
+
+@pytest.mark.parametrize("task", ["init", "adopt"])
+def test_too_many_hosts_are_refused_at_once(
+    inv: Inv, tmp_path: Path, task: str
+) -> None:
+    hosts = [f"192.0.2.{number}" for number in range(1, 40)]
+    done = inv(task, *hosts, cwd=tmp_path)
+    assert done.returncode == 2 and "at most 32 members" in done.stderr
+    assert not (tmp_path / "config.yaml").exists()
 
 
 def test_init_overwrites_only_the_unmodified_practice_config(

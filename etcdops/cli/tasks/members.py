@@ -30,6 +30,7 @@ def move_leader(run: Run, to: str = "") -> None:
 @task(
     "dry_run",
     "yes",
+    variadic=True,  # to explain that several addresses are not supported
     sync=Sync.NEW_MEMBERS,
     help={
         "name": (
@@ -54,16 +55,25 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
     anything fails or you press Ctrl-C before the promotion, the new member is
     removed. If the run stops later, or is killed, run the same command again.
     """
+    from etcdops.config.member_rules import ONE_AT_A_TIME, next_name
     from etcdops.config.types import is_ip_address
-    from etcdops.tasks.members.add import add_member, next_name
+    from etcdops.tasks.members.add import add_member
 
-    run.config.require_address(address)
-    is_unnamed = not address and ("@" in name or is_ip_address(name))
+    config = run.config
+    config.require_address(address)
+    is_host = "@" in name or is_ip_address(name)
+    host = address.rpartition("@")[2]
+    is_own = name == host or any(
+        (member.name, member.address) == (name, host) for member in config.members
+    )
+    if "," in name + address or (is_host and address and not is_own):
+        raise UsageError("several hosts were given", hint=ONE_AT_A_TIME)
+    is_unnamed = is_host and not address and name not in config.names
     address, ssh = _split_login(name if is_unnamed else address, ssh)
     if is_unnamed:
-        name = run.config.name_of(address)
-        if name == address:
-            name = next_name(run.config.names)
+        known = (member.name for member in config.members if member.address == address)
+        if not (name := next(known, "")):
+            name = next_name(config.names, address)
             run.ui.line(f"the new member is named {name}")
     add_member(run, name, address, ssh)
 
@@ -125,9 +135,16 @@ def replace_member(
     adds the new one as a learner, and promotes it once it has caught up. If the
     run is interrupted, run the same command again.
     """
+    from etcdops.config.member_rules import name_at
+    from etcdops.config.types import is_ip_address
     from etcdops.tasks.members.replace import replace_member
 
     new, _, address = address.rpartition(",")
+    if "@" in new or (is_ip_address(new) and new != address.rpartition("@")[2]):
+        raise UsageError(
+            "several new hosts were given",
+            hint="replace one member at a time: `inv replace-member OLD ADDRESS`",
+        )
     if new and with_:
         raise UsageError(
             f"both --with={with_} and {new} were given; pass only one new name"
@@ -140,7 +157,12 @@ def replace_member(
         error.hint = f"for a new name on the same host: {command}"
         raise
     address, ssh = _split_login(address, ssh)
-    replace_member(run, run.config.name_of(old), with_ or new, address, ssh)
+    old = run.config.name_of(old)
+    new = with_ or new
+    # A member that is named after its host does not pass that name on to another host.
+    if address and not new and is_ip_address(old):
+        new = name_at(old, address)
+    replace_member(run, old, new, address, ssh)
 
 
 @task(

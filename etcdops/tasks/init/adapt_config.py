@@ -9,7 +9,9 @@ from typing import Any
 from etcdops.config import yaml_edit
 from etcdops.config.edit_config import Draft
 from etcdops.config.load import member_from_options
+from etcdops.config.member_rules import name_at
 from etcdops.config.settings import Config, Member
+from etcdops.config.types import is_ip_address
 from etcdops.errors import UsageError
 from etcdops.recovery.store.address import with_login
 from etcdops.tasks.init.aliases import find_aliases, host_of
@@ -127,6 +129,8 @@ def _reassign_members(
             continue
         old = next(moving, None)
         name = old.name if old else next(names)
+        if is_ip_address(name):  # the address of its old host
+            name = name_at(name, address) or next(names)
         new = member_from_options(config.cluster, name, address)
-        host = {**HOST_SPECIFIC_DEFAULTS, "address": new.address, **ssh}
+        host = {**HOST_SPECIFIC_DEFAULTS, "name": name, "address": new.address, **ssh}
         yield (old or new).model_copy(update=host)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from etcdops.config.member_rules import has_foreign_name
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.remote.hosts.facts import Facts, HostFacts
+from etcdops.remote.hosts.preflight.member_list import known_members
 
 MAX_CLOCK_SKEW = 1.0  # seconds; etcd itself warns about more skew between peers
 
@@ -16,6 +18,30 @@ def host_conflicts(config: Config, facts: Facts) -> Iterator[Refused]:
     yield from same_machine(facts)
     yield from wrong_dns_names(config, facts)
     yield from clocks_differ(facts)
+    yield from named_after_other_host(config, facts)
+
+
+def named_after_other_host(config: Config, facts: Facts) -> Iterator[Refused]:
+    """Refuse to give a member an IP address as its name, unless it is its host's.
+
+    A member that has already had that name at the same address may keep it.
+    """
+    known = {
+        (listed.name, address)
+        for fact in facts.values()
+        for listed in known_members(fact)
+        for address in listed.peer_addresses
+    }
+    for member in filter(has_foreign_name, config.members):
+        fact = facts.get(member.name)
+        if not fact or fact.has_data or fact.has_address(member.name):
+            continue
+        if (member.name, str(member.peer_endpoint)) not in known:
+            yield fact.refused(
+                f"this name is an IP address, but its host is at {member.address}",
+                f"give the new member another name in {config.path.name}",
+                kind="name-of-other-host",
+            )
 
 
 def same_machine(facts: Facts) -> Iterator[Refused]:

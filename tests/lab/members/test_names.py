@@ -1,0 +1,28 @@
+"""Members that are named after IP addresses, on real hosts."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.cluster.members import address
+from tests.support.hosts import NAMES
+from tests.support.projects import NewProject
+
+
+@pytest.mark.slow
+def test_members_are_named_only_after_their_own_address(project: NewProject) -> None:
+    first, second, third = map(address, NAMES)
+    ours = project(members=[{"name": second, "address": first}])
+    ours.refuses(3, kind="name-of-other-host")
+    ours.config["members"][0]["name"] = first
+    ours.write()
+    ours.inv("deploy").ok()
+    ours.inv("add-member", second, third, "--yes").failed(2)
+    ours.inv("add-member", third, "--yes").ok()
+    ours.inv("replace-member", third, second, "--yes").ok()
+    listed = json.loads(ours.etcdctl("etcd01", "member list --write-out=json"))
+    assert {member["name"]: member["peerURLs"] for member in listed["members"]} == {
+        name: [f"https://{name}:2380"] for name in (first, second)
+    }
