@@ -16,11 +16,14 @@
 etcd_account=$1
 shift
 
-# etcd's JSON gateway and our own timers are not clients.
+# etcd's JSON gateway and our own timers are not clients, but its proxies are.
+is_server() { # /proc/PID
+    is_etcd "$1" && ! tr '\0' '\n' <"$1/cmdline" | sed -n 2p | grep -qx -e grpc-proxy -e gateway
+}
 own_sockets() {
     timers=$(grep -ls '/etcdops-[a-z]*\.service' /proc/[0-9]*/cgroup)
     for process in /proc/[0-9]*; do
-        case $timers in *"$process/"*) ;; *) is_etcd "$process" || continue ;; esac
+        case $timers in *"$process/"*) ;; *) is_server "$process" || continue ;; esac
         inspect "${process#/proc/}" ls -l "$process/fd"
     done
 }

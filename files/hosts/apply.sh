@@ -67,6 +67,14 @@ settings() { # FILE VERSION
     [ -z "$unknown" ] || give_up "etcd $2 has no setting${unknown}"
 }
 
+# etcd checks the revocation list only at the handshake, so the connections that are open now may have a revoked
+# certificate. See revoked_connections.py.
+note_connections() {
+    [ -d /run/etcdops ] || mkdir /run/etcdops
+    grep -hs ':[0-9A-F]\{4\} 01 ' /proc/net/tcp /proc/net/tcp6 |
+        sed 's/^ *[0-9]*:/earlier/' | tr -s ' ' '\t' | cut -f 1,10 >/run/etcdops/connections
+}
+
 files= taken= late= timers= folder=/var/lib/etcd mount=
 ! grep -qx take-over "$work/manifest" || taken=yes # see takeover.sh
 while IFS=$tab read -r step a b c d; do
@@ -138,8 +146,13 @@ for path in $staged; do
         [ ! -d "$path" ] || old=$path.etcdops-old # from another archive, or incomplete
         ;;
     esac
+    revokes=
+    if [ "$path" = /etc/etcd/ssl/revoked.crl ] && [ -f "$path" ]; then
+        [ "$(digest <"$path")" = "$(digest <"$path.etcdops-new")" ] || revokes=yes
+    fi
     [ -z "$old" ] || mv -T -- "$path" "$old"
     mv -fT -- "$path.etcdops-new" "$path"
+    [ -z "$revokes" ] || note_connections
     [ -z "$old" ] || rm -rf -- "$old"
     parents="$parents ${path%/*}"
 done

@@ -3,7 +3,8 @@
 The serial numbers are added to the certificate revocation list (CRL), which members
 read at every handshake on both ports. The directory pki.dir/members/NAME is then set
 aside, so that a new member with the same name gets new keys. As long as that directory
-has certificates, their revocation is still pending.
+has certificates, their revocation is still pending. The task must end with the step
+from ``revoked_connections``.
 
 Operators may have several copies of pki.dir, so a host can have certificates that this
 copy did not issue. Those are revoked too, but inherited ones never are; see
@@ -74,14 +75,16 @@ def steps(
     if not run.config.cluster.tls:
         return []
     revoke_step = revocation_step(run, [name], own)
-    sent = _crl_changes(run, others, is_known=not revoke_step.lines)
-    return [
-        revoke_step,
-        Step(
-            [f"{host}  {paths.REVOKED}" for host in sent],
-            lambda: host_changes.push(run, _crl_changes(run, others)),
-        ),
-    ]
+    return [revoke_step, send_step(run, others, is_known=not revoke_step.lines)]
+
+
+def send_step(run: Run, hosts: Facts, *, is_known: bool) -> Step:
+    """Return a step that pushes the CRL. See ``_crl_changes`` for ``is_known``."""
+    sent = _crl_changes(run, hosts, is_known=is_known)
+    return Step(
+        [f"{host}  {paths.REVOKED}" for host in sent],
+        lambda: host_changes.push(run, _crl_changes(run, hosts)),
+    )
 
 
 def revocation_step(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Container
 from typing import NamedTuple
 
 from etcdops import host_scripts
@@ -58,18 +59,20 @@ class Socket(NamedTuple):
     remote: str
 
 
-def parse_sockets(report: Report) -> list[Socket]:
+def parse_sockets(report: Report, inodes: Container[str] | None = None) -> list[Socket]:
     """Return the connections that access.sh reports, once for each remote address.
 
     Those that come from etcd's own gateway or from our timers are omitted.
+    ``inodes`` limits the result to those sockets.
     """
     rows = report.of_kind("socket")
     own_inodes = {inode for (inode,) in report.of_kind("own")}
     own_ends = {local for local, _, inode in rows if inode in own_inodes}
     distinct = dict.fromkeys(
         (*local.split(":"), remote.partition(":")[0])
-        for local, remote, _ in rows
+        for local, remote, inode in rows
         if remote.removeprefix(IPV4_MAPPED) not in own_ends
+        and (inodes is None or inode in inodes)
     )
     return [
         Socket(decode_address(address), int(port, 16), decode_address(remote))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from etcdops import local_files, paths
@@ -14,7 +14,13 @@ from etcdops.pki import revocation
 from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.layout import REVOKED
-from etcdops.remote.cluster import certificates, handshake, revoke_member, tls_checks
+from etcdops.remote.cluster import (
+    certificates,
+    handshake,
+    revoke_member,
+    revoked_connections,
+    tls_checks,
+)
 from etcdops.remote.cluster.rolling_restart import require_third_member
 from etcdops.remote.hosts import preflight, revision_times
 from etcdops.remote.hosts.desired import CLIENT_CRL_VARIABLE, REVOCATION_SETTINGS
@@ -22,7 +28,7 @@ from etcdops.remote.hosts.facts import views_of
 from etcdops.remote.hosts.resources import DaemonReload
 from etcdops.remote.runs.client_impact import ClientImpact, Effect, Revoked
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step, execute_plan
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps
 from etcdops.remote.ssh import Host
 from etcdops.tasks.clients import application, users_and_roles
 from etcdops.tasks.deploy import deploy, phases
@@ -33,8 +39,9 @@ from etcdops.tolerated import tolerate
 def revoke(run: Run, name: str) -> None:
     """Delete the application's user and role, and revoke its certificates.
 
-    Every step is safe to repeat. The application's directory is set aside last, so that
-    an interrupted run can be resumed.
+    Members are restarted if they do not use a CRL yet, or may have a connection with
+    one of those certificates. Every step is safe to repeat. The application's
+    directory is set aside last, so that an interrupted run can be resumed.
     """
     certificates.require_tls(run)
     keystore = run.keystore
@@ -48,11 +55,12 @@ def revoke(run: Run, name: str) -> None:
     plan = plan_deploy(run, phases.inspect_and_check(run))
     # An interrupted run may have updated the CRL without sending it to every host.
     resumes = bool(serials) and serials <= revocation.read(keystore.directory)
-    preflight.refuse(_refusals(run, plan, resumes=resumes))
     restarts = dict(plan.restart)
     if serials:
         without_crl = _hosts_without_crl(plan, for_members=for_members)
         restarts |= dict.fromkeys(without_crl, "revocation list")
+    preflight.refuse(_refusals(run, plan, deploys=bool(restarts) and not resumes))
+    revoke_member.refuse_stale_crl(run, plan.facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
     preflight.refuse(
         preflight.restart_safety.unsafe_restart(plan.facts, restarts, restarts)
@@ -64,9 +72,17 @@ def revoke(run: Run, name: str) -> None:
         commands.append(("user", "delete", name))
     if name in access.roles:
         commands.append(("role", "delete", name))
-    host_lines = [f"{host}  {paths.REVOKED}" for host in run.names]
-    for host, why in restarts.items():
-        host_lines.append(f"{host}  systemctl restart etcd  ({why})")
+    send = revoke_member.send_step(run, plan.facts, is_known=resumes or not serials)
+    if restarts:
+        lines = [f"{host}  {paths.REVOKED}" for host in run.names]
+        for host, why in restarts.items():
+            lines.append(f"{host}  systemctl restart etcd  ({why})")
+        send = Step(lines, lambda: deploy.deploy(run))
+    closing = revoked_connections.plan(
+        run, plan.facts, revokes=bool(serials) and not resumes, restarting=restarts
+    )
+    # A stopped member reads the CRL when it starts.
+    serving = [host for host in run.names if restarts or host not in plan.start]
     steps = [
         users_and_roles.step(run, member, commands),
         Step(
@@ -75,19 +91,13 @@ def revoke(run: Run, name: str) -> None:
                 keystore.directory, serials, run.now(), for_members=for_members
             ),
         ),
-        Step(host_lines, lambda: deploy.deploy(run)),
-        Step.on(
-            ["here"],
-            f"move {application.display_dir(run.config, name)} to"
-            f" {run.config.pki.dir}/revoked",
-            lambda: _finish(run, name),
-        ),
+        _enforcement_step(run, name, [send, closing.step], serving),
     ]
     question = f"{name} will lose access to cluster {run.config.cluster.name}"
     if restarts:
         question += f"; this restarts {', '.join(restarts)}, one at a time"
-    ask = partial(run.confirm, question)
-    effects: list[Effect] = [ClientImpact.RESTARTS] if restarts else []
+    ask = partial(run.confirm, question + closing.notice)
+    effects: list[Effect] = [ClientImpact.RESTARTS] if restarts else [*closing.effects]
     if client := application.read(keystore, name):
         effects.append(Revoked(name, client.prefix))
     if execute_plan(run, steps, ask, effects=effects) is None:
@@ -97,11 +107,6 @@ def revoke(run: Run, name: str) -> None:
             "if its certificate was renewed from another copy of"
             f" {run.config.pki.dir}, the new one is not revoked: run the same command"
             f" there too; if that copy is lost, {revoke_member.ROTATE_CA_HINT}"
-        )
-    if not restarts:
-        run.ui.result(
-            f"existing connections from {name} stay open until the members restart; to"
-            " restart them: `inv restart`"
         )
 
 
@@ -164,11 +169,11 @@ def _is_as_configured(run: Run, plan: DeployPlan) -> bool:
     )
 
 
-def _refusals(run: Run, plan: DeployPlan, *, resumes: bool) -> Iterator[Refused]:
+def _refusals(run: Run, plan: DeployPlan, *, deploys: bool) -> Iterator[Refused]:
     """Yield the reasons not to distribute the CRL.
 
-    ``resumes`` means that an interrupted run has already updated the local CRL and may
-    have sent it to some members.
+    ``deploys`` means that members need new settings to use it, and that no interrupted
+    run has begun to apply them.
     """
     if setting := revoke_member.custom_crl_setting(run):
         yield Refused(
@@ -179,14 +184,14 @@ def _refusals(run: Run, plan: DeployPlan, *, resumes: bool) -> Iterator[Refused]
             ),
             kind="own-revocation-list",
         )
-    elif not resumes and not _is_as_configured(run, plan):
+    elif deploys and not _is_as_configured(run, plan):
         yield Refused(
             "the hosts differ from config.yaml, and revoking would apply those"
             " changes too",
             hint="first run `inv deploy`",
             kind="other-changes",
         )
-    elif not resumes:
+    elif deploys:
         for host in plan.start:
             yield Refused(
                 "etcd is not running, or is still starting",
@@ -196,18 +201,36 @@ def _refusals(run: Run, plan: DeployPlan, *, resumes: bool) -> Iterator[Refused]
             )
 
 
-def _finish(run: Run, name: str) -> None:
-    """Verify the revocation, then set the application's directory aside."""
+def _enforcement_step(
+    run: Run, name: str, sending: Sequence[Step], serving: Sequence[str]
+) -> Step:
+    """Return a step that sends the CRL, tests it, and sets the directory aside."""
     keystore = run.keystore
-    tested = _verify_revoked(run, name)
-    revoke_member.set_aside(
-        keystore.directory, application.client_dir(keystore, name), run.now()
+
+    def do() -> None:
+        left_open = None
+        try:
+            run_steps(sending)
+        except revoked_connections.ConnectionsStayOpen as error:
+            left_open = error
+        tested = _verify_revoked(run, name, serving)
+        revoke_member.set_aside(
+            keystore.directory, application.client_dir(keystore, name), run.now()
+        )
+        if left_open:
+            run.ui.result(f"{name} is revoked{tested}")
+            raise left_open
+        run.ui.result(f"{name} no longer has access{tested}")
+
+    move = (
+        f"here  move {application.display_dir(run.config, name)} to"
+        f" {run.config.pki.dir}/revoked"
     )
-    run.ui.result(f"{name} no longer has access{tested}")
+    return Step([*plan_lines(sending), move], do)
 
 
-def _verify_revoked(run: Run, name: str) -> str:
-    """Check that every member rejects the revoked certificate but accepts a valid one.
+def _verify_revoked(run: Run, name: str, serving: Sequence[str]) -> str:
+    """Check that ``serving`` reject the revoked certificate but accept a valid one.
 
     Return the text to append to the result message. The revoked certificate can be
     tested only if its key is in pki.dir.
@@ -224,9 +247,9 @@ def _verify_revoked(run: Run, name: str) -> str:
         if why := handshake.check_access(host, endpoint, valid).refusal:
             yield f"{host.name} also rejects a valid certificate: {why}"
 
-    tls_checks.wait_until_correct(run, errors)
+    tls_checks.wait_until_correct(run, errors, *serving)
     return (
-        f": its certificate is rejected by {', '.join(run.names)}"
+        f": its certificate is rejected by {', '.join(serving)}"
         if has_key
         else "; this was not tested, because its key is not in pki.dir"
     )

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
+from etcdops.remote.cluster import revoked_connections
 from etcdops.remote.cluster.rolling_restart import Rollback
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.deploy import phases
@@ -37,6 +39,11 @@ def deploy(
     is_new = phases.confirm_data(run, facts, before_first)
     plan = phases.plan_changes(run, facts, timers)
     plan = phases.issue_certificates(run, plan)
+    closing = revoked_connections.plan(
+        run, facts, revokes=False, restarting=plan.restart
+    )
+    plan = replace(plan, closing=closing.step.lines)
+    run.announce(*closing.effects)
     phases.confirm_plan(run, plan)
 
     if run.dry_run:
@@ -50,4 +57,5 @@ def deploy(
     phases.restart_members(run, plan, rollbacks)
     phases.check_cluster(run, plan)
     phases.finish(run, plan, started)
+    closing.step.do()
     return is_new

@@ -41,6 +41,7 @@ class DeployPlan:
         start: The result of ``members_to_start``.
         restart: The result of ``members_to_restart``.
         by_hand: The unmanaged files that the changes would replace.
+        closing: The plan lines for closing connections with revoked certificates.
         not_compared: The result of ``skipped_comparisons``.
         with_newer_certificates: The hosts that keep their certificates because they are
             newer than those in pki.dir.
@@ -57,6 +58,7 @@ class DeployPlan:
     by_hand: Sequence[UnmanagedFile] = ()
     firewall: ports.RuleChanges = ports.NO_CHANGES
     timers: Sequence[Step] = ()
+    closing: Sequence[str] = ()
     not_compared: Sequence[str] = ()
     with_newer_certificates: Sequence[str] = ()
     configured: Mapping[str, desired.DesiredHost] = field(default_factory=dict)
@@ -120,7 +122,8 @@ class DeployPlan:
         ]
         # The backup script can be in both the hosts' and the timers' changes; list it
         # once.
-        return lines + [line for line in plan_lines(self.timers) if line not in lines]
+        timers = [line for line in plan_lines(self.timers) if line not in lines]
+        return [*lines, *timers, *self.closing]
 
 
 def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:

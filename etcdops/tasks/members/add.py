@@ -23,7 +23,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
     members_without_quorum,
 )
 from etcdops.formats.etcd.why_down import STATUS_HINT
-from etcdops.remote.cluster import revoke_member
+from etcdops.remote.cluster import revoke_member, revoked_connections
 from etcdops.remote.firewall import ports
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -97,24 +97,30 @@ def _add(join: Join) -> None:
     name = join.name
     voters = len(run.names)
     if join.is_done:
-        run.ui.result(
-            f"nothing to do: {name} is already a voter and is in {run.config.path.name}"
-        )
+        if not revoked_connections.resume(run):
+            run.ui.result(
+                f"nothing to do: {name} is already a voter and is in"
+                f" {run.config.path.name}"
+            )
         return
     if even_warning := even_size_warning(voters):
         run.ui.warn(f"{even_warning}: an odd number is better")
     loss = join.check_old_data()
     client_access.confirm_stray_data(run, [join.survey.facts[name]])
     client_access.confirm_lockouts(run, join.lockouts())
-    effects = [ClientImpact.INTERRUPTION]
-    if (
-        execute_plan(run, _steps(join), lambda: _confirm(join, loss), effects=effects)
-        is not None
-    ):
-        run.ui.result(
-            f"{name} is a voter and is in {run.config.path.name}; {voters} members are"
-            " healthy"
-        )
+    closing = revoked_connections.plan(
+        run, join.other_hosts, revokes=join.has_keys_of_former_member
+    )
+    result = (
+        f"{name} is a voter and is in {run.config.path.name}; {voters} members are"
+        " healthy"
+    )
+    execute_plan(
+        run,
+        [*_steps(join), Step([], lambda: run.ui.result(result)), closing.step],
+        lambda: _confirm(join, loss),
+        effects=[ClientImpact.INTERRUPTION, *closing.effects],
+    )
 
 
 def _steps(join: Join) -> list[Step]:

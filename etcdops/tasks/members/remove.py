@@ -18,7 +18,7 @@ from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.output import count
 from etcdops.recovery.lost_writes import last_copy
-from etcdops.remote.cluster import host_changes, revoke_member
+from etcdops.remote.cluster import host_changes, revoke_member, revoked_connections
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts.facts import Facts, HostFacts
@@ -63,6 +63,11 @@ class Removal:
     def others(self) -> Facts:
         return self.survey.facts.without([self.name])
 
+    @property
+    def remaining(self) -> Run:
+        """A run for the cluster without the member."""
+        return self.run.only([other for other in self.run.names if other != self.name])
+
     def steps(self) -> list[Step]:
         run = self.run
         name = self.name
@@ -86,7 +91,7 @@ class Removal:
             steps.append(
                 Step([], lambda: clean_host.warn_not_cleaned(run, name, error))
             )
-        remaining = run.only([other for other in run.names if other != name])
+        remaining = self.remaining
         firewall = ports.plan_rules(remaining, self.others)
         steps.append(
             firewall.without_unsafe_removals(
@@ -162,10 +167,11 @@ def remove_member(run: Run, name: str) -> None:
             run, name, member_list.survey_cluster(run, name), None, "is unknown", None
         )
     else:
-        run.ui.result(
-            f"nothing to do: {name} is neither in the cluster nor in"
-            f" {run.config.path.name}"
-        )
+        if not revoked_connections.resume(run):
+            run.ui.result(
+                f"nothing to do: {name} is neither in the cluster nor in"
+                f" {run.config.path.name}"
+            )
         return
     _remove(run, removal)
 
@@ -178,14 +184,21 @@ def _remove(run: Run, removal: Removal) -> None:
     run.announce_stop([name])
     cluster = run.config.cluster.name
     question = f"Permanently remove member {name} from cluster {cluster}"
-    elapsed = execute_plan(
-        run,
-        removal.steps(),
-        lambda: run.confirm(question, removal.survey.facts),
-        effects=[ClientImpact.INTERRUPTION],
+    closing = revoked_connections.plan(
+        removal.remaining,
+        removal.others,
+        revokes=revoke_member.has_keys(run, name, removal.host_facts),
     )
-    if elapsed is None:
-        return
+    execute_plan(
+        run,
+        [*removal.steps(), Step([], lambda: _report(run, removal)), closing.step],
+        lambda: run.confirm(question + closing.notice, removal.survey.facts),
+        effects=[ClientImpact.INTERRUPTION, *closing.effects],
+    )
+
+
+def _report(run: Run, removal: Removal) -> None:
+    name = removal.name
     are = "is" if removal.voters_left == 1 else "are"
     config_note = f", and {run.config.path.name} is updated" if removal.edit else ""
     run.ui.result(

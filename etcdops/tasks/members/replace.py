@@ -23,7 +23,7 @@ from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.releases import needs_all_voters_to_add_member
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.recovery.lost_writes import last_copy
-from etcdops.remote.cluster import revoke_member
+from etcdops.remote.cluster import revoke_member, revoked_connections
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import HostFacts, read_facts
@@ -330,9 +330,11 @@ def _replace(plan: Replacement) -> None:
     join = plan.join
     run = join.run
     if plan.is_done:
-        run.ui.result(
-            f"nothing to do: {join.name} at {join.member.address} is a healthy voter"
-        )
+        if not revoked_connections.resume(run):
+            run.ui.result(
+                f"nothing to do: {join.name} at {join.member.address} is a healthy"
+                " voter"
+            )
         return
     others = join.survey.views.without([join.name])
     for reason in why_unhealthy.unhealthy_members(others):
@@ -360,14 +362,22 @@ def _replace(plan: Replacement) -> None:
     firewall = firewall.without_unsafe_removals(
         run.config, join.survey.members, plan.listed
     )
-    elapsed = execute_plan(
-        run,
-        plan.steps(firewall),
-        lambda: run.confirm(question, join.survey.facts),
-        effects=[ClientImpact.INTERRUPTION],
+    closing = revoked_connections.plan(
+        run, join.other_hosts, revokes=not plan.keeps_keys
     )
-    if elapsed is None:
-        return
+    execute_plan(
+        run,
+        [*plan.steps(firewall), Step([], lambda: _report(plan)), closing.step],
+        lambda: run.confirm(question + closing.notice, join.survey.facts),
+        effects=[ClientImpact.INTERRUPTION, *closing.effects],
+    )
+
+
+def _report(plan: Replacement) -> None:
+    old = plan.old
+    join = plan.join
+    run = join.run
+    new = f"{join.name} at {join.member.address}"
     healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
     run.ui.result(f"{new} has replaced {old.name} as a voter: {healthy}")
     revoke_member.warn_of_old_members(run, old.name, join.other_hosts)

@@ -57,7 +57,7 @@ def test_cluster_grows_to_five_members_and_shrinks_back(
     cluster = long_lived()
     ours = cluster.project
     before, pids = state(ours), five.each("systemctl show -P MainPID etcd")
-    with Writer(ours) as writer:
+    with Writer(ours, fresh=True) as writer:  # no connection outlasts a revocation
         lines = ours.inv(*add("etcd04", "--dry-run")).ok().lines
         assert any("etcdctl member add etcd04 --learner" in line for line in lines)
         untouched(ours, before)

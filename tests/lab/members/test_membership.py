@@ -76,7 +76,7 @@ def test_member_is_removed_without_losing_writes(
         text,
     )
     ours.refuses(3, task=("remove-member", name), kind="no-terminal")
-    with Writer(ours) as writer:
+    with Writer(ours, fresh=True) as writer:
         done = ours.inv("remove-member", name, "--yes").ok()
         written = len(writer.acknowledged)
         hosts.eventually(lambda: len(writer.acknowledged) > written + 10)
@@ -128,8 +128,11 @@ def test_only_the_dead_member_is_removable_and_it_cannot_rejoin(
 
     with Writer(ours) as writer:
         # Each attempt to write through the dead member takes seconds.
-        hosts.eventually(lambda: writer.acknowledged)
-        done = ours.as_planned("remove-member", "etcd03", "--yes")
+        hosts.eventually(lambda: len(writer.acknowledged) > 1)
+        planned = ours.inv("remove-member", "etcd03", "--dry-run").ok().lines
+        # Two members cannot restart to close the writer's connections.
+        done = ours.inv("remove-member", "etcd03", "--yes").failed(5)
+        ours.has_done(planned)
     assert writer.lost(without=[address("etcd03")]) == {}
     assert RETIRE_MEMBER in done.stderr
     is_gone(ours, "etcd03")
@@ -160,7 +163,7 @@ def test_five_members_with_one_down_shrink_only_with_quorum(
     )
     new.inv("deploy").ok()
     five.sh("etcd05", "systemctl stop etcd")
-    with Writer(new) as writer:
+    with Writer(new, fresh=True) as writer:
         five.eventually(lambda: writer.acknowledged)
         for name, left in (("etcd04", 4), ("etcd03", 3)):
             new.inv("remove-member", name, "--yes").ok()
@@ -179,7 +182,7 @@ def test_five_members_with_one_down_shrink_only_with_quorum(
 
 @pytest.mark.slow
 def test_cluster_shrinks_to_one_member_and_no_further(ours: Project) -> None:
-    with Writer(ours) as writer:
+    with Writer(ours, fresh=True) as writer:
         ours.inv("remove-member", "etcd01", "--yes").ok()
         is_gone(ours, "etcd01")
         ours.inv("remove-member", "etcd03", "--yes").ok()

@@ -76,7 +76,7 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
         for name in OTHERS
         if members(ours, name)[name] == kept.status(ours, name)["leader"]
     )
-    with Writer(ours) as writer:
+    with Writer(ours, fresh=True) as writer:
         held = five.hold("etcd02", "du")  # holds the run while the learner catches up
         run = ours.start("replace-member", "etcd02", "--yes")
         held.reached()

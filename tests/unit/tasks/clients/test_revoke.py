@@ -16,7 +16,12 @@ import pytest
 from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
-from etcdops.remote.cluster import handshake, tls_checks
+from etcdops.remote.cluster import (
+    handshake,
+    host_changes,
+    revoked_connections,
+    tls_checks,
+)
 from etcdops.remote.hosts import backup_units, revision_times
 from etcdops.remote.hosts.resources import Change, DaemonReload, File, Resource
 from etcdops.remote.hosts.restart_state import RestartState
@@ -69,12 +74,9 @@ def planned(
                 revocation.serials_in(directory / "clients/shop") | {1}, NOW
             )
         )
-    facts = {
-        member: fresh(
-            member, conf={"ETCD_CLIENT_CRL_FILE": "x"} if member in using else {}
-        )
-        for member in NAMES
-    }
+    facts = three(
+        lambda member: fresh(member, conf=CLIENT_CRL if member in using else {})
+    )
     changes = {
         member: [Change(resource, "missing") for resource in missing]
         for member in NAMES
@@ -150,7 +152,7 @@ def test_without_a_certificate_the_hosts_are_compared_too(
 def test_revoke_is_refused_while_a_member_is_stopped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An interrupted revocation is resumed despite a stopped member."""
+    """That holds only if members must restart to use the list."""
     with pytest.raises(Refused) as caught:
         planned(tmp_path, monkeypatch, {}, stopped=["etcd02"])
     (reason,) = caught.value.reasons
@@ -158,10 +160,7 @@ def test_revoke_is_refused_while_a_member_is_stopped(
         "etcd02: etcd is not running, or is still starting",
         "`inv start`",
     )
-    assert (
-        planned(tmp_path, monkeypatch, {}, using=NAMES, listed=True, stopped=["etcd02"])
-        == []
-    )
+    assert planned(tmp_path, monkeypatch, {}, using=NAMES, stopped=["etcd02"]) == []
 
 
 def test_missing_revision_time_units_do_not_block_a_revocation(
@@ -176,15 +175,12 @@ def test_missing_revision_time_units_do_not_block_a_revocation(
         backup_units.program(),
         DaemonReload(),
     ]
-    assert planned(tmp_path, monkeypatch, {}, using=NAMES, missing=times) == []
+    assert planned(tmp_path, monkeypatch, {}, missing=times) == [*NAMES]
+    edited = [File("/etc/etcd/ssl/ca.pem", b"")]
     with pytest.raises(Refused):
-        planned(
-            tmp_path,
-            monkeypatch,
-            {},
-            using=NAMES,
-            missing=[*times, File("/etc/etcd/etcd.conf", b"")],
-        )
+        planned(tmp_path, monkeypatch, {}, missing=edited)
+    # If the members already use a list, nothing else is sent.
+    assert planned(tmp_path, monkeypatch, {}, using=NAMES, missing=edited) == []
 
 
 BOTH_CRLS = {"ETCD_CLIENT_CRL_FILE": "x", "ETCD_PEER_CRL_FILE": "x"}
@@ -223,6 +219,8 @@ class Cluster:
             (phases, "inspect_and_check", lambda: self.facts),
             (revoke, "plan_deploy", lambda facts: replace(self.plan, facts=facts)),
             (deploy, "deploy", self.deploy),
+            (host_changes, "push", lambda changes: self.deploy()),
+            (revoked_connections, "plan", self.plan_closing),
             (tls_checks, "hosts_without_forwarding", lambda: self.no_forwarding),
             (tls_checks, "wait_until_correct", self.check_members),
         ):
@@ -240,7 +238,10 @@ class Cluster:
     def deploy(self) -> None:
         self.log.append(revocation.read(self.pki))
 
-    def check_members(self, find_errors: Any) -> None:
+    def plan_closing(self, facts: Any, **options: Any) -> revoked_connections.Closing:
+        return revoked_connections.Closing(self.run, {})
+
+    def check_members(self, find_errors: Any, *names: str) -> None:
         member = self.run.config.members[0]
         if errors := [*find_errors(SimpleNamespace(name=member.name, member=member))]:
             raise Unhealthy(str(errors))
@@ -335,6 +336,7 @@ def test_partly_listed_application_does_not_count_as_resumed(
     fake: Cluster, plan: dict[str, Any], kind: str
 ) -> None:
     revocation.add(fake.pki, {1}, NOW, for_members=False)
+    fake.facts = three(serving)
     fake.plan = replace(fake.plan, **plan)
     assert fake.refusals() == [kind]
 
@@ -358,7 +360,7 @@ def test_resumed_revoke_keeps_the_restarts_of_the_interrupted_deploy(
 
 @pytest.mark.parametrize(
     ("issued", "conf", "notes"),
-    [({}, BOTH_CRLS, ["inv restart"]), (None, {}, ["inv rotate-ca"])],
+    [({}, BOTH_CRLS, []), (None, {}, ["inv rotate-ca"])],
 )
 def test_result_names_the_access_that_may_remain(
     fake: Cluster, issued: dict | None, conf: dict[str, str], notes: list[str]

@@ -19,6 +19,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.runtime import RETIRE_MEMBER
 from etcdops.host_results import HostResults
+from etcdops.remote.cluster.revoked_connections import Closing
 from etcdops.remote.firewall.ports import RuleChanges
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.runs.client_impact import ClientImpact
@@ -201,6 +202,9 @@ class Cluster:
                         f" {numbers(others)}",
                     )
                 ],
+            },
+            remove.revoked_connections: {
+                "plan": lambda run, facts, revokes: Closing(run, {})
             },
             remove.clean_host: {
                 "clean": lambda run, name, fact: self._step(
