@@ -139,6 +139,24 @@ def test_stopped_member_moves_to_the_address_in_config(
 
 
 @pytest.mark.slow
+def test_stopped_cluster_is_started_for_a_move_as_advised(
+    moving: NewProject, hosts: Hosts
+) -> None:
+    """Until the move, the member that has stayed cannot become ready."""
+    names = "etcd01", "etcd03"
+    ours = moving(members=section(*names))
+    ours.inv("stop", "--yes").ok()
+    hosts.sh("etcd03", CHANGE.format(new=NEW, old=address("etcd03")))
+    config = ours.directory / "config.yaml"
+    config.write_text(config.read_text().replace(address("etcd03"), NEW))
+    commands = "start etcd01", f"move-member etcd03 --address={NEW}"
+    ours.inv("deploy").failed(3, *(f"inv {command}" for command in commands))
+    for command in commands:
+        ours.inv(*command.split()).ok()
+    is_whole(ours, hosts, *names)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names", [("etcd03",), ("etcd01", "etcd03")], ids=["one", "two"]
 )
