@@ -42,6 +42,8 @@ def certs(run: Run, days: int = 0) -> None:
             bundle = x509.load_pem_x509_certificates(normalize_pem(content))
         except PARSE_ERRORS:
             message, hint = explain(content, CERTIFICATE)
+            if not path:  # the hint is for a file on this machine
+                raise UsageError(f"{file}: {message}") from None
             raise UsageError(
                 f"{path}: {message}", hint=format_hint(hint, path)
             ) from None
@@ -78,7 +80,7 @@ def _pki_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
             yield str(file), path, content
 
 
-def _api_server_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
+def _api_server_certificates(run: Run) -> Iterator[tuple[str, None, bytes]]:
     """Yield the etcd client certificates of API servers on the members' hosts.
 
     The hosts are only contacted if Kubernetes appears to use the cluster, so for other
@@ -89,5 +91,4 @@ def _api_server_certificates(run: Run) -> Iterator[tuple[str, Path, bytes]]:
     programs = [client.program for client in application.read_all(run.keystore)]
     if is_from_kubernetes or "kubernetes" in programs:
         for host, server in api_server.find_on_hosts(run).items():
-            file = server.certificate_file
-            yield f"{host}:{file}", Path(file), server.certificate
+            yield f"{host}:{server.certificate_file}", None, server.certificate
