@@ -273,3 +273,17 @@ def test_clock_change_never_makes_a_snapshot_look_newer(
     """It is unknown whether the clock was set before or after the snapshot."""
     log = raft_log.parse(ask_script(tmp_path, "look", ahead=ahead).stdout)
     assert (log.started, log.snapshot) == (100, age)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{"level":"info","msg":"set initial cluster version","cluster-version":"3.6"}',
+        'T\tinfo\ta.go:1\tset initial cluster version\t{"cluster-version": "3.6"}',
+        'T\tinfo\ta.go:1\tupdated cluster version\t{"from": "3.5", "to": "3.6"}',
+    ],
+)
+def test_cluster_version_is_read_from_either_log_format(tmp_path: Path, line: str):
+    (tmp_path / "journalctl").write_text(f"#!/bin/sh\necho '{line}'\n")
+    (tmp_path / "journalctl").chmod(0o755)
+    assert "cluster\t3.6\n" in ask_script(tmp_path, "look").stdout
