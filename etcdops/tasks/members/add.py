@@ -5,8 +5,6 @@ config.yaml is updated last, so that the same command completes an interrupted r
 
 from __future__ import annotations
 
-import itertools
-import re
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace
@@ -52,22 +50,6 @@ def add_member(run: Run, name: str, address: str, ssh: str) -> None:
     new_host = [address, *([f"--ssh={ssh}"] if ssh else [])] if edit else []
     _require_healthy(join, new_host)
     _add(join)
-
-
-def next_name(names: Sequence[str]) -> str:
-    """Return the first unused name after the last of ``names``: etcd04 after etcd03.
-
-    Raise ``UsageError`` if the last name does not end in a number.
-    """
-    numbered = re.fullmatch(r"(.*?)(\d+)", names[-1])
-    if not numbered:
-        raise UsageError(
-            "the new member needs a name", hint="`inv add-member NAME ADDRESS`"
-        )
-    stem, digits = numbered.groups()
-    following = itertools.count(int(digits) + 1)
-    candidates = (f"{stem}{number:0{len(digits)}d}" for number in following)
-    return next(name for name in candidates if name not in names)
 
 
 def without_pending_members(
