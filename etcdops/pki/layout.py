@@ -7,6 +7,7 @@
     members/NAME/                  server.pem, peer.pem, client.pem and their keys.
     clients/NAME/                  An application's files; see tasks/clients.
     client.pem, client-key.pem     The operator's certificate and key.
+    authentication.json            Whether authentication is on; see auth_record.py.
     revoked.crl                    The revocation list in DER format, created when
                                    the first application or member is revoked.
     revoked/                       The directories of revoked applications and members.

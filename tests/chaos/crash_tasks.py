@@ -106,7 +106,7 @@ def state(place: Project) -> Callable[[str], State]:
         place.write()
         place.inv("deploy").ok()
         if name == "applications":
-            place.inv("client.add", "shop", "--prefix=/shop/").ok()
+            place.inv("client.add", "shop", "--prefix=/shop/", "--unenforced").ok()
         kept.fill(place, "before")
         place.inv("backup").ok()
         kept.fill(place, "after")

@@ -15,7 +15,7 @@ def test_coredns_resolves_before_and_after_auth_enable(
 ) -> None:
     new = project()
     new.inv("deploy").ok()
-    new.inv("client.add", "coredns").ok()
+    new.inv("client.add", "coredns", "--unenforced").ok()
     coredns.start(new, hosts, "etcd01", "example.lan")
 
     def answers(name: str) -> None:

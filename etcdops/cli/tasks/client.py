@@ -5,6 +5,10 @@ from __future__ import annotations
 from etcdops.cli.task import Run, task
 
 PROGRAMS = "apisix, calico, coredns, env, kubernetes, milvus, patroni or traefik"
+UNENFORCED = (
+    "Leave authentication off, and accept that the certificate has full access until"
+    " you run inv auth-enable."
+)
 
 
 @task(
@@ -26,6 +30,11 @@ PROGRAMS = "apisix, calico, coredns, env, kubernetes, milvus, patroni or traefik
         ),
         "read_only": "Grant only read access to its keys.",
         "read_write": "Grant write access again after --read-only.",
+        "password": (
+            "Also generate a password, which a client of etcd's HTTP API needs to log"
+            " in."
+        ),
+        "unenforced": UNENFORCED,
     },
 )
 def add(
@@ -36,6 +45,8 @@ def add(
     csr: str = "",
     read_only: bool = False,
     read_write: bool = False,
+    password: bool = False,
+    unenforced: bool = False,
 ) -> None:
     """Give an application access to the cluster.
 
@@ -46,11 +57,24 @@ def add(
     prefix. Everything that the application needs is written to pki/clients/NAME;
     copy that directory to the application's host. Run the task again to change
     the settings; it asks before the application loses a permission.
+
+    etcd enforces the limit only with authentication. If that is off, the task
+    enables it, or refuses if another client could be locked out. Kubernetes, and
+    Patroni as the only application, do not need it.
     """
     from etcdops.tasks.clients.add import add
 
     is_read_only = read_only if read_only or read_write else None
-    add(run, name, prefix, for_, csr, read_only=is_read_only)
+    add(
+        run,
+        name,
+        prefix,
+        for_,
+        csr,
+        read_only=is_read_only,
+        with_password=password,
+        unenforced=unenforced,
+    )
 
 
 @task("json", read_only=True)
@@ -73,7 +97,7 @@ def list_(run: Run) -> None:
             "The application (default: every application whose certificate expires"
             " soon)."
         ),
-        "password": "Generate a new password instead, for Patroni or APISIX.",
+        "password": "Generate a new password instead, if the application has one.",
     },
 )
 def renew(run: Run, name: str = "", password: bool = False) -> None:

@@ -3,26 +3,33 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
-from etcdops.recovery.project_dir.policy import Sync
+from etcdops.cli.tasks.client import UNENFORCED
 
 
-@task(sync=Sync.DEFAULT, help={"dir": "The output directory (default: monitoring)."})
-def monitoring(run: Run, dir: str = "") -> None:
+@task(
+    "dry_run",
+    help={
+        "dir": "The output directory (default: monitoring).",
+        "unenforced": UNENFORCED,
+    },
+)
+def monitoring(run: Run, dir: str = "", unenforced: bool = False) -> None:
     """Generate Prometheus alerts and a Grafana dashboard.
 
         inv monitoring
 
     Writes a directory with the members as scrape targets, alert rules and their
     tests, a dashboard, and a README that explains where each file goes. With TLS,
-    Prometheus gets its own client certificate. Run the task again after the
-    membership changes. Does not touch any host.
+    Prometheus gets its own client certificate, for which the task enables
+    authentication as client.add does. Run the task again after the membership
+    changes.
 
     For email or chat notifications without Prometheus, see inv upkeep.schedule
     --help.
     """
     from etcdops.tasks.monitoring.prometheus_files import write_monitoring
 
-    write_monitoring(run, dir)
+    write_monitoring(run, dir, unenforced=unenforced)
 
 
 @task("dry_run", help={"remove": "Remove the metrics timer from every host."})

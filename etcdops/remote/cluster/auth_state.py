@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from etcdops.errors import OpsError
 from etcdops.pki import read_certificate
+from etcdops.pki.auth_record import AuthRecord
+from etcdops.pki.layout import CLIENTS
 from etcdops.remote.hosts.run_etcdctl import run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
@@ -57,13 +60,37 @@ def is_on(run: Run) -> bool:
 
 
 def is_known_to_be_on(run: Run) -> bool:
-    """Return whether authentication is enabled, or False if any query fails.
+    """Return whether any member that responds has authentication enabled.
 
     This is for restores, which must continue even if members are down.
     """
+    return bool(query(run, run.names))
+
+
+def query(run: Run, names: Sequence[str]) -> bool | None:
+    """Return whether authentication is enabled, or None if none of ``names`` knows."""
     with tolerate(OpsError):
-        return is_on(run)
-    return False
+        if reports := run.fleet.try_all(
+            lambda host: run_client(host, IS_ON_SCRIPT), names
+        ):
+            return any("on" in Report(report) for report in reports.values())
+    return None
+
+
+def update_record(run: Run, *, is_new: bool) -> None:
+    """Record in pki.dir that authentication is on, if it was enabled in another way.
+
+    A cluster with neither applications nor auth.user is not queried. One that
+    ``is_new`` counts its auth revisions from 1 again, so a recorded one is dropped.
+    """
+    with tolerate(OpsError):  # pki.dir may be read-only
+        keystore = run.keystore
+        has_logins = run.config.auth.user or keystore.glob(CLIENTS, "*")
+        record = AuthRecord.read(keystore)
+        if is_new and record.disabled_at:
+            AuthRecord().write(keystore.directory)
+        elif has_logins and not record.enabled and query(run, run.names[:1]):
+            AuthRecord(enabled=True).write(keystore.directory)
 
 
 def read_states(run: Run) -> dict[str, AuthState]:

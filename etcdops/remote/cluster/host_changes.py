@@ -53,7 +53,7 @@ def desired_states(
     now = run.now()
     if token is None:
         token = find_token(run.config, facts)
-    was_adopted = _was_adopted(facts, token)
+    was_adopted = is_adopted_cluster(facts, token)
     wanted = {}
     for member in run.config.members:
         if fact := facts.get(member.name):
@@ -70,7 +70,7 @@ def desired_states(
     return wanted
 
 
-def _was_adopted(facts: Facts, token: str) -> bool:
+def is_adopted_cluster(facts: Facts, token: str) -> bool:
     """Return whether another tool set up the cluster.
 
     The token outlives the original hosts, because new members and backups have it too.
@@ -123,7 +123,7 @@ def new_token(config: Config, facts: Facts, previous: str = "") -> str:
     seen = filter(None, (token_time(fact.token) for fact in facts.values()))
     later = [datetime.fromisoformat(time) + timedelta(seconds=1) for time in seen]
     now = f"{max([datetime.now(UTC), *later]):%Y%m%dT%H%M%SZ}"
-    mark = ADOPTED_MARK if _was_adopted(facts, previous) else ""
+    mark = ADOPTED_MARK if is_adopted_cluster(facts, previous) else ""
     return f"{config.cluster.name}{mark}-{now}-{secrets.token_hex(4)}"
 
 

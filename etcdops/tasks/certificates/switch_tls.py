@@ -217,7 +217,7 @@ def _apply_change(change: TlsChange) -> None:
             ui.result(f"                CA           {config.pki.dir}/ca.pem")
             ui.result(
                 "                certificate  one per client; to issue one:"
-                " `inv client.add NAME`"
+                " `inv client.add NAME --unenforced`"
             )
             ui.result(f"then {RESTART_APPLICATION}")
         ui.result(unfinished.hint)

@@ -3,22 +3,32 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 from etcdops import atomic_file, local_files
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
+from etcdops.formats.etcd import credentials
 from etcdops.pki import passwords
 from etcdops.pki.client_advice import RESTART_APPLICATION
+from etcdops.pki.keystore import FileAction
 from etcdops.pki.layout import APPLICATION
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
-from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.run import Run, password_prompt
 from etcdops.remote.runs.steps import Step, execute_plan
-from etcdops.tasks.clients import application, certificate, users_and_roles
+from etcdops.tasks.clients import (
+    application,
+    auth,
+    certificate,
+    enforcement,
+    users_and_roles,
+)
 from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.users_and_roles import Access
 from etcdops.tasks.deploy.plan import require_matching_pki_dir
 
 
@@ -30,19 +40,22 @@ def add(
     csr: str = "",
     *,
     read_only: bool | None = None,
+    with_password: bool = False,
+    unenforced: bool = False,
 ) -> None:
     """Give an application access, or update an existing one to match the options.
 
     The files are written before etcd is changed, so that a run that follows an
     interrupted one finds the same password and can continue. The exception is an
     existing application's record, which is written last because the old record shows
-    which permissions still have to be revoked.
+    which permissions still have to be revoked. If authentication has to be enabled,
+    that comes first, so that no certificate ever has more access than it should.
     """
     _require_ca(run)
     keystore = run.keystore
     existing = application.read(keystore, name)
     wanted = application.from_options(
-        run.config, name, prefix, program, existing, read_only
+        run.config, name, prefix, program, existing, read_only, password=with_password
     )
     if read_only and wanted.program:
         raise UsageError(
@@ -57,10 +70,16 @@ def add(
     must_restart = certificate.needs_restart(keystore, name, is_new=not existing)
     if not existing:
         preflight.refuse(users_and_roles.conflict_refusals(wanted, access))
+    enable = []
+    if access.on:
+        enable = auth.finish_enabling(run, access)
+    elif not unenforced and _grants_limit(run, wanted, existing, access, planned):
+        enable = enforcement.enable_steps(run, name, wanted)
+    is_enforced = access.on or bool(enable)
 
     password, is_new = _choose_password(run, wanted, existing)
     commands = users_and_roles.plan(wanted, access, existing, new_password=is_new)
-    contents = application.files(run.config, directory, wanted, password, access.on)
+    contents = application.files(run.config, directory, wanted, password, is_enforced)
     history = passwords.history(keystore.directory, name)
     # Keep a revoked application's password history, since its old directory may be
     # deleted.
@@ -80,12 +99,15 @@ def add(
         if existing:
             lost = users_and_roles.losses(wanted, access, existing, new_password=is_new)
             _confirm_losses(run, wanted, existing, lost)
+        if is_enforced and not access.on:
+            credentials.confirm_password(run.credentials, password_prompt())
 
     pki = run.config.display_path(run.config.pki.dir)
     shown = application.display_dir(run.config, name)
     lines = [f"{item.action}  {pki}/{item.path}  ({item.why})" for item in planned]
     lines += [f"write  {shown}/{file.path.name}" for file in files]
     steps = [
+        *enable,
         Step(lines, write_files),
         users_and_roles.step(run, member, commands, password),
         Step([], lambda: application.write(run.keystore, record)),
@@ -100,7 +122,32 @@ def add(
     run.ui.result(f"the files that {name} needs are in {shown}{copy_note}")
     if must_restart:
         run.ui.result(f"after you copy them, {RESTART_APPLICATION}")
-    run.ui.result(wanted.describe(access.on))
+    if wanted.password:
+        run.ui.result(
+            f"it logs in as {name}, with the password in {shown}/{passwords.PASSWORD}"
+        )
+    elif wanted.kind.may_use_gateway:
+        run.ui.result("if it uses etcd's HTTP API instead of gRPC, add --password")
+    run.ui.result(wanted.describe(is_enforced))
+
+
+def _grants_limit(
+    run: Run,
+    wanted: Application,
+    existing: Application | None,
+    access: Access,
+    planned: Sequence[FileAction],
+) -> bool:
+    """Return whether the run issues a limited certificate, or sets a new limit.
+
+    A run that only updates the other files, such as the endpoints, does neither.
+    """
+    registered = application.read_unrevoked(run.keystore)
+    others = [client for client in registered if client.name != wanted.name]
+    if wanted not in enforcement.limited([*others, wanted]):
+        return False
+    issues = any(item.path.endswith("/client.pem") for item in planned)
+    return issues or wanted != existing or wanted.name not in access.users
 
 
 def _confirm_losses(

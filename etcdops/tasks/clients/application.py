@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -55,6 +55,11 @@ class Program:
     extra_write_prefix: str = ""
 
     @property
+    def may_use_gateway(self) -> bool:
+        """Whether it stands for any software, so that only the operator can tell."""
+        return not self.prefix
+
+    @property
     def prefixes(self) -> tuple[str, ...]:
         """The prefixes that the program writes to by default."""
         return tuple(filter(None, (self.prefix, self.extra_write_prefix)))
@@ -87,6 +92,7 @@ class Application(BaseModel):
     """An application's stored record.
 
     ``name`` is also its etcd user name. ``program`` is a key of ``PROGRAMS``, or ''.
+    ``password`` means that it uses the JSON gateway although its program does not.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -95,10 +101,12 @@ class Application(BaseModel):
     prefix: Annotated[PlainText, Field(min_length=1)]
     program: str = ""
     read_only: bool = False
+    password: bool = False
 
     @property
     def kind(self) -> Program:
-        return PROGRAMS.get(self.program, GENERIC_PROGRAM)
+        program = PROGRAMS.get(self.program, GENERIC_PROGRAM)
+        return replace(program, uses_gateway=True) if self.password else program
 
     @property
     def rights(self) -> AccessLevel:
@@ -152,6 +160,8 @@ def from_options(
     program: str,
     existing: Application | None,
     read_only: bool | None = None,
+    *,
+    password: bool = False,
 ) -> Application:
     """Build an application from the command-line options.
 
@@ -191,9 +201,22 @@ def from_options(
         )
     if why := prefix_error(profile, prefix):
         raise UsageError(f"--prefix={prefix} cannot be used with {program}", hint=why)
+    if password and not (profile.uses_gateway or profile.may_use_gateway):
+        raise UsageError(
+            f"--password cannot be used with {program}, which does not use etcd's HTTP"
+            " API and logs in with its certificate",
+            hint="omit --password",
+        )
+    password = profile.may_use_gateway and (
+        password or bool(existing and existing.password)
+    )
     try:
         wanted = Application(
-            name=name, prefix=prefix, program=program, read_only=read_only
+            name=name,
+            prefix=prefix,
+            program=program,
+            read_only=read_only,
+            password=password,
         )
     except ValidationError as error:
         first_error = error.errors()[0]
@@ -254,6 +277,13 @@ def is_revoked(keystore: Keystore, name: str) -> bool:
     return revocation.is_revoked(keystore.directory, certificate or b"")
 
 
+def revoked_names(keystore: Keystore) -> set[str]:
+    """Return the applications that were revoked and have not been added again."""
+    records = keystore.directory.glob(f"revoked/*-????????T??????Z/{APPLICATION}")
+    names = {record.parent.name.rpartition("-")[0] for record in records}
+    return names - {client.name for client in read_all(keystore)}
+
+
 def read(keystore: Keystore, name: str) -> Application | None:
     path = client_dir(keystore, name) / APPLICATION
     record = keystore.read(path)
@@ -307,6 +337,12 @@ def read_all(keystore: Keystore) -> list[Application]:
     return [application for name in names if (application := read(keystore, name))]
 
 
+def read_unrevoked(keystore: Keystore) -> list[Application]:
+    return [
+        client for client in read_all(keystore) if not is_revoked(keystore, client.name)
+    ]
+
+
 def find(keystore: Keystore, name: str, *hints: str) -> Application:
     """Return the named application, or raise ``UsageError`` listing the known ones."""
     if application := read(keystore, name):
@@ -349,8 +385,10 @@ def files(
     because Patroni 3.0 fails to start with a password while it is off.
     """
     urls = _endpoints(config, application)
-    # Omit the default, so that the record matches what earlier releases wrote.
-    excluded = None if application.read_only else {"read_only"}
+    # Omit the defaults, so that the record matches what earlier releases wrote.
+    excluded = {
+        key for key in ("read_only", "password") if not getattr(application, key)
+    }
     record = f"{application.model_dump_json(indent=2, exclude=excluded)}\n"
     contents = [
         NewFile(directory / APPLICATION, record.encode(), 0o644),
@@ -364,6 +402,7 @@ def files(
             name=application.name,
             prefix=application.prefix,
             endpoints=urls,
+            grpc_endpoints=config.client_urls,
             hosts=[url.partition("://")[2] for url in urls],
             password=password if auth_is_on else "",
         )

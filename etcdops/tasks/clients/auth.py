@@ -9,6 +9,7 @@ afterward, and turns authentication off again if the test fails.
 from __future__ import annotations
 
 import contextlib
+import json
 import secrets
 from collections.abc import Collection, Iterator
 from pathlib import Path
@@ -21,14 +22,16 @@ from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.credentials import ROOT, Credentials
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.pki import passwords
+from etcdops.pki.auth_record import AuthRecord
 from etcdops.remote.cluster import auth_state
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.run_etcdctl import etcdctl
 from etcdops.remote.runs.client_impact import ClientImpact, NewLogin
 from etcdops.remote.runs.run import Run, password_prompt
-from etcdops.remote.runs.steps import Step, execute_plan, within
+from etcdops.remote.runs.steps import Step, execute_plan, plan_lines, run_steps, within
 from etcdops.tasks.clients import application, lockout_checks, users_and_roles
+from etcdops.tasks.clients.users_and_roles import Access
 from etcdops.tolerated import tolerate
 
 # A temporary user with the root role, which can turn authentication off again.
@@ -65,7 +68,7 @@ def auth_enable(run: Run) -> None:
         )
         execute_plan(run, [step], effects=())
         return
-    facts = _inspect_healthy_cluster(run)
+    facts = inspect_healthy_cluster(run)
     states = auth_state.read_states(run)
     login = (
         f"{user.user} with its password" if user.user else f"{ROOT} with a certificate"
@@ -74,15 +77,11 @@ def auth_enable(run: Run) -> None:
     if any(state.on for state in states.values()):
         _, access = users_and_roles.read(run, ())
         _test_access(run)
-        # An interrupted run may have left the rescue user behind.
-        delete = _etcdctl_step(run, "user", "delete", RESCUE_USER)
-        if (
-            RESCUE_USER in access.all_users
-            and execute_plan(run, [delete], effects=()) is None
-        ):
+        steps = finish_enabling(run, access)
+        if not plan_lines(steps):
+            run_steps([] if run.dry_run else steps)
+        elif execute_plan(run, steps, effects=()) is None:
             return
-        if not run.dry_run:
-            _delete_rescue_file(run)
         run.ui.result(f"nothing to do: authentication is on, and {login_summary}")
         return
     usage = lockout_checks.read_usage(run, facts)
@@ -98,6 +97,15 @@ def auth_enable(run: Run) -> None:
                 f"{client.name} must log in with a password once authentication is on;"
                 f" it is in {directory}/{passwords.PASSWORD}"
             )
+    if unknown := [
+        client.name
+        for client in usage.applications
+        if client.kind.may_use_gateway and not client.password
+    ]:
+        run.ui.line(
+            f"if {' or '.join(unknown)} uses etcd's HTTP API instead of gRPC, it needs"
+            " a password from then on: `inv client.add NAME --password`"
+        )
     question = (
         f"Cluster {run.config.cluster.name} will reject clients that do not log in as"
         f" an etcd user; {login_summary}"
@@ -109,7 +117,7 @@ def auth_enable(run: Run) -> None:
         credentials.confirm_password(user, password_prompt())
         run.confirm(question)
 
-    steps = _enable_steps(run, access.all_users)
+    steps = enable_steps(run, access)
     if execute_plan(run, steps, ask, effects=[NewLogin()]) is not None:
         run.ui.result(
             f"authentication is on and was tested on {', '.join(run.names)};"
@@ -117,11 +125,40 @@ def auth_enable(run: Run) -> None:
         )
 
 
-def _enable_steps(run: Run, users: Collection[str]) -> list[Step]:
-    """Return the steps that create the users, enable authentication and test it.
+def finish_enabling(run: Run, access: Access) -> list[Step]:
+    """Return the steps that an interrupted run may have left after enabling it."""
+    steps = [
+        Step([], lambda: _delete_rescue_file(run)),
+        Step([], lambda: record_enabled(run, access)),
+    ]
+    if RESCUE_USER in access.all_users:
+        steps.insert(0, etcdctl_step(run, "user", "delete", RESCUE_USER))
+    return steps
 
-    ``users`` are the users that already exist.
-    """
+
+def manual_users(run: Run, access: Access) -> list[str]:
+    """Return the users that etcdops did not create."""
+    users = users_and_roles.unknown_users(run, access)
+    return [user for user in users if user != RESCUE_USER]
+
+
+def record_enabled(run: Run, access: Access) -> None:
+    record = AuthRecord(enabled=True, users=tuple(manual_users(run, access)))
+    record.write(run.keystore.directory)
+
+
+def record_disabled(run: Run) -> None:
+    """Record that authentication is off, and which snapshots predate that."""
+    revision = 0
+    with tolerate(OpsError):  # etcd 3.4 has no such command
+        status = etcdctl(run.fleet[run.names[0]], "auth", "status", "--write-out=json")
+        revision = json.loads(status).get("authRevision", 0)
+    AuthRecord(disabled_at=revision).write(run.keystore.directory)
+
+
+def enable_steps(run: Run, access: Access) -> list[Step]:
+    """Return the steps that create the users, enable authentication and test it."""
+    users = access.all_users
     rescue = Credentials(RESCUE_USER, secrets.token_urlsafe(24))
 
     def prepare() -> None:
@@ -131,14 +168,15 @@ def _enable_steps(run: Run, users: Collection[str]) -> list[Step]:
             atomic_file.write([NewFile(_rescue_file(run), password, 0o600)])
 
     create_users = [
-        _etcdctl_step(run, *command, stdin=password)
+        etcdctl_step(run, *command, stdin=password)
         for command, password in user_commands(run.credentials, rescue, users).items()
     ]
     enable = [
-        _etcdctl_step(run, "auth", "enable"),
+        etcdctl_step(run, "auth", "enable"),
         Step([], lambda: _test_access(run)),
-        _etcdctl_step(run, "user", "delete", RESCUE_USER),
+        etcdctl_step(run, "user", "delete", RESCUE_USER),
         Step([], lambda: _delete_rescue_file(run)),
+        Step([], lambda: record_enabled(run, access)),
     ]
     return [
         Step([], prepare),
@@ -147,7 +185,7 @@ def _enable_steps(run: Run, users: Collection[str]) -> list[Step]:
     ]
 
 
-def _etcdctl_step(run: Run, *argv: str, stdin: bytes = b"") -> Step:
+def etcdctl_step(run: Run, *argv: str, stdin: bytes = b"") -> Step:
     name = run.names[0]
     return Step.on(
         [name],
@@ -196,8 +234,11 @@ def _undo_interrupted_run(run: Run, denied: credentials.Denied) -> None:
 
 def auth_disable(run: Run) -> None:
     """Turn authentication off, keeping the users and roles."""
-    _inspect_healthy_cluster(run)
+    inspect_healthy_cluster(run)
     if not auth_state.is_on(run):
+        # It may have been turned off with etcdctl, or by an interrupted run.
+        if not run.dry_run and AuthRecord.read(run.keystore).enabled:
+            record_disabled(run)
         run.ui.result("nothing to do: authentication is off")
         return
     who = (
@@ -209,7 +250,7 @@ def auth_disable(run: Run) -> None:
         f"Every client {who} will be able to read and write all keys in cluster"
         f" {run.config.cluster.name}"
     )
-    step = _etcdctl_step(run, "auth", "disable")
+    step = etcdctl_step(run, "auth", "disable")
     if (
         execute_plan(
             run,
@@ -225,11 +266,12 @@ def auth_disable(run: Run) -> None:
             "authentication was turned off, but is still on for some members",
             hint="`inv status`",
         )
+    record_disabled(run)
     run.ui.result("authentication is off; users and roles are kept")
 
 
 def user_commands(
-    user: Credentials, rescue: Credentials, users: Collection[str]
+    user: Credentials, rescue: Credentials | None, users: Collection[str]
 ) -> dict[users_and_roles.Command, bytes]:
     """Return the commands that set up the users, each mapped to its standard input.
 
@@ -238,10 +280,11 @@ def user_commands(
     entered. etcd also requires a root user; if there is none and ``user`` is not root,
     it is created with the random rescue password.
     """
-    passwords = {} if ROOT in users else {ROOT: rescue.password}
+    passwords = {ROOT: rescue.password} if rescue and ROOT not in users else {}
     if user.user:
         passwords[user.user] = user.password
-    passwords[rescue.user] = rescue.password
+    if rescue:
+        passwords[rescue.user] = rescue.password
     commands: dict[users_and_roles.Command, bytes] = {}
     for name, password in passwords.items():
         verb = "passwd" if name in users else "add"
@@ -252,7 +295,7 @@ def user_commands(
     return commands
 
 
-def _inspect_healthy_cluster(run: Run) -> Facts:
+def inspect_healthy_cluster(run: Run) -> Facts:
     """Return the facts of every host; raise ``Refused`` if the cluster is unhealthy."""
     directory = run.config.backup.schedule.dir
     facts = run.fleet.all(lambda host: read_facts(host, directory))

@@ -117,16 +117,18 @@ class ClusterUsage:
     applications: Sequence[Application] = ()
 
 
+def local_addresses(facts: Facts) -> set[str]:
+    """Return every address of the members' hosts."""
+    return {"127.0.0.1", "::1"}.union(*(fact.addresses for fact in facts.values()))
+
+
 def read_usage(run: Run, facts: Facts) -> ClusterUsage:
-    local_addresses = {"127.0.0.1", "::1"}
-    for fact in facts.values():
-        local_addresses |= fact.addresses
     connected = connected_clients.read(run.fleet)
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
     host = run.fleet[run.names[0]]
     keys = Report(run_client(host, FIRST_KEYS_SCRIPT, *prefixes))
     return ClusterUsage(
-        sorted(connected - local_addresses),
+        sorted(connected - local_addresses(facts)),
         [key for key in keys.values() if key],
         application.read_all(run.keystore) if run.config.cluster.tls else (),
     )
@@ -160,8 +162,8 @@ def program_lockouts(
                 f"{name} has keys in this cluster and would be locked out: no etcd"
                 f" user has a role that covers {refused[0]}",
                 hint=(
-                    f"`inv client.add {name}`; give it the new files if it is still in"
-                    " use; without TLS: see docs/access.md"
+                    f"`inv client.add {name} --unenforced`; give it the new files if"
+                    " it is still in use; without TLS: see docs/access.md"
                 ),
                 kind="keys-without-role",
             )
@@ -171,8 +173,8 @@ def program_lockouts(
                 f"{client.name} would be locked out: etcd has no user for it, perhaps"
                 " because an older backup was restored",
                 hint=(
-                    f"`inv client.add {client.name}`; or, if it is no longer in use:"
-                    f" `inv client.revoke {client.name}`"
+                    f"`inv client.add {client.name} --unenforced`; or, if it is no"
+                    f" longer in use: `inv client.revoke {client.name}`"
                 ),
                 kind="client-without-user",
             )

@@ -27,7 +27,10 @@ def renew_password(run: Run, name: str) -> None:
     if not client.kind.uses_gateway:
         raise UsageError(
             f"{name} has no password: it logs in with its certificate",
-            hint=f"to renew the certificate: `inv client.renew {name}`",
+            hint=(
+                f"to renew the certificate: `inv client.renew {name}`; for a client of"
+                f" the HTTP API: `inv client.add {name} --password`"
+            ),
         )
     member, access = users_and_roles.read(run, [name])
     if name not in access.users:

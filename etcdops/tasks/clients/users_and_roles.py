@@ -72,16 +72,24 @@ class Permission:
         return self.end or self.key + b"\0"
 
     def grant(self, role: str) -> Command:
-        kind = "read" if self.kind == READ else "readwrite"
+        kind = {READ: "read", WRITE: "write", READWRITE: "readwrite"}[self.kind]
         return self._change("grant", role, kind)
 
     def revoke(self, role: str) -> Command:
         return self._change("revoke", role)
 
     def _change(self, verb: str, *role_and_kind: str) -> Command:
-        flags = ["--prefix=true"] if self.end else []
-        key = self.key.decode()
-        return ("role", f"{verb}-permission", *flags, *role_and_kind, "--", key)
+        flags = []
+        keys = [self.key]
+        if self.end == b"\0":  # an empty key stands for the first possible one
+            flags = ["--from-key=true"]
+            keys = [self.key.removeprefix(b"\0")]
+        elif self.end == range_end(self.key):
+            flags = ["--prefix=true"]
+        elif self.end:
+            keys.append(self.end)
+        words = [key.decode(errors="surrogateescape") for key in keys]
+        return ("role", f"{verb}-permission", *flags, *role_and_kind, "--", *words)
 
 
 def required_permissions(application: Application) -> list[Permission]:

@@ -41,7 +41,9 @@ PRIVATE_FILES = {
     paths.CLIENT,
     paths.CLIENT_KEY,
 }
-OWN_CERTIFICATE_HINT = "to issue a client certificate: `inv client.add NAME PREFIX`"
+OWN_CERTIFICATE_HINT = (
+    "to issue a client certificate: `inv client.add NAME PREFIX --unenforced`"
+)
 OWN_FILES_HINT = (
     "if a program uses them, copy them to its own directory and point it there;"
     f" {OWN_CERTIFICATE_HINT}"

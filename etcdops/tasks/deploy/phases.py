@@ -20,6 +20,7 @@ from etcdops.formats.etcd.why_down import drop_in_reason
 from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.output import count
 from etcdops.remote.cluster import (
+    auth_state,
     certificates,
     compare_data,
     excluded_hosts,
@@ -325,6 +326,8 @@ def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) ->
 def finish(run: Run, plan: DeployPlan, started: float) -> None:
     """Update the hosts' timers, and report the result of a whole deployment."""
     run_steps(plan.timers)
+    is_new = not any(fact.has_data for fact in plan.facts.values())
+    auth_state.update_record(run, is_new=is_new)
     report(run, plan, started, is_checked=True)
     warn_of_config(run, plan.facts)
     excluded_hosts.report_excluded(run)

@@ -37,6 +37,7 @@ from etcdops.tasks.repair.plan import RepairPlan
 from etcdops.tasks.space.defrag import databases
 from etcdops.tasks.status.collect import collect_situation
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
+from etcdops.tasks.status.unenforced import read_limits
 from etcdops.tasks.status.verdict import evaluate
 
 DOCTOR_RULES = HOST_RULES | rules_by_name(
@@ -63,6 +64,7 @@ DOCTOR_RULES = HOST_RULES | rules_by_name(
     certificates.clients,
     certificates.revoked,
     rejected.rejected,
+    applications.access,
     applications.applications,
     applications.watchers,
     backups.backup,
@@ -80,6 +82,7 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
         run, *rollback.PROBES, WALS, NEXT_START, SLOW_REQUESTS, REJECTIONS, CONNECTED
     )
     cluster = replace(cluster, unused_settings=unused_settings.find(run, cluster.hosts))
+    cluster = replace(cluster, limits=read_limits(run, cluster.answers))
     cluster = inspection.with_applications(run, cluster)
     cluster = inspection.with_newest_backup(run, cluster)
     skipped = DEPLOY_ONLY_RULES if cluster.runtime.in_container else set()

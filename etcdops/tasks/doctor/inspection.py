@@ -70,6 +70,7 @@ from etcdops.tasks.deploy.unused_settings import UnusedSetting
 from etcdops.tasks.doctor.etcd_metrics import Metrics, parse_metrics
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.monitoring.prometheus_files import renewal_reason
+from etcdops.tasks.status.unenforced import Limits
 
 MAX_RESPONSE_BYTES = 16 << 20  # limits the size of an HTTP response
 
@@ -246,6 +247,7 @@ class Inspection:
     release_errors: Sequence[OpsError] = ()
     postgres: Sequence[PostgresCluster] | None = None  # None if it could not be read
     kubernetes: Kubernetes | None = None
+    limits: Limits = field(default_factory=Limits)
 
     @property
     def answers(self) -> HostResults[View]:

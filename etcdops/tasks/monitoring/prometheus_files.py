@@ -1,11 +1,13 @@
 """The ``monitoring`` task: generate configuration for Prometheus and Grafana.
 
-The files are written to a local directory. No host is contacted.
+The files are written to a local directory. The hosts are contacted only before
+Prometheus gets its first certificate, whose limit requires authentication.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from etcdops import atomic_file, local_files, paths
@@ -13,19 +15,31 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
+from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.credentials import PROMETHEUS
 from etcdops.pki import renewal, revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
 from etcdops.remote.hosts.render import templates
-from etcdops.remote.runs.run import Run
-from etcdops.tasks.clients import application, certificate
+from etcdops.remote.runs.run import Run, password_prompt
+from etcdops.remote.runs.steps import Step, execute_plan
+from etcdops.tasks.clients import (
+    application,
+    auth,
+    certificate,
+    enforcement,
+    users_and_roles,
+)
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.monitoring.metrics_listener import metrics_port, needs_certificate
 
 DEFAULT_DIR = "monitoring"  # relative to the project directory
 EXPORTER_PORT = 9100  # node-exporter's default
 README = "README.md"
+METRICS_PORT_HINT = (
+    "or serve the metrics on a port that needs no certificate: see"
+    " docs/monitoring.md#limit-what-prometheus-can-access"
+)
 # Prometheus gets a client certificate like any application, but no etcd user or role.
 CLIENT = Application(name=PROMETHEUS, prefix="/")
 # The certificate's files, as (name in the output directory, name in pki.dir, mode).
@@ -44,16 +58,40 @@ TEMPLATES = (
 )
 
 
-def write_monitoring(run: Run, directory: str) -> None:
+def write_monitoring(run: Run, directory: str, *, unenforced: bool = False) -> None:
     """Write missing or outdated files, including a client certificate if needed."""
     config = run.config
     path = Path(directory).absolute() if directory else config.resolve(DEFAULT_DIR)
+    _refuse_unrelated_dir(path, render_files(config)[README])
+    steps = []
+    if needs_certificate(config) and not (
+        unenforced or has_certificate(run.keystore, path)
+    ):
+        steps = _enforcement_steps(run)
+    shown = f"here  write the missing or outdated files in {path}"
+    execute_plan(run, [*steps, Step([shown], lambda: _write(run, path))], effects=())
+
+
+def _enforcement_steps(run: Run) -> list[Step]:
+    """Return the steps that keep a new certificate from having access to the keys."""
+    if not run.keystore.cas()[0].ca:
+        return []  # issuing the certificate reports this
+    certificate.plan(run.keystore, CLIENT, run.now())  # fail before etcd is changed
+    _, access = users_and_roles.read(run, ())
+    if access.on:
+        return auth.finish_enabling(run, access)
+    confirm = partial(credentials.confirm_password, run.credentials, password_prompt())
+    enable = enforcement.enable_steps(run, PROMETHEUS, alternative=METRICS_PORT_HINT)
+    return [Step([], confirm), *enable]
+
+
+def _write(run: Run, path: Path) -> None:
+    config = run.config
     copies: list[NewFile] = []
     renew_from = None
     if needs_certificate(config):
         copies, renew_from = _issue(run, path)
     texts = render_files(config, renew_from)
-    _refuse_unrelated_dir(path, texts[README])
     atomic_file.create_secret_dir(path)
     with atomic_file.locked(path):
         new = [NewFile(path / name, data, 0o644) for name, data in texts.items()]
@@ -181,7 +219,7 @@ def renewal_reason(config: Config, now: datetime) -> str:
     keystore = Keystore(config.resolve(config.pki.dir), config.pki)
     if not (
         needs_certificate(config)
-        and _is_used(config, keystore)
+        and has_certificate(keystore, config.resolve(DEFAULT_DIR))
         and keystore.cas()[0].ca
     ):
         return ""
@@ -189,12 +227,11 @@ def renewal_reason(config: Config, now: datetime) -> str:
     return f"{items[0].path}: {items[0].why}" if items else ""
 
 
-def _is_used(config: Config, keystore: Keystore) -> bool:
+def has_certificate(keystore: Keystore, directory: Path) -> bool:
     """Return whether Prometheus has a certificate that has not been revoked.
 
-    Older releases kept the certificate only in the monitoring directory.
+    Older releases kept the certificate only in the monitoring ``directory``.
     """
-    if local_files.exists(application.client_dir(keystore, PROMETHEUS) / "client.pem"):
-        return True
-    copy = keystore.read(config.resolve(f"{DEFAULT_DIR}/{PROMETHEUS}.pem"))
-    return copy is not None and not revocation.is_revoked(keystore.directory, copy)
+    own = keystore.read(application.client_dir(keystore, PROMETHEUS) / "client.pem")
+    pem = own or keystore.read(directory / f"{PROMETHEUS}.pem")
+    return pem is not None and not revocation.is_revoked(keystore.directory, pem)

@@ -52,6 +52,7 @@ from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.remote.ssh.background import in_background
 from etcdops.tasks.monitoring import expiry
 from etcdops.tasks.status.other_causes import with_causes
+from etcdops.tasks.status.unenforced import read_limits
 from etcdops.tolerated import tolerate
 
 if TYPE_CHECKING:
@@ -74,7 +75,8 @@ class Situation:
         expiring: The certificates that have expired or are due for renewal.
         recovery_hint: A line with the command that recreates the project directory from
             the store, or ''.
-        warnings: Problems with the control machine's project directory and timer.
+        warnings: Problems with the control machine's project directory and timer, and
+            limits that are not enforced.
     """
 
     config: Config
@@ -128,6 +130,9 @@ def collect_situation(run: Run, views: Views | None = None) -> Situation:
     store = _store_health(repository, views, is_listed=reads_store and not error)
     upkeep = UpkeepRecord.read(config)
     restored_at = datetime.now(UTC) if is_restoring else store.switched_at
+    warnings = [project_dir_warning, LocalUnits.of(config).linger_warning()]
+    if reads_store and not is_restoring:
+        warnings.append(read_limits(run, views).reason)
     return Situation(
         config=config,
         now=run.now(),
@@ -142,9 +147,7 @@ def collect_situation(run: Run, views: Views | None = None) -> Situation:
         ca_rotation=_ca_rotation(run),
         upkeep=upkeep and upkeep.after_restore(restored_at),
         recovery_hint=recovery_hint,
-        warnings=[
-            *filter(None, [project_dir_warning, LocalUnits.of(config).linger_warning()])
-        ],
+        warnings=[*filter(None, warnings)],
     )
 
 

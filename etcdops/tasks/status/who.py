@@ -8,7 +8,6 @@ client by address alone.
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -16,43 +15,34 @@ from datetime import datetime
 from operator import attrgetter
 from typing import Any
 
-from etcdops import host_scripts, paths
+from etcdops import host_scripts
 from etcdops.config.settings import Config
-from etcdops.errors import HostError, HostsFailed, OpsError
-from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.key_format import (
     parse_key,
     to_single_line,
     to_text,
     with_prefix,
 )
-from etcdops.formats.etcd.why_unhealthy import no_member_error
-from etcdops.host_results import HostResults
 from etcdops.output import format_size
 from etcdops.recovery.store import revision_times
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host, keepalive_input, line_splitter
+from etcdops.remote.ssh import keepalive_input
+from etcdops.tasks.keys.history.wal_summary import (
+    EXIT_ON_DISCONNECT,
+    TIMEOUT,
+    summarize_wal,
+)
 from etcdops.tasks.keys.history.writers import (
     Writer,
     client_kind,
-    followers_first,
     member_names,
 )
 from etcdops.tasks.status import slow_requests
 
-TIMEOUT = 1800  # seconds to summarize a WAL, even on a busy host
 MAX_PREFIXES = 3  # shown per client
-# Standard input closes with the connection. `timeout` runs the script in its own
-# process group, so `kill 0` stops its entire pipeline and nothing else.
-EXIT_ON_DISCONNECT = """
-exec 3<&0 </dev/null
-{ cat <&3; kill 0; } >/dev/null 2>&1 &
-trap "kill $! 2>/dev/null" EXIT
-exec 3<&-
-"""
 
 
 @dataclass
@@ -82,7 +72,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     start = parse_key(prefix, in_hex)
     views = query_members(run)
     wanted = time_args.parse_time(since, run.now(), "--since")
-    reader, report = _summarize_wal(run, views, wanted, start)
+    reader, report = summarize_wal(run, views, wanted, start)
     time_args.report_parsed_time(run, wanted, "--since")
     reached = report["since"]
     members = member_names(views)
@@ -113,61 +103,6 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     run.emit(document, show)
     if not run.json:
         run.ui.line("if etcd is slow, check its disks and its network: `inv doctor`")
-
-
-def wal_script() -> host_scripts.HostScript:
-    """Return who-writes.sh, together with the awk program that it runs."""
-    source = paths.script("who-writes.awk").read_text(encoding="utf-8")
-    return host_scripts.WHO_WRITES.after(f"program={shlex.quote(source)}")
-
-
-def _summarize_wal(
-    run: Run, views: HostResults[View], since: datetime, prefix: bytes
-) -> tuple[str, Report]:
-    """Run who-writes.sh on the first member with a readable WAL.
-
-    Return the member's name and the script's report.
-    """
-    time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
-    script = wal_script().after(EXIT_ON_DISCONNECT)
-
-    def summarize(host: Host) -> Report:
-        status = views[host.name].status
-        assert status, "only members that reported a status are queried"
-        script_args = str(status.cluster_id), time, prefix.hex()
-        lines = []
-        with run.ui.transfer("read the WAL of") as advance:
-
-            def handle_line(line: str) -> None:
-                match line.split("\t"):
-                    case ["progress", done, total]:
-                        advance(host.name, int(done), int(total))
-                    case _:
-                        lines.append(line)
-
-            relay = line_splitter(handle_line), None
-            host.run(
-                script,
-                *script_args,
-                stdin=keepalive_input(),
-                relay=relay,
-                timeout=TIMEOUT,
-            )
-        report = Report("\n".join(lines))
-        if missing := report.get("missing"):
-            raise HostError(f"its WAL is missing entry {missing}", host=host.name)
-        return report
-
-    errors: list[OpsError] = []
-    for name in followers_first(views):
-        run.ui.step(f"Read the WAL of {name}")
-        results = run.fleet.try_all(summarize, [name])
-        if results:
-            return name, results[name]
-        errors += results.errors.values()
-    if errors:
-        raise HostsFailed(errors)
-    raise no_member_error("no member has a leader", views)
 
 
 def _slow_requests(

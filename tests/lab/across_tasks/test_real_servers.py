@@ -86,7 +86,12 @@ def test_users_and_roles_are_queried_at_most_once(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project()
-    run_all(ours, "deploy", "client.add shop /shop/", "client.add blog /blog/")
+    run_all(
+        ours,
+        "deploy",
+        "client.add shop /shop/ --unenforced",
+        "client.add blog /blog/ --unenforced",
+    )
     others = ["anna", "two words"]
     for name in others:
         ours.etcdctl(HOST, f"user add '{name}' --no-password")

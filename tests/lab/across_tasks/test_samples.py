@@ -158,7 +158,7 @@ def test_recorded_times_and_revocations_remain_valid(
     process = hosts.sh(HOST, "pidof etcd")
     old.inv("deploy").ok()
     assert hosts.sh(HOST, "pidof etcd") == process
-    old.inv("client.add", "other", "--prefix=/other/").ok()
+    old.inv("client.add", "other", "--prefix=/other/", "--unenforced").ok()
     old.inv("client.revoke", "other", "--yes").ok()  # rewrites the revocation list
     put = "put /shop/a 1 --command-timeout=2s"
     revoked = f"set -a; . /etc/shop/etcd.env; /usr/local/bin/etcdctl {put} || echo no"

@@ -51,7 +51,7 @@ def fits_on_a_screen(done):
 
 
 def with_own_certificate(ours, kind):
-    ours.inv("client.add", "app", "/before").ok()
+    ours.inv("client.add", "app", "/before", "--unenforced").ok()
     for file in (ours.directory / "pki/clients/app").glob("*.pem"):
         ours.hosts.put(FIRST, f"{HOME}/{file.name}", file.read_text(), 0o644)
     files = files_in(HOME, "ca.pem none client.pem client-key.pem")

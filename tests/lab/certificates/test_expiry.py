@@ -84,7 +84,12 @@ def test_advice_for_expired_cas_leads_to_a_restored_cluster(
     store = Keystore(pki, PkiSection().model_copy(update={"ca_lifetime": SETUP_TIME}))
     created = datetime.now(UTC)
     store.update(created, cas=store.ca_stems())
-    for task in ("deploy", "client.add shop /shop/", "put /shop/a 1", "backup"):
+    for task in (
+        "deploy",
+        "client.add shop /shop/ --unenforced",
+        "put /shop/a 1",
+        "backup",
+    ):
         ours.inv(*task.split()).ok()
     hosts.eventually(
         lambda: datetime.now(UTC) > created + SETUP_TIME, 2 * SETUP_TIME.seconds
@@ -105,4 +110,5 @@ def test_advice_for_expired_cas_leads_to_a_restored_cluster(
     ours.inv("client.renew", "shop").ok()
     write_to_each_member(ours, ours.directory / SHOP)
     assert ours.inv("get", "/shop/a").ok().lines == ["1"]
+    ours.inv("auth-enable", "--yes").ok()
     assert ours.inv("status", "--json").ok().json()["warnings"] == []

@@ -78,6 +78,12 @@ def test_external_ca_signs_member_and_client_certificates(
         timeout=60,
     )
     sign_request(tmp_path / "csr", directory / "client.pem", ca)
-    new.inv("client.add", "shop", "--prefix=/shop/", f"--csr={tmp_path / 'csr'}").ok()
+    new.inv(
+        "client.add",
+        "shop",
+        "--prefix=/shop/",
+        f"--csr={tmp_path / 'csr'}",
+        "--unenforced",
+    ).ok()
     (tmp_path / "key").rename(directory / "client-key.pem")
     assert Gateway(directory).put("/shop/a") == ""

@@ -31,8 +31,8 @@ def open_(cluster: Project) -> Iterator[Project]:
 
 def test_writes_are_attributed_to_their_clients(open_: Project, hosts: Hosts) -> None:
     """This includes writes through the JSON gateway, and writes that etcd denied."""
-    open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
-    open_.inv("client.add", "patroni").ok()
+    open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env", "--unenforced").ok()
+    open_.inv("client.add", "patroni", "--unenforced").ok()
     hosts.each("systemctl start etcdops-times.service")
     since = f"--since={kept.revision(open_) + 1}"
     patroni = Gateway(open_.directory / "pki/clients/patroni")
@@ -81,9 +81,11 @@ def test_writes_are_attributed_to_their_clients(open_: Project, hosts: Hosts) ->
 
 def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) -> None:
     """One application uses a certificate, the other the JSON gateway and a password."""
-    done = open_.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
+    done = open_.inv(
+        "client.add", "shop", "--prefix=/shop/", "--for=env", "--unenforced"
+    ).ok()
     assert phrase("has full access, like every client") in done.lines[-1]
-    open_.inv("client.add", "patroni").ok()
+    open_.inv("client.add", "patroni", "--unenforced").ok()
     directory = open_.directory / "pki/clients"
     assert Gateway(directory / "patroni").put("/other") == ""
     assert "password" not in (directory / "patroni/patroni.yaml").read_text()
@@ -140,7 +142,7 @@ def test_a_revoked_application_is_refused_by_every_member(
     new.inv("deploy").ok()
     directory = new.directory / "pki/clients"
     for name in ("shop", "blog", "good"):
-        new.inv("client.add", name, f"--prefix=/{name}/").ok()
+        new.inv("client.add", name, f"--prefix=/{name}/", "--unenforced").ok()
     revoked = {name: Gateway(directory / name) for name in ("shop", "blog", "good")}
     new.refuses(3, "--yes", task=["client.revoke", "shop"], kind="no-terminal")
     new.inv("backup").ok()

@@ -45,11 +45,11 @@ def test_recommended_steps_work(project: NewProject, hosts: Hosts) -> None:
     assert hosts.sh("etcd01", "find /srv/etcd -name '*.wal'")
     assert ours.inv("get", "/shop/a").ok().stdout.strip() == "1"
 
-    ours.inv("client.add", "shop", "/shop/").ok()
+    ours.inv("client.add", "shop", "/shop/", "--unenforced").ok()
     with ours.wrong_clock(2):  # a certificate from the same second is not renewed
         renewed = ours.inv("client.renew", "shop").ok()
     follow(renewed.stderr, "client.revoke", "--yes")
-    ours.inv("client.add", "shop", "/shop/").ok()
+    ours.inv("client.add", "shop", "/shop/", "--unenforced").ok()
 
     changed = ours.inv("config", "cluster.peer_port", "2480").ok()
     follow(changed.stdout, "move-member", "--yes")

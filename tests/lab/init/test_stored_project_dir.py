@@ -74,11 +74,16 @@ def test_stale_directory_warns_and_keeps_newer_credentials(
 ) -> None:
     """The store has no copy of the project directory, and no age key is configured."""
     new = project(members=members(HOST), backup={"dir": f"{safe}/store"})
-    run_all(new, "deploy", "client.add patroni", "client.add laptop --prefix=/laptop/")
+    run_all(
+        new,
+        "deploy",
+        "client.add patroni",
+        "client.add laptop --prefix=/laptop/ --unenforced",
+    )
     keep_files(new, "laptop")
     old = elsewhere(new, safe / "old", copied=True)
 
-    run_all(new, "rotate-certs", "client.add shop --prefix=/shop/")
+    run_all(new, "rotate-certs", "client.add shop --prefix=/shop/ --unenforced")
     keep_files(new, "shop")
     rotated = new.hosts.sh(HOST, CERTIFICATES)
     for _ in range(2):  # The first run records the serial numbers.
@@ -107,7 +112,7 @@ def test_stale_directory_warns_and_keeps_newer_credentials(
     old.refuses(3, task=("client.renew", "laptop"), kind="client-revoked")
     assert gets_in(old, "shop")
 
-    # Authentication is off in this backup, so only the revocation blocks laptop.
+    # This backup has a user for laptop, so only the revocation blocks it.
     old.inv("restore", before, "--yes").failed(5, f"patroni {LOCKED_OUT}")
     assert gets_in(old, "shop") and not gets_in(old, "laptop")
 
@@ -298,7 +303,7 @@ def test_patroni_reconnects_with_its_existing_files_after_a_restore(
             run_all(
                 lost,
                 "client.add patroni",
-                "client.add laptop --prefix=/laptop/",
+                "client.add laptop --prefix=/laptop/ --unenforced",
                 "auth-enable --yes",
                 "client.renew patroni --password",
                 "rotate-ca --yes",

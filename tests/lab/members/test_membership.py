@@ -275,7 +275,7 @@ def test_revoked_client_and_removed_member_lose_access(
             (new.directory / f"pki/{stem}.pem").write_bytes(ca.certificate_pem)
             (new.directory / f"pki/{stem}-key.pem").write_bytes(ca.key_pem or b"")
     new.inv("deploy").ok()
-    new.inv("client.add", "shop", "--prefix=/shop/").ok()
+    new.inv("client.add", "shop", "--prefix=/shop/", "--unenforced").ok()
     processes = hosts.each("systemctl show -P MainPID etcd", ["etcd01", "etcd02"])
     give_certificate(new, "etcd03", "shop")
     doors = [

@@ -28,7 +28,7 @@ def monitored(new: Project, hosts: Hosts, directory: Path) -> Path:
     new.inv("export-metrics").ok()
     new.inv("backup").ok()
     new.inv("snapshot.schedule").ok()
-    new.inv("monitoring", f"--dir={directory / 'monitoring'}").ok()
+    new.inv("monitoring", f"--dir={directory / 'monitoring'}", "--unenforced").ok()
     return directory / "monitoring"
 
 
@@ -164,7 +164,7 @@ def test_latency_alerts_fire_only_for_slow_samples(
         "promql_expr_test": [check],
     }
     directory = tmp_path / "monitoring"
-    cluster.inv("monitoring", f"--dir={directory}").ok()
+    cluster.inv("monitoring", f"--dir={directory}", "--unenforced").ok()
     test_file = directory / "speed_test.json"
     test_file.write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case]}))
     prometheus = Prometheus(directory, tmp_path / "data")

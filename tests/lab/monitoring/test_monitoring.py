@@ -118,7 +118,7 @@ def test_every_dashboard_panel_has_data(
     new.inv("upkeep").ok()
     hosts.each("systemctl start etcdops-metrics.service")
     directory = tmp_path / "monitoring"
-    new.inv("monitoring", f"--dir={directory}").ok()
+    new.inv("monitoring", f"--dir={directory}", "--unenforced").ok()
     with Prometheus(directory, tmp_path / "data", interval="1s") as prometheus:
         prometheus.answers(
             f"count(etcdops_backup_newest_timestamp_seconds) == {len(NAMES)}"

@@ -68,7 +68,7 @@ def test_who_attributes_every_write_to_its_client(
     new = project(version=version, backup={"dir": "store"})
     new.inv("deploy").ok()
     for client in ("shop", "blog"):
-        new.inv("client.add", client, f"--prefix=/{client}/").ok()
+        new.inv("client.add", client, f"--prefix=/{client}/", "--unenforced").ok()
         directory = new.directory / "pki/clients" / client
         for name in FILES:
             hosts.put(NAMES[0], f"/etc/{client}/{name}", (directory / name).read_text())

@@ -131,7 +131,7 @@ def _replace_after_a_prompt(ours: Project) -> Done:
 
 def _revoke_without_a_crl(ours: Project) -> Done:
     """Revoke a client on a member that must restart to get a revocation list."""
-    ours.inv("client.add", "shop", "/shop/").ok()
+    ours.inv("client.add", "shop", "/shop/", "--unenforced").ok()
     remove_crl = "sed -i /CRL_FILE/d /etc/etcd/etcd.conf; systemctl restart etcd"
     ours.hosts.sh(HOST, remove_crl)
     _start_all(ours.hosts)

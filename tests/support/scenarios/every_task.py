@@ -10,7 +10,7 @@ from tests.support.hosts import Project
 WORDS = {
     "auth-disable": "--dry-run",
     "auth-enable": "--dry-run",
-    "client.add": "shop --prefix=/shop/ --dry-run",
+    "client.add": "shop --prefix=/shop/ --unenforced --dry-run",
     "compact": "--dry-run",
     "config": "backup.keep.weekly 5 --dry-run",
     "del": "/a --dry-run",
@@ -20,6 +20,7 @@ WORDS = {
     "gen-ca": "--dry-run",
     "gen-server-cert": "--dry-run",
     "get": "/a",
+    "monitoring": "--unenforced",
     "put": "/c 3",
     "reboot": "--dry-run",
     "restart": "--dry-run",

@@ -130,7 +130,7 @@ LIFE = [
     Case("snapshot.drop", old_data),
     Case("restore etcd02"),
     Case("restore-undo", lambda project: killed(project, "latest", "new data coming")),
-    Case("client.add shop /shop/"),
+    Case("client.add shop /shop/ --unenforced"),
     Case("auth-enable"),
     Case("auth-disable"),
     Case("client.renew shop"),

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from etcdops.config import edit_config
 from etcdops.pki import passwords, revocation, signing_requests
+from etcdops.pki.auth_record import AuthRecord
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.recovery.project_dir import update
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
@@ -162,6 +163,11 @@ def set_revoked_keys_aside(run: Run) -> None:
 @writer(lock="pki", after=create_cas)
 def write_application_files(run: Run) -> None:
     application.write(run.keystore, [passwords.history(run.keystore.directory, "shop")])
+
+
+@writer(lock="pki", after=create_cas)
+def record_authentication(run: Run) -> None:
+    AuthRecord(enabled=True).write(run.keystore.directory)
 
 
 @writer(lock="pki", after=create_cas)

@@ -21,6 +21,21 @@ NO_API_SERVER_HINT = (
 )
 
 
+def access(cluster: Inspection) -> FindingsAndSummary:
+    """Report limited certificates that have full access because authentication is off.
+
+    This is only a note if no task can correct it.
+    """
+    limits = cluster.limits
+    if limits.reason:
+        yield from findings(
+            [limits.reason], level="warning" if limits.can_enable else "note"
+        )
+    elif limits.are_enforced and cluster.hosts:
+        names = ", ".join(limits.names)
+        yield f"enforced for {names}" if names else "no certificate has a limit"
+
+
 def applications(cluster: Inspection) -> FindingsAndSummary:
     """Check the health of Patroni and Kubernetes.
 

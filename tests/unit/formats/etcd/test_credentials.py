@@ -32,6 +32,7 @@ from etcdops.remote.runs.steps import plan_lines
 from etcdops.remote.ssh import CommandResult, Fleet
 from etcdops.tasks.clients import auth
 from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.users_and_roles import Access
 from etcdops.tasks.restore import restore_preflight
 from tests.support.builders import cluster_state
 from tests.support.builders.cluster_state import config
@@ -195,7 +196,7 @@ def test_denied_login_stops_the_run_on_all_hosts() -> None:
 
 def words(who: Credentials, *users: str) -> list[str]:
     run = build_run(config=config(members=("etcd01",)), credentials=who)
-    lines = plan_lines(auth._enable_steps(run, users))
+    lines = plan_lines(auth.enable_steps(run, Access(other_users=frozenset(users))))
     return [line.removeprefix("etcd01  ") for line in lines]
 
 
@@ -338,7 +339,7 @@ def permit(
 ) -> None:
     """Make auth-enable find a healthy cluster with ``applications`` and no lockouts."""
     used = auth.lockout_checks.ClusterUsage(applications=applications)
-    monkeypatch.setattr(auth, "_inspect_healthy_cluster", lambda run: {})
+    monkeypatch.setattr(auth, "inspect_healthy_cluster", lambda run: {})
     monkeypatch.setattr(
         auth_state,
         "read_states",

@@ -39,7 +39,7 @@ class Cluster:
         self.run = build_run(
             config=settings, keystore=keystore, ui=ui, fleet=fleet, yes=True
         )
-        known = Access(users={"app": ["app"]}, roles={"app": required_permissions(OLD)})
+        known = Access(True, {"app": ["app"]}, {"app": required_permissions(OLD)})
         monkeypatch.setattr(
             users_and_roles, "read", lambda run, names: ("etcd01", known)
         )

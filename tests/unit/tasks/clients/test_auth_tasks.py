@@ -12,6 +12,8 @@ import pytest
 from etcdops.errors import OpsError, Refused, Unhealthy, Unreachable, refusal_kinds
 from etcdops.formats.etcd.credentials import ROOT, Credentials, Denied
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.pki.auth_record import AuthRecord
+from etcdops.pki.layout import PkiDir
 from etcdops.remote.cluster.auth_state import AuthState
 from etcdops.remote.runs.client_impact import ClientImpact, NewLogin
 from etcdops.tasks.clients import auth
@@ -56,7 +58,7 @@ class Cluster:
         self.lockouts: list[Refused] = []
         self.rescue_file = directory / RESCUE_USER
         self.run = run = build_run(
-            keystore=Mock(directory=directory),
+            keystore=PkiDir(directory),
             fleet=Hosts(self._host),
             ui=Mock(),
             announce=Mock(),
@@ -98,19 +100,22 @@ class Cluster:
         assert (facts, states) == (self.facts, self._states())
         return self.lockouts
 
-    def _etcdctl(self, host: SimpleNamespace, *argv: str, stdin: bytes = b"") -> None:
+    def _etcdctl(self, host: SimpleNamespace, *argv: str, stdin: bytes = b"") -> str:
         if self.on and self.login_error:
             raise self.login_error
+        if argv[:2] == ("auth", "status"):
+            return '{"authRevision": 9}'
         self.log.append(" ".join((host.name, *argv)))
         match argv:
             case "user", "add" | "passwd", name, "--interactive=false":
                 self.users[name] = stdin.decode().removesuffix("\n")
-                return
+                return ""
             case "user", "delete", name:
                 del self.users[name]
             case "auth", verb:
                 self.on = verb == "enable"
         assert stdin == b""
+        return ""
 
     def _host(self, name: str) -> SimpleNamespace:
         def disable(script: str, *, user: Credentials) -> None:
@@ -194,6 +199,24 @@ def test_confirmation_states_who_gains_access(etcd, tls: bool, who: str) -> None
 def test_auth_disable_does_nothing_if_authentication_is_off(etcd: Cluster) -> None:
     auth.auth_disable(etcd.run)
     assert etcd.log == []
+
+
+def test_each_switch_is_recorded_for_restores(etcd: Cluster) -> None:
+    etcd.users["school"] = "by hand"
+    auth.auth_enable(etcd.run)
+    assert AuthRecord.read(etcd.run.keystore) == AuthRecord(
+        enabled=True, users=("school",)
+    )
+    auth.auth_disable(etcd.run)
+    assert AuthRecord.read(etcd.run.keystore) == AuthRecord(disabled_at=9)
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+def test_switch_made_with_etcdctl_is_recorded(etcd: Cluster, is_on: bool) -> None:
+    AuthRecord(enabled=not is_on).write(etcd.run.keystore.directory)
+    etcd.on = is_on
+    (auth.auth_enable if is_on else auth.auth_disable)(etcd.run)
+    assert AuthRecord.read(etcd.run.keystore).enabled == is_on
 
 
 def test_authentication_that_stays_on_is_an_error(etcd: Cluster, monkeypatch) -> None:

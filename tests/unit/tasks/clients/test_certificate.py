@@ -32,7 +32,7 @@ ADD_NEW = pytest.param(lambda run: add(run, "blog", "/blog/"), id="add new")
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     """A run whose project directory has the application shop."""
-    monkeypatch.setattr(users_and_roles, "read", lambda *_: ("etcd01", Access()))
+    monkeypatch.setattr(users_and_roles, "read", lambda *_: ("etcd01", Access(on=True)))
     monkeypatch.setattr(users_and_roles, "change", Mock())
     settings = config()
     run = build_run(

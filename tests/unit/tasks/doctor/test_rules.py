@@ -48,6 +48,7 @@ from etcdops.tasks.doctor.rules.applications import NO_API_SERVER_HINT, NO_NODE_
 from etcdops.tasks.doctor.rules.latency import TOO_FEW_SAMPLES
 from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER_HINT
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
+from etcdops.tasks.status.unenforced import Limits
 from tests.support.builders import wal_archives
 from tests.support.builders.cluster_state import (
     ACTIVE,
@@ -170,7 +171,13 @@ def cluster(
         config,
         HostResults(states),
         NOW,
-        **{"newest_backup": backup, "store": "backups", "postgres": [], **known},
+        **{
+            "newest_backup": backup,
+            "store": "backups",
+            "postgres": [],
+            "limits": Limits(are_enforced=True),
+            **known,
+        },
     )
     return with_certificates(state)
 
@@ -1465,6 +1472,22 @@ FOUND: dict[str, tuple[str, Inspection, list[str]]] = {
             postgres=[PostgresCluster("/a/b/", {"config": KeyValue(b"", b"{}", 1)})]
         ),
         [f"error -: Patroni /a/b: no node is running; {NO_NODE_HINT}"],
+    ),
+    "limits without authentication": (
+        "access",
+        cluster(limits=Limits(("shop", "prometheus"), are_enforced=False)),
+        [
+            "warning -: authentication is off, so shop, prometheus can read and write"
+            " all keys; to enforce the limits: `inv auth-enable`"
+        ],
+    ),
+    "limits without authentication, in containers": (
+        "access",
+        cluster(limits=Limits(("shop",), are_enforced=False, can_enable=False)),
+        [
+            "note -: authentication is off, so shop can read and write all keys; keep"
+            " these certificates as secret as those of the members"
+        ],
     ),
     "Kubernetes without an API server": (
         "applications",

@@ -131,7 +131,7 @@ class Written:
         ui = SimpleNamespace(step=lambda text: None, result=lines.append)
         keystore = Keystore(self.pki, self.config.pki)
         run = build_run(config=self.config, ui=ui, keystore=keystore)
-        write_monitoring(run, directory)
+        write_monitoring(run, directory, unenforced=True)
         return lines[0].partition(":")[0]
 
     def ca(self) -> CA:

@@ -14,11 +14,11 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.remote.hosts.script_report import Report
+from etcdops.tasks.keys.history.wal_summary import wal_script
 from etcdops.tasks.status import slow_requests
 from etcdops.tasks.status.who import (
     Client,
     waiting_clients,
-    wal_script,
     writing_clients,
 )
 from tests.support.builders.cluster_state import config

@@ -1,0 +1,240 @@
+"""When a limited certificate enables authentication, and when it is refused."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import HostError, Refused, UsageError, refusal_kinds
+from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods
+from etcdops.host_results import HostResults
+from etcdops.pki.keystore import Keystore
+from etcdops.pki.read_certificate import inspect
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.steps import Step
+from etcdops.tasks.clients import (
+    application,
+    auth,
+    enforcement,
+    other_clients,
+    users_and_roles,
+)
+from etcdops.tasks.clients.add import add
+from etcdops.tasks.clients.lockout_checks import ClusterUsage
+from etcdops.tasks.clients.users_and_roles import Access
+from etcdops.tasks.monitoring.prometheus_files import write_monitoring
+from tests.support.builders.cluster_state import config, serving
+from tests.support.builders.keystore import make_ca
+from tests.support.builders.runs import build_run
+
+HEALTHY = serving()
+
+
+class Cluster:
+    """A new cluster with authentication off.
+
+    Attributes:
+        writers: The clients in its WAL, or the error from reading that.
+        files_when_enabled: The clients' files when authentication was enabled.
+    """
+
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        settings = config()
+        self.directory = directory
+        self.fact = HEALTHY
+        self.users: dict[str, list[str]] = {}
+        self.writers: list[str] | HostError = ["root"]
+        self.files_when_enabled: list[Path] | None = None
+        self.run = build_run(
+            config=settings,
+            keystore=Keystore(directory / "pki", settings.pki),
+            ui=Mock(),
+            fleet=SimpleNamespace(on=lambda name, work: HEALTHY),
+            yes=True,
+        )
+        make_ca(self.run.keystore, self.run.now())
+        checks = enforcement.lockout_checks
+        for module, name, fake in (
+            (users_and_roles, "read", self._access),
+            (users_and_roles, "change", self._change),
+            (auth, "inspect_healthy_cluster", self._facts),
+            (auth, "enable_steps", lambda *_: [Step(["enable"], self._enable)]),
+            (enforcement.auth_state, "read_states", lambda run: {}),
+            (checks, "read_usage", self._usage),
+            (other_clients, "_on_members", lambda *_: []),
+            (other_clients, "summarize_wal", self._wal),
+        ):
+            monkeypatch.setattr(module, name, fake)
+
+    @property
+    def is_on(self) -> bool:
+        return self.files_when_enabled is not None
+
+    @property
+    def files(self) -> list[Path]:
+        return sorted(self.directory.glob("pki/clients/*/*"))
+
+    def _enable(self) -> None:
+        self.files_when_enabled = self.files
+
+    def _facts(self, run) -> HostResults:
+        return HostResults({"etcd01": self.fact})
+
+    def _access(self, run, names) -> tuple[str, Access]:
+        return "etcd01", Access(self.is_on, self.users)
+
+    def _change(self, run, member, commands, password) -> None:
+        self.users |= {
+            words[2]: [] for words in commands if words[:2] == ("user", "add")
+        }
+
+    def _usage(self, run, facts) -> ClusterUsage:
+        return ClusterUsage(applications=application.read_all(run.keystore))
+
+    def _wal(self, run, views, since, prefix) -> tuple[str, Report]:
+        assert (since, prefix) == (None, b"")
+        if isinstance(self.writers, HostError):
+            raise self.writers
+        rows = [
+            f"written\t{name.encode().hex()}\t1\t2f\t1\t9\n" for name in self.writers
+        ]
+        return "etcd01", Report("".join(rows))
+
+    def refuses(self, name: str = "shop", prefix: str = "/shop/", **options) -> str:
+        """Assert that client.add is refused without any change; return the reason."""
+        before = self.files, {**self.users}
+        with pytest.raises(Refused) as refused:
+            add(self.run, name, prefix, **options)
+        assert [*refusal_kinds(refused.value)] == ["limit-not-enforced"]
+        assert (self.files, self.users) == before and not self.is_on
+        (reason,) = refused.value.reasons
+        return f"{reason.message}; {reason.hint}"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    return Cluster(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("name", "prefix"), [("shop", "/shop/"), ("coredns", ""), ("apisix", "")]
+)
+def test_authentication_is_on_before_any_file_exists(cluster, name, prefix) -> None:
+    add(cluster.run, name, prefix)
+    assert cluster.files_when_enabled == [] and cluster.files
+
+
+def test_first_snippet_already_has_the_password(cluster: Cluster) -> None:
+    add(cluster.run, "apisix")
+    directory = cluster.directory / "pki/clients/apisix"
+    password = (directory / "password").read_text().strip()
+    assert password in (directory / "apisix.yaml").read_text()
+
+
+def test_monitoring_follows_the_same_rule(cluster: Cluster) -> None:
+    output = cluster.directory / "monitoring"
+    cluster.writers = ["billing"]
+    with pytest.raises(Refused):
+        write_monitoring(cluster.run, str(output))
+    assert not cluster.files and not output.exists()
+    cluster.writers = []
+    write_monitoring(cluster.run, str(output))
+    assert cluster.files_when_enabled == [] and cluster.files
+
+
+@pytest.mark.parametrize(
+    ("name", "prefix"), [("patroni", ""), ("patroni", "/pg/"), ("kubernetes", "")]
+)
+def test_application_without_a_limit_changes_nothing(cluster, name, prefix) -> None:
+    cluster.writers = ["billing"]
+    add(cluster.run, name, prefix)
+    assert cluster.files and not cluster.is_on
+
+
+@pytest.mark.parametrize("first", ["patroni", "kubernetes"])
+def test_second_application_is_refused(cluster: Cluster, first: str) -> None:
+    add(cluster.run, first)
+    assert first in cluster.refuses("other", "/other/", program="patroni")
+
+
+def test_unenforced_application_can_be_updated_but_gets_nothing_new(cluster) -> None:
+    add(cluster.run, "shop", "/shop/", unenforced=True)
+    add(cluster.run, "shop")
+    cluster.refuses(read_only=True)
+    cluster.refuses(with_password=True)
+    (cluster.directory / "pki/clients/shop/client.pem").unlink()
+    cluster.refuses()
+
+
+def test_files_from_a_destroyed_cluster_are_no_other_client(cluster: Cluster) -> None:
+    add(cluster.run, "shop", "/shop/", unenforced=True)
+    cluster.users.clear()
+    add(cluster.run, "shop", "/shop/")
+    assert cluster.is_on
+
+
+@pytest.mark.parametrize(
+    ("change", "words", "can_enable"),
+    [
+        ({"runtime": KubeadmPods(manager="kubeadm")}, "kubeadm runs", False),
+        ({"runtime": Container(manager="Docker")}, "Docker runs", False),
+        ({"runtime": AdoptedUnit()}, "adopted", True),
+        ({"paths": {paths.GUARD: Mock()}}, "adopted", True),
+        ({"running": {"ETCD_LISTEN_CLIENT_URLS": "https://a,http://a"}}, "http", True),
+    ],
+    ids=["kubeadm", "container", "adopted", "taken over", "enable-tls unfinished"],
+)
+def test_setup_with_unknown_clients_is_refused(cluster, change, words, can_enable):
+    cluster.fact = replace(HEALTHY, **change)
+    reason = cluster.refuses()
+    assert words in reason
+    assert ("inv auth-enable" in reason) == can_enable
+
+
+def test_clients_of_a_trusted_ca_are_refused(cluster: Cluster) -> None:
+    pki = cluster.directory / "pki"
+    (pki / "trusted").mkdir()
+    (pki / "trusted/company.pem").write_bytes((pki / "peer-ca.pem").read_bytes())
+    assert "trusted" in cluster.refuses()
+
+
+@pytest.mark.parametrize(
+    ("writers", "words"),
+    [
+        (["root", "billing"], "written by billing"),
+        ([""], "an unknown client"),
+        (HostError("it has no awk"), "no awk"),
+    ],
+)
+def test_writer_or_unreadable_wal_is_refused(cluster, writers, words) -> None:
+    cluster.writers = writers
+    assert words in cluster.refuses()
+
+
+def test_revoked_writer_and_users_of_an_interrupted_run_do_not_count(cluster) -> None:
+    revoked = cluster.directory / "pki/revoked/old-shop-20270101T000000Z"
+    revoked.mkdir(parents=True)
+    (revoked / "application.json").touch()
+    cluster.writers = ["old-shop"]
+    cluster.users = {"root": [], auth.RESCUE_USER: []}
+    add(cluster.run, "shop", "/shop/")
+    assert cluster.is_on
+
+
+def test_password_is_kept_and_removes_the_common_name(cluster: Cluster) -> None:
+    add(cluster.run, "shop", "/shop/", with_password=True)
+    directory = cluster.directory / "pki/clients/shop"
+    password = (directory / "password").read_text()
+    add(cluster.run, "shop")
+    assert (directory / "password").read_text() == password
+    assert not inspect((directory / "client.pem").read_bytes()).common_name
+
+
+def test_grpc_program_cannot_get_a_password(cluster: Cluster) -> None:
+    with pytest.raises(UsageError, match="--password"):
+        add(cluster.run, "coredns", with_password=True)
