@@ -1,7 +1,8 @@
-"""Edit the keys in a snapshot with a temporary etcd, and save a new snapshot."""
+"""Edit the keys or users in a snapshot with a temporary etcd, and save a copy."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,6 +12,7 @@ from etcdops.formats.etcd.key_format import range_end
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.state import DISARM, RAISE
+from etcdops.formats.etcd_state.users import ROOT
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData, etcd_replayer
 from etcdops.recovery.replay.etcd_requests import root_request
@@ -44,6 +46,30 @@ class SnapshotEditor:
     def grant_leases(self, ids: Iterable[int], seconds: int) -> None:
         grants = [root_request("lease grant", (1, seconds), (2, id_)) for id_ in ids]
         self._etcd.send(grants)
+
+    def delete_user(self, user: str) -> None:
+        self._etcd.send([root_request("user delete", (1, os.fsencode(user)))])
+
+    def delete_role(self, role: str) -> None:
+        self._etcd.send([root_request("role delete", (1, os.fsencode(role)))])
+
+    def revoke_role(self, user: str, role: str) -> None:
+        fields = (1, os.fsencode(user)), (2, os.fsencode(role))
+        self._etcd.send([root_request("user revoke role", *fields)])
+
+    def revoke_permission(self, role: str, key: bytes, end: bytes) -> None:
+        fields = (1, os.fsencode(role)), (2, key), (3, end)
+        self._etcd.send([root_request("role revoke permission", *fields)])
+
+    def enable_authentication(self, password: str) -> None:
+        """Enable it, with ``password`` for root unless that user exists already."""
+        self._etcd.send(
+            [
+                root_request("user add", (1, ROOT), (2, password.encode())),
+                root_request("user grant role", (1, ROOT), (2, ROOT)),
+                root_request("auth enable"),
+            ]
+        )
 
     def drop_history(self) -> None:
         self._etcd.send([root_request("compact", (1, self._etcd.revision))])

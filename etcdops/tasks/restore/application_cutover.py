@@ -9,19 +9,19 @@ waits for Kubernetes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import Path
 from typing import Self
 
 from etcdops.errors import OpsError, Reason, Refused
-from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.leases import Holdings, holdings_in
 from etcdops.recovery.execution.restored_snapshot import edited_snapshot
 from etcdops.recovery.replay.edit import edit_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import hooks, state_keys
@@ -32,6 +32,7 @@ from etcdops.tasks.applications.patroni.postgres import clusters_in
 from etcdops.tasks.clients import application, users_and_roles
 from etcdops.tasks.clients.application import Application
 from etcdops.tasks.restore import passwords
+from etcdops.tasks.restore.access_cutover import AccessCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.passwords import PasswordMatch
 
@@ -44,6 +45,7 @@ class ApplicationCutover:
 
     Attributes:
         restored: The applications' keys in the snapshot.
+        access: The changes to the snapshot's users and roles.
         as_it_is: Whether to restore Patroni's keys unedited (``--as-it-is``).
         present: The applications' keys in the old cluster, or None if they could not be
             read.
@@ -51,7 +53,6 @@ class ApplicationCutover:
             applications keep using it, so they are not waited for or mentioned in
             hints.
         old_passwords: The applications whose password in pki.dir is known to be stale.
-        failed_users: The problems with users that ``finish`` could not recreate.
         leases: The leases in the snapshot, except those of Patroni and Kubernetes,
             which check their locks by reading them.
     """
@@ -60,11 +61,11 @@ class ApplicationCutover:
     old: OldCluster
     snapshot: Snapshot
     restored: KeysByName
+    access: AccessCutover
     as_it_is: bool
     present: KeysByName | None = None
     is_copy: bool = False
     old_passwords: Container[str] = ()
-    failed_users: list[Reason] = field(default_factory=list)
     leases: Holdings = field(default_factory=dict)
 
     @classmethod
@@ -77,6 +78,7 @@ class ApplicationCutover:
         as_it_is: bool = False,
         is_copy: bool = False,
         old_passwords: Container[str] = (),
+        backups: Backups | None = None,
     ) -> Self:
         restored = state_keys.read_from_snapshot(snapshot.path)
         prefixes = [*clusters_in(restored), *state_keys.prefixes_of(run, "kubernetes")]
@@ -87,6 +89,7 @@ class ApplicationCutover:
             old,
             snapshot,
             restored,
+            AccessCutover.plan(run, old, snapshot, backups, is_copy=is_copy),
             as_it_is,
             is_copy=is_copy,
             old_passwords=old_passwords,
@@ -102,7 +105,10 @@ class ApplicationCutover:
             if old.with_quorum
             else None
         )
-        return replace(self, old=old, present=reading.keys if reading else self.present)
+        present = reading.keys if reading else self.present
+        return replace(
+            self, old=old, present=present, access=self.access.refreshed(old)
+        )
 
     @cached_property
     def postgres(self) -> list[patroni.PreservedCluster]:
@@ -125,30 +131,19 @@ class ApplicationCutover:
     @cached_property
     def _without_user(self) -> list[Application]:
         """The applications from client.add that have no user in the snapshot."""
-        users = snapshots.users_in(self.snapshot.path).users
         return [
             client
             for client in application.read_all(self.run.keystore)
-            if client.name.encode() not in users
-        ]
-
-    @property
-    def _to_recreate(self) -> list[Application]:
-        """The applications whose user must be recreated.
-
-        Not cached, because the restore may add revocations to pki.dir.
-        """
-        keystore = self.run.keystore
-        return [
-            client
-            for client in self._without_user
-            if not application.is_revoked(keystore, client.name)
+            if client.name not in self.access.restored.users
         ]
 
     def allows_user(self, name: str) -> bool:
-        """Return whether the snapshot has this user or has authentication disabled."""
-        known = snapshots.users_in(self.snapshot.path)
-        return name.encode() in known.users or not known.is_enabled
+        """Return whether the snapshot has this user or authentication will be off."""
+        return name in self.access.restored.users or not self.access.ends_on
+
+    @property
+    def failed_users(self) -> list[Reason]:
+        return self.access.failures
 
     @cached_property
     def _passwords(self) -> dict[str, PasswordMatch]:
@@ -159,7 +154,7 @@ class ApplicationCutover:
         """The applications that end up with a password that pki.dir has or once had."""
         known = self._passwords
         names = [name for name in known if known[name] is not PasswordMatch.UNKNOWN]
-        return names + [client.name for client in self._to_recreate]
+        return names + [client.name for client in self.access.to_recreate]
 
     @cached_property
     def _with_newer_password(self) -> list[Application]:
@@ -203,16 +198,15 @@ class ApplicationCutover:
             lines.append(f"wait for {self._kubernetes}, which is also rolled back")
         if self.leases:
             lines.append("end the leases of clients whose locks may have changed")
-        for client in self._to_recreate:
-            lines.append(f"recreate the user and role of {client.name}")
+        lines += self.access.lines
         return lines + [
             f"reapply the current password of {client.name}"
             for client in self._with_newer_password
         ]
 
     def data(self, work: Path) -> Snapshot:
-        """Return the snapshot to restore, with Patroni's keys edited if necessary."""
-        snapshot = self.snapshot
+        """Return the snapshot to restore, with its users and Patroni's keys edited."""
+        snapshot = self.access.restrict(self.snapshot, work)
         if not self.postgres:
             return snapshot
         with edit_snapshot(EtcdLocator(self.run, work), snapshot) as editor:
@@ -240,6 +234,7 @@ class ApplicationCutover:
             raise
 
     def _finish(self, run: Run) -> list[Reason]:
+        self.access.finish()
         for client in self._with_newer_password:
             command = users_and_roles.new_password(client)
             password = application.read_password(run.keystore, client.name)
@@ -249,10 +244,6 @@ class ApplicationCutover:
                 what = f"{client.name} still has the password from the snapshot"
                 hint = f"`inv client.renew {client.name} --password`"
                 run.warn_and_continue(str(error), Reason(what, hint))
-        names = [client.name for client in self._to_recreate]
-        read_access = cache(lambda: users_and_roles.read(run, names))
-        for client in self._to_recreate:
-            self._recreate(run, client, read_access)
         to_do = [
             Reason(
                 f"{name} keeps the password from the snapshot, which is not in"
@@ -271,24 +262,3 @@ class ApplicationCutover:
             to_do += hooks.report_recovery(run, self._kubernetes.wait(run))
             to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
         return to_do
-
-    def _recreate(
-        self,
-        run: Run,
-        client: Application,
-        read_access: Callable[[], tuple[str, users_and_roles.Access]],
-    ) -> None:
-        """Recreate the user and role that client.add created after the snapshot."""
-        name = client.name
-        try:
-            member, access = read_access()
-            for refusal in users_and_roles.conflict_refusals(client, access):
-                raise refusal
-            commands = users_and_roles.plan(client, access)
-            password = application.read_password(run.keystore, name)
-            users_and_roles.change(run, member, commands, password)
-        except OpsError as error:  # Patroni must still be resumed
-            missing = Reason(f"etcd has no user for {name}", f"`inv client.add {name}`")
-            run.warn_and_continue(str(error), missing)
-            if not self.allows_user(name):
-                self.failed_users.append(missing)

@@ -41,6 +41,25 @@ def compare(keystore: Keystore, snapshot: Path) -> dict[str, PasswordMatch]:
     return result
 
 
+def with_other_login(keystore: Keystore, snapshot: Path) -> list[str]:
+    """Return the applications that have gained or given up a password since then."""
+    hashes = password_hashes_in(snapshot)
+    names = []
+    for client in application.read_all(keystore):
+        hashed = hashes.get(client.name.encode())
+        if hashed is None:
+            continue
+        if client.kind.uses_gateway:
+            current = application.read_password(keystore, client.name)
+            has_changed = bool(current) and not hashed
+        else:
+            former = passwords.known_passwords(keystore.directory, client.name)
+            has_changed = any(_matches(password, hashed) for password in former)
+        if has_changed:
+            names.append(client.name)
+    return names
+
+
 def _matches(password: bytes, hashed: bytes) -> bool:
     try:
         return bcrypt.checkpw(password, hashed)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from etcdops import paths
-from etcdops.errors import OpsError, Reason, reason_lines
+from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons, reason_lines
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.pki.client_advice import CLIENTS_NEED_NEW_CA
 from etcdops.recovery.plan.catalog import Catalog
@@ -26,6 +26,7 @@ from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
 from etcdops.tasks.backup import schedule
 from etcdops.tasks.monitoring import expiry, export_metrics
+from etcdops.tasks.restore.access_cutover import AccessCutover
 
 APPLICATIONS_UNCHECKED = Reason("the applications were not checked", "`inv doctor`")
 NO_BACKUP = Reason("the new cluster has no backup", "`inv backup`")
@@ -125,13 +126,28 @@ def steps(
 def finish_interrupted(
     repository: Repository,
     facts: Facts,
-    finish_cutover: Callable[[], Sequence[Reason]] = lambda: [APPLICATIONS_UNCHECKED],
+    finish_cutover: Callable[[], Sequence[Reason]] | None = None,
     timers: Collection[str] = (),
 ) -> None:
-    """Run ``steps`` for a restore that was killed after its cluster had started."""
+    """Run ``steps`` for a restore that was killed after its cluster had started.
+
+    Without ``finish_cutover``, only the users and permissions are brought up to date.
+    """
+    run = repository.run
+    failures: list[Reason] = []
+
+    def finish_access() -> list[Reason]:
+        access = AccessCutover.of_restored_cluster(run)
+        access.finish()
+        failures.extend(access.failures)
+        return [APPLICATIONS_UNCHECKED]
+
+    finish = finish_cutover or finish_access
     stored = repository.catalog()
-    run_steps(steps(repository, facts, stored, finish_cutover, timers, may_be_new=True))
-    ports.for_restore(repository.run.without_password(), facts).remove.do()
+    run_steps(steps(repository, facts, stored, finish, timers, may_be_new=True))
+    ports.for_restore(run.without_password(), facts).remove.do()
+    if failures:
+        raise Unhealthy(f"the data is restored, but {join_reasons(failures)}")
 
 
 def was_scheduled(backups: Sequence[Manifest]) -> bool:

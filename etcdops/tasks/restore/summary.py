@@ -13,7 +13,6 @@ from etcdops.recovery.repository.take_over import check_take_over
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import describe_age
-from etcdops.remote.cluster import auth_state
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts import connected_clients
 from etcdops.remote.runs.run import Run
@@ -44,6 +43,8 @@ def show_summary(request: RestoreRequest, cutover: ApplicationCutover) -> None:
     check_take_over(repository)
     for line in cutover.lines:
         run.ui.line(f"it will {line}")
+    for warning in cutover.access.warnings():
+        run.ui.warn(warning)
     patroni.warn_of_lost_login(run, cutover.postgres)
     if snapshot.coverage:  # last, because the operator's decision depends on it
         run.ui.line(snapshot.coverage)
@@ -91,12 +92,6 @@ def _show_data(repository: Repository, old: OldCluster, snapshot: Snapshot) -> N
             f" restored with the passwords they had then: {users}"
         )
     _show_running_cluster(repository, old, snapshot)
-    if not info.auth_enabled and old.statuses and auth_state.is_known_to_be_on(run):
-        run.ui.warn(
-            "authentication is enabled now but disabled in this snapshot; after the"
-            " restore, every client will have full access until you run"
-            " `inv auth-enable`"
-        )
 
 
 def _show_running_cluster(

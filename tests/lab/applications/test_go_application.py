@@ -14,13 +14,14 @@ import pytest
 
 from dev import go_modules
 from etcdops.tasks.lab.process import run
+from tests.support.clients.certificate_login import may
 from tests.support.clients.go_application import SOURCE, VIOLATIONS, GoApplication
 from tests.support.cluster.releases import archives
 from tests.support.hosts import BARE, NEW, VERSION, Hosts, Project
 from tests.support.namespaces import outside
 from tests.support.projects import NewProject
 from tests.support.scenarios import under_go_application as steps
-from tests.support.scenarios.application_operator import Operator
+from tests.support.scenarios.application_operator import Operator, Step
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(1800)]
 
@@ -51,10 +52,10 @@ def secured(project: NewProject, hosts: Hosts, tmp_path: Path) -> Project:
         backup={"dir": "backup"},
     )
     new.inv("deploy").ok()
-    new.inv("client.add", "shop", "/shop/").ok()
+    new.inv("backup", f"{new.directory}/early.db").ok()
+    new.inv("client.add", "shop", "/shop/").ok()  # enables authentication
     # Its certificate has no CN, so only the password identifies it.
-    new.inv("client.add", "cart", "/cart/", "--for=apisix").ok()
-    new.inv("auth-enable", "--yes").ok()
+    new.inv("client.add", "cart", "/cart/", "--password").ok()
     return new
 
 
@@ -98,6 +99,14 @@ def test_application_survives_changes_to_members_and_releases(
 
 def test_application_works_again_after_restores(operator: Operator) -> None:
     operator.follow(steps.RESTORES)
+
+
+def test_application_keeps_its_limit_after_restoring_a_backup_without_users(
+    operator: Operator,
+) -> None:
+    restore = f"restore {operator.project.directory}/early.db --yes"
+    operator.follow([Step(restore, allowed=steps.ROLLBACK, may_ask_for_restart=True)])
+    assert not may(operator.project, "shop", "get /cart/a")
 
 
 def test_each_checker_detects_a_planted_fault(

@@ -12,14 +12,16 @@ from pathlib import Path
 import pytest
 
 from tests.support.clients.application import DENIED, shop
+from tests.support.clients.certificate_login import may
 from tests.support.cluster.addresses import CHANGE, new_address
 from tests.support.cluster.adoption import skeleton
 from tests.support.cluster.alarms import QUOTA, fill
+from tests.support.cluster.directories import run_all
 from tests.support.cluster.members import address
 from tests.support.cluster.outages import lose_a_disk
 from tests.support.cluster.releases import archives
 from tests.support.cluster.restores import killed
-from tests.support.hosts import BARE, OLD, VERSION, Hosts, Project
+from tests.support.hosts import BARE, OLD, VERSION, Hosts, Project, members
 from tests.support.phrases import phrase
 from tests.support.process import Done
 from tests.support.projects import NewProject
@@ -112,7 +114,9 @@ def test_primary_accepts_writes_during_rolling_changes(
         new = project(version=version, release=archives(hosts, version, VERSION))
         new.inv("deploy").ok()
         new.inv("client.add", "patroni").ok()
-        new.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
+        new.inv(
+            "client.add", "shop", "--prefix=/shop/", "--for=env", "--unenforced"
+        ).ok()
         postgres = Postgres(new, "etcd04", "etcd05")
         postgres.install()
         postgres.start()
@@ -162,7 +166,7 @@ def test_primary_survives_adoption_and_tls_changes(by_hand: Project) -> None:
 
     done = is_awaited(postgres, "enable-tls", since)
     assert "inv client.add NAME" in done.stdout
-    by_hand.inv("client.add", "patroni").ok()
+    by_hand.inv("client.add", "patroni", "--unenforced").ok()
     postgres.reconnect()
     is_awaited(postgres, printed(done, "enable-tls") + " --yes", since)
 
@@ -269,6 +273,37 @@ def test_restore_loses_no_commit_and_fails_no_write(
     assert new.inv("get", "/shop/1").ok().stdout.strip() == "good"
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(900)
+def test_primary_survives_a_second_application_and_an_older_backup(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """The backup has Patroni's keys, but predates authentication."""
+    with hosts.more(5):
+        hosts.each(BARE, ["etcd04", "etcd05"])
+        new = project(members=members("etcd01"))
+        run_all(new, "deploy", "client.add patroni")
+        postgres = Postgres(new, "etcd04", "etcd05")
+        postgres.install()
+        postgres.update_patroni()
+        postgres.start()
+        since = time.time_ns()
+        backup = new.inv("backup", "--json").ok().json()["name"]
+        for task in ("client.add shop /shop/", "monitoring"):
+            new.refuses(3, "patroni", task=task.split(), kind="limit-not-enforced")
+
+        run_all(new, "client.add shop /shop/ --unenforced")
+        postgres.patronictl("pause")
+        postgres.log_in()
+        new.inv("auth-enable", "--yes").ok()
+        hosts.eventually(
+            lambda: postgres.patronictl("resume") or not postgres.is_paused
+        )
+        is_awaited(postgres, f"restore {backup} --yes", since)
+        assert not postgres.is_paused
+        assert not may(new, "shop", "get /service/demo/leader")
 
 
 @contextmanager

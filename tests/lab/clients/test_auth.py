@@ -297,13 +297,14 @@ def test_scheduled_backups_work_with_certificate_auth(
 
 
 @pytest.mark.slow
-def test_restore_applies_the_auth_state_of_the_snapshot(secure: Project) -> None:
+def test_restore_keeps_authentication_off(secure: Project) -> None:
     secure.inv("backup").ok()
     secure.inv("put", "/kept/later", "x").ok()
     secure.inv("auth-disable", "--yes").ok()
     done = secure.inv("restore", "latest", "--yes").ok()
-    assert phrase("is enabled in this snapshot") in done.stderr
-    assert is_on(secure)
+    assert phrase("keep authentication off") in done.stderr
+    assert not is_on(secure)
+    secure.inv("auth-enable", "--yes").ok()
     assert "/kept/later" not in kept.keys(secure)
     assert secure.inv("status", "--json").ok().json()["healthy"]
     assert secure.inv("deploy", "--dry-run").ok().lines == [NOTHING_TO_DO]
@@ -311,14 +312,12 @@ def test_restore_applies_the_auth_state_of_the_snapshot(secure: Project) -> None
 
 
 @pytest.mark.slow
-def test_restore_warns_after_its_summary_that_it_disables_auth(secure):
+def test_restore_keeps_authentication_on(secure):
     secure.inv("auth-disable", "--yes").ok()
     secure.inv("backup").ok()
     secure.inv("auth-enable", "--yes").ok()
     stderr = secure.inv("restore", "latest", "--yes").ok().stderr
-    assert "inv auth-enable" in stderr.partition(phrase("the running cluster: "))[2]
-    assert not is_on(secure)
-    secure.inv("auth-enable", "--yes").ok()
+    assert phrase("keep authentication on") in stderr
     assert is_on(secure)
     secure.adopt()
 

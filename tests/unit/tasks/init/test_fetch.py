@@ -28,6 +28,7 @@ from etcdops.recovery.store.address import parse_address, store_address
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.tasks.init.adapt_config import with_store
 from etcdops.tasks.init.fetch import fetch_directory
+from etcdops.tasks.restore.access_cutover import AccessCutover
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.status.collect import _read_store
@@ -126,9 +127,9 @@ def test_an_application_that_only_the_store_knows_is_locked_out(
         """
         run = machines.run(name)
         path = snapshots.put(machines.root / "b.db", snapshots.content(golden))
-        handover = ApplicationCutover(
-            run, None, SimpleNamespace(path=path), {}, as_it_is=False
-        )
+        snapshot = SimpleNamespace(path=path)
+        access = AccessCutover.plan(run, None, snapshot, None)
+        handover = ApplicationCutover(run, None, snapshot, {}, access, as_it_is=False)
         StaleDirectory(run, machines.stored(name)).require_access(handover)
 
     def add(name: str) -> None:

@@ -2,6 +2,7 @@
 
 from contextlib import nullcontext
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import Any
 
 
@@ -13,6 +14,8 @@ class NoApplications:
     as_it_is: bool = False
     is_copy: bool = False
     old_passwords: Any = ()
+    backups: Any = None
+    access = SimpleNamespace(warnings=tuple)
     lines = leases = postgres = known_passwords = failed_users = ()
 
     def reasons_against(self):

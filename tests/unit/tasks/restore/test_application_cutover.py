@@ -20,7 +20,9 @@ def test_patroni_is_resumed_although_its_password_cannot_be_set(
 ) -> None:
     run = Run(tmp_path / "config.yaml")
     run.config = config()
-    handover = ApplicationCutover(run, Mock(), Mock(), {}, as_it_is=False)
+    handover = ApplicationCutover(
+        run, Mock(), Mock(), {}, Mock(to_recreate=[]), as_it_is=False
+    )
     patroni = Application(name="patroni", prefix="/service/", program="patroni")
     vars(handover).update(
         _with_newer_password=[patroni],
