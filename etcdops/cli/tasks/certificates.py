@@ -65,10 +65,14 @@ def rotate_certs(run: Run) -> None:
 @task(
     "dry_run",
     "json",
+    "without",
     "yes",
     canary=True,
     sync=Sync.DEPLOYS | Sync.NEW_CAS,
     help={
+        "without": (
+            "If the CAs have expired, skip these members, because their hosts are lost."
+        ),
         "ca_cert": (
             "The certificate file of your own CA for clients (default: generate a CA)."
         ),

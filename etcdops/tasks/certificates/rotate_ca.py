@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import Any
 
 from etcdops import paths
-from etcdops.errors import HostError, Refused
+from etcdops.errors import HostError, Reason, Refused
 from etcdops.formats.etcd.cluster_health import check_health
-from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.formats.etcd.quorum_and_leader import has_quorum, leader_last, quorum
+from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.output import printable
 from etcdops.pki import extra_cas
 from etcdops.pki.bundled_cas import own_certificates, own_chain
@@ -38,6 +39,7 @@ from etcdops.pki.layout import CLIENT_CA, PEER_CA
 from etcdops.remote.cluster import (
     certificates,
     compare_data,
+    excluded_hosts,
     health_gate,
     host_changes,
     tls_checks,
@@ -102,7 +104,7 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     """
     certificates.require_tls(run)
     rotation = Rotation(run, external_ca.read(run, ca_cert, ca_key))
-    facts = inspect_cluster(run)
+    facts = rotation.inspect()
     rotation.check(facts)
     if not rotation.files.stage:
         _warn_of_dropped_cas(run)
@@ -181,6 +183,8 @@ class Rotation:
         done: The stages that this run has completed, for ``--json``.
         expired: Whether the old CAs have expired, so that members and clients reject
             each other. Set by ``check``.
+        lost: The members that cannot be started, if the CAs have expired. Set by
+            ``inspect``.
         retired: The directory that holds the old CAs once the rotation is complete.
     """
 
@@ -188,11 +192,40 @@ class Rotation:
     external: CA | None = None
     done: list[dict[str, Any]] = field(default_factory=list)
     expired: bool = False
+    lost: Sequence[str] = ()
     retired: Path = Path()
 
     @cached_property
     def files(self) -> CaRollover:
         return CaRollover(self.run.keystore)
+
+    def inspect(self) -> Facts:
+        """Return the facts of the hosts, or refuse if one of them is unsuitable.
+
+        A lost member can be replaced only with a quorum, so it must not keep expired
+        CAs from being replaced.
+        """
+        run = self.run
+        if self.files.old_ca_expired(run.now()):
+            run.announce_inspection()
+            facts = run.fleet.try_all(read_facts)
+            excluded_hosts.require_others(run, facts)
+            empty = [name for name, fact in facts.items() if not fact.has_data]
+            damaged = [name for name in facts if facts[name].view.is_missing_data]
+            lost = sorted({*run.excluded, *empty, *damaged})
+            is_down = self._is_expired(facts) or not has_quorum(views_of(facts))
+            if lost and is_down and len(empty) < len(facts):
+                preflight.refuse(preflight.for_deploy(run.config, facts.without(lost)))
+                self.lost = lost
+                return facts
+        if run.excluded:
+            raise Refused(
+                "--without works only while expired CAs keep the cluster from serving",
+                hint=STATUS_HINT,
+                kind="all-hosts-needed",
+            )
+        run.without = None  # so that no hint suggests it
+        return inspect_cluster(run)
 
     def check(self, facts: Facts) -> None:
         """Run the preflight checks, and raise ``Refused`` if the rotation is unsafe."""
@@ -208,7 +241,7 @@ class Rotation:
             facts, lambda fact: preflight.host.read_only_dirs(fact, written)
         )
         preflight.refuse(preflight.restart_safety.unsafe_restart(facts, run.names))
-        self.expired = self._is_expired(facts)
+        self.expired = bool(self.lost) or self._is_expired(facts)
         if self.expired:
             return  # the remaining checks need valid CAs
         if self.files.stage != "retire":
@@ -261,11 +294,18 @@ class Rotation:
         """Return the steps for the unfinished stages and the final cleanup."""
         pki = self.run.config.pki.dir
         current_stage = self.files.stage
+        retire = Step([f"here  set the old CAs aside in {pki}"], self._retire)
         steps = []
         if self.expired:
             changes = f"{CAS}, {CERTIFICATES}; {RESTART}"
             lines = [f"here  replace the CAs and all certificates in {pki}"]
             lines += [f"{name}  {changes}" for name in facts]
+            if self.lost:
+                lines[1:] = [
+                    f"{name}  {CAS}, {CERTIFICATES}" if name in self.lost else line
+                    for name, line in zip(facts, lines[1:], strict=True)
+                ]
+                return [Step(lines, self._replace_without_lost_members), retire]
             steps.append(Step(lines, self._replace_expired_cas))
             current_stage = "retire"
         for stage in STAGES[STAGES.index(current_stage or "trust") :]:
@@ -284,7 +324,7 @@ class Rotation:
             what = CERTIFICATES if stage == "leaves" else f"{CAS}; {RESTART}"
             lines += [f"{name}  {what}" for name in leader_last(due, views_of(facts))]
             steps.append(Step(lines, partial(self._run_stage, stage)))
-        return [*steps, Step([f"here  set the old CAs aside in {pki}"], self._retire)]
+        return [*steps, retire]
 
     def _run_stage(self, stage: RolloverStage) -> None:
         """Run one stage, with a canary client writing to the cluster if it is up."""
@@ -359,6 +399,39 @@ class Rotation:
         A rolling restart is impossible, because the members reject each other.
         """
         run = self.run
+        self._issue_from_new_cas()
+        self._restart_with_new_files("new CAs")
+        self.expired = False
+        health_gate.wait_healthy(run)
+        tls_checks.wait_for_certificates(run)
+        self.files.trust_only_new_cas()
+
+    def _replace_without_lost_members(self) -> None:
+        """Replace expired CAs with one restart of the members that can start.
+
+        They are too few for the rolling restart of the last stage. The other hosts get
+        their files, so that they can take new data.
+        """
+        run = self.run
+        if self.files.stage != "retire":
+            self._issue_from_new_cas()
+            self.files.trust_only_new_cas()
+        facts, _, changes = self._refresh_changes()
+        deployed = [name for name, fact in facts.items() if not fact.view.is_new]
+        host_changes.push(run, {name: changes[name] for name in deployed})
+        if intact := [name for name in facts if name not in self.lost]:
+            run.ui.step(f"Start {', '.join(intact)}")
+            can_serve = len(intact) >= quorum(len(run.config.names))
+            verbs = dict.fromkeys(intact, "restart")
+            start_members(run, facts, verbs, can_serve=False, waits=can_serve)
+            if can_serve:
+                tls_checks.wait_for_certificates(run, *intact)
+        run.left_to_do.append(
+            Reason(f"not started: {', '.join(self.lost)}", STATUS_HINT)
+        )
+
+    def _issue_from_new_cas(self) -> None:
+        run = self.run
         run.ui.step(
             f"Generate new CAs for {', '.join(run.names)}, because the old ones have"
             " expired"
@@ -368,11 +441,6 @@ class Rotation:
         )
         self.files.issue_with_new_cas()
         run.ui.line(f"clients: {CLIENTS_NEED_NEW_CA}; {RENEW_HINT}")
-        self._restart_with_new_files("new CAs")
-        self.expired = False
-        health_gate.wait_healthy(run)
-        tls_checks.wait_for_certificates(run)
-        self.files.trust_only_new_cas()
 
     def _trust_both(self) -> None:
         created = self.files.add_new_cas(self.run.now(), self.external)
