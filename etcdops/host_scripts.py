@@ -130,6 +130,7 @@ CHECK_LOCK = _script("check-lock")
 
 # Queries
 FACTS = _member_script(
+    "hung-data",
     "dependents",
     "stop-unit",
     "data-folder",

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 from etcdops.formats.etcd_files.verify import RecordedMember
 
-SPACE_FOR_DATA = 512 << 20  # bytes, for a member that has no data yet
+# In bytes. A member's first start alone preallocates two 64 MB WAL files.
+SPACE_FOR_DATA = 512 << 20
 SPACE_FOR_WAL = 256 << 20  # bytes; restore.sh checks the same amounts again
 
 

@@ -23,6 +23,7 @@ from etcdops.config.types import is_ip_address
 from etcdops.errors import Refused
 from etcdops.formats.etcd import restore_state, runtime, why_down
 from etcdops.formats.etcd.etcdctl_output import View, parse_object, parse_view
+from etcdops.formats.etcd.hung_data import require_responsive_data
 from etcdops.formats.etcd.runtime import Runtime
 from etcdops.host_results import HostResults
 from etcdops.host_scripts import HostScript
@@ -458,6 +459,7 @@ def read_output_and_facts(
     host.open()
     before = time.time()
     report = Report(retry_if_lost(script).stdout)
+    require_responsive_data(report)
     facts = parse(host.name, report, asked=before, answered=time.time(), also=also)
     host.record_clock_offset(sum(facts.clock) / 2)
     runtime_support.require(host.task, facts.runtime, host.name)

@@ -17,6 +17,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.hung_data import HungData
 from etcdops.formats.etcd.quorum_and_leader import Views, leader_last, quorum
 from etcdops.formats.etcd.why_down import STATUS_HINT
 from etcdops.formats.etcd.why_unhealthy import hanging_members
@@ -177,7 +178,8 @@ def start_existing_members(
             [
                 name
                 for name, error in facts.errors.items()
-                if isinstance(error, Unreachable) and name not in selected_names
+                if isinstance(error, Unreachable | HungData)
+                and name not in selected_names
             ]
         )
     facts.raise_errors()

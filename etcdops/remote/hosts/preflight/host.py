@@ -43,7 +43,6 @@ REWRITTEN_PATHS = (
     paths.UNPACK_DIR,
 )
 
-# In bytes. The first start alone preallocates two 64 MB WAL files.
 SPACE_FOR_RELEASE = 256 << 20  # bytes; the archive plus the unpacked binaries
 
 

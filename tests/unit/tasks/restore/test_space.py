@@ -1,0 +1,54 @@
+"""A restore or recovery refuses before it asks if a host has too little space."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops import paths
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd_files.stored_data import StoredData
+from etcdops.output import MIB
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.restore_preflight import (
+    not_enough_space,
+    not_enough_space_to_recover,
+)
+from tests.support.builders.cluster_state import NAMES, config, serving, three
+
+
+def cluster(free: int, **view: Any) -> OldCluster:
+    facts = three(lambda name: serving(name, free_space={paths.DATA_DIR: free * MIB}))
+    return OldCluster(
+        facts.map(lambda fact: replace(fact, view=replace(fact.view, **view)))
+    )
+
+
+@pytest.mark.parametrize(
+    ("free", "leftovers", "is_refused"),
+    [(456, 0, False), (455, 0, True), (400, 56, False)],
+)
+def test_restore_needs_twice_the_snapshot_and_a_wal(free, leftovers, is_refused):
+    run = Mock(config=config())
+    run.fleet.on.return_value = StoredData((free + leftovers) * MIB)
+    refused = [
+        reason.host for reason in not_enough_space(run, cluster(free), 100 * MIB)
+    ]
+    assert refused == [*NAMES] * is_refused
+
+
+def test_data_of_an_interrupted_restore_may_be_what_fills_the_disk() -> None:
+    old = cluster(1, restore=RestoreState(swapped=("ID",)))
+    assert not [*not_enough_space(Mock(config=config()), old, MIB)]
+
+
+def test_recovery_needs_room_for_a_copy_of_each_survivor() -> None:
+    stored = {name: StoredData(500 * MIB, 200 * MIB, MIB) for name in NAMES}
+    stored["etcd02"] = StoredData(500 * MIB, 900 * MIB, 700 * MIB)
+    old = replace(cluster(500), stored=stored)
+    (refusal,) = not_enough_space_to_recover(Mock(config=config()), old)
+    assert refusal.host == "etcd02"
+    assert refusal.message == "500.0 MiB free for /var/lib/etcd, 1.8 GiB needed"
