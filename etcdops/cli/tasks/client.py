@@ -124,9 +124,10 @@ def revoke(run: Run, name: str) -> None:
         inv client.revoke shop
 
     Deletes the application's user and role, and adds its certificates to the
-    revocation list on every member. Members that have no revocation list yet are
-    restarted, one at a time. Then checks that every member rejects the
-    certificate. To grant access again with a new key, use client.add.
+    revocation list on every member. Members that have open client connections, or
+    no revocation list yet, are restarted one at a time. Then checks that the
+    members reject the certificate. Exits with code 5 if connections must stay
+    open. To grant access again with a new key, use client.add.
     """
     from etcdops.tasks.clients.revoke import revoke
 

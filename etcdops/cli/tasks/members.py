@@ -102,6 +102,9 @@ def remove_member(run: Run, name: str) -> None:
     from config.yaml. Its data is set aside on the host, not deleted. Refuses if
     the remaining members would have no quorum. Works even if the host is dead. If
     the run is interrupted, run the same command again.
+
+    Also revokes its certificates, and restarts the members that have open client
+    connections, one at a time. Exits with code 5 if that would lose the quorum.
     """
     from etcdops.tasks.members.remove import remove_member
 
@@ -132,8 +135,9 @@ def replace_member(
 
     Use this for a dead host, a failed disk or lost data, or to move to a
     different machine. Checks the new host first. Then removes the old member,
-    adds the new one as a learner, and promotes it once it has caught up. If the
-    run is interrupted, run the same command again.
+    adds the new one as a learner, and promotes it once it has caught up. Ends
+    with the same restarts as remove-member. If the run is interrupted, run the
+    same command again.
     """
     from etcdops.config.member_rules import name_at
     from etcdops.config.types import is_ip_address

@@ -45,8 +45,10 @@ def change_members(postgres: Postgres) -> None:
         "remove-member etcd03 --yes",
         f"add-member etcd03 --address={address('etcd03')} --yes",
     ):
-        done = new.start(*task.split()).end(LONG).ok()
-        assert f"etcd04{IS_PRIMARY}" in done.stdout, task
+        done = new.start(*task.split()).end(LONG)
+        # Two members cannot restart to close Patroni's connections. add-member does.
+        if not (task.startswith("remove-member") and done.code == 5):
+            assert f"etcd04{IS_PRIMARY}" in done.ok().stdout, task
         assert postgres.never_failed(), task
 
 
@@ -397,9 +399,8 @@ def test_repair_tasks_cause_no_failed_writes(postgres: Postgres, hosts: Hosts) -
     is_awaited(postgres, "deploy", since)
     new.inv("client.add", "shop", "--prefix=/shop/").ok()
     assert f"{PATRONICTL} pause" in new.inv("client.revoke", "patroni").failed(3).stderr
-    done = goes_on(postgres, "client.revoke shop --yes", since)
+    done = is_awaited(postgres, "client.revoke shop --yes", since)
     assert "patronictl" not in done.stderr
-    is_awaited(postgres, printed(done, "restart"), since)
     is_awaited(postgres, "reboot", since)
     lose_a_disk(new)
     is_awaited(postgres, "replace-member etcd02 --yes", since)

@@ -1138,7 +1138,9 @@ def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
         config = SimpleNamespace(resolve=Path, pki=SimpleNamespace(dir="pki"))
         changes = cast(
             Any,
-            SimpleNamespace(config=config, files={}, records={}, text=new, script=()),
+            SimpleNamespace(
+                config=config, files={}, records={}, text=new, companions=()
+            ),
         )
         adopt._write_adoption(run, ExistingConfig(path, path.read_text()), changes)
         assert path.read_text() == new
