@@ -279,17 +279,17 @@ def conflict_refusals(wanted: Application, access: Access) -> Iterator[Refused]:
     A new application would otherwise inherit those permissions.
     """
     name = wanted.name
-    hint = "choose another name; or delete it first if it is unused"
+    hint = "choose another name"
     if others := _extra_roles(wanted, access):
         yield Refused(
             f"etcd already has a user {name}, with the role {', '.join(others)}",
-            hint=f"{hint}: `inv etcdctl user delete {name}`",
+            hint=hint,
             kind="user-exists",
         )
     if wanted.role == name and _has_extra_permissions(wanted, access):
         yield Refused(
             f"etcd already has a role {name}, with different permissions",
-            hint=f"{hint}: `inv etcdctl role delete {name}`",
+            hint=hint,
             kind="role-exists",
         )
 

@@ -6,7 +6,7 @@ does not hide the others. The store is listed in the background at the same time
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
@@ -15,6 +15,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import (
     OpsError,
     Reason,
+    Refused,
     UsageError,
 )
 from etcdops.formats.etcd.closed_port import ClosedPort
@@ -110,11 +111,14 @@ def collect_situation(run: Run, views: Views | None = None) -> Situation:
     if views is None:
         views = query_members(run, also=PROBES)
     is_split = find_split_brain(views) is not None
-    needs_facts = is_split or any(map(_is_suspect, views.values()))
+    tokens_differ = _tokens_differ(views)
+    needs_facts = is_split or tokens_differ or any(map(_is_suspect, views.values()))
     facts = run.fleet.try_all(read_facts, views) if needs_facts else HostResults({})
     facts = HostResults({**facts, **facts.errors, **views.errors})
     is_restoring = running_restore(views) is not None
     split = _split_reasons(run, facts) if is_split and not is_restoring else []
+    if tokens_differ and not (split or is_restoring):
+        split = _as_reasons(preflight.data.newer_cluster_is_stopped(facts))
     if is_split:
         views = _with_older_clusters(views, facts)
     deployed = [name for name, view in views.items() if not view.is_new]
@@ -184,6 +188,13 @@ def _lost_writes(repository: Repository, views: Views) -> list[Reason]:
     return [replace(reason, kind="lost-writes") for reason in reasons]
 
 
+def _tokens_differ(views: Views) -> bool:
+    """Return whether the members, running or not, are set up for different clusters."""
+    starts = map(NEXT_START.of, views.values())
+    tokens = {start.settings.get("initial-cluster-token") for start in starts}
+    return len(tokens - {""}) > 1
+
+
 def _is_suspect(view: View) -> bool:
     """Return whether a host may have a new address or another tool's etcd."""
     start = NEXT_START.of(view)
@@ -202,6 +213,10 @@ def _split_reasons(run: Run, facts: Facts) -> list[Reason]:
         for fact in facts.values()
         for cause in preflight.host.member_mismatch(run.config, fact)
     ] or preflight.data.members_in_different_clusters(facts)
+    return _as_reasons(causes)
+
+
+def _as_reasons(causes: Iterable[Refused]) -> list[Reason]:
     return [
         Reason(cause.message, cause.hint, cause.host, kind=cause.kind)
         for cause in causes

@@ -35,6 +35,7 @@ def test_only_the_new_cluster_serves_after_the_documented_steps(
 
     for task in ("deploy", "start", f"start {SURVIVOR}"):
         ours.refuses(3, OLD_HOSTS, task=task.split())
+    assert "inv start" not in ours.inv("status").failed(5, OLD_HOSTS).stderr
     commands = commands_in(OLD_HOSTS)
     run_tasks(ours, commands.starting("./inv stop"), "--yes")
     run_tasks(ours, filled_in(commands.starting("./inv start"), {"NAME": SURVIVOR}))
