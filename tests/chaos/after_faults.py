@@ -201,10 +201,12 @@ STATES = {
     "certificates have expired": AfterFault((23,), (expire,), ["distribute"]),
     "an upgrade is cut short": AfterFault((24,), (DEPLOY, kill_upgrade), ["start"]),
     "one is restored without flags": AfterFault(
-        (19,), (DEPLOY, ONE_RESTORED, serve(*OTHERS)), ["restore etcd01"]
+        (19,), (DEPLOY, ONE_RESTORED, serve(*OTHERS)), ["restore --from-member=etcd01"]
     ),
     "separate clusters, and one is stopped": AfterFault(
-        (), (DEPLOY, by_hand.restore_without_flags, sh(STOP)), ["restore etcd01"]
+        (),
+        (DEPLOY, by_hand.restore_without_flags, sh(STOP)),
+        ["restore --from-member=etcd01"],
     ),
     "separate clusters, and one is dead": AfterFault(
         (),

@@ -282,8 +282,8 @@ def _failed_result(service: ServiceFacts) -> str:
 
 
 def _interrupted_restore(service: ServiceFacts, restore: RestoreState) -> Cause | None:
-    # For pods, the task must have been `inv restore MEMBER`, because `inv recover` does
-    # not support them.
+    # For pods, the task must have been `inv restore --from-member`, because
+    # `inv recover` does not support them.
     if restore.blocked_by == paths.RECOVERY and not service.manager:
         return Cause(
             Fault.UNDECIDED,

@@ -69,6 +69,9 @@ RESTORE_WITHOUT_WAL_HINT = (
     "to list the backups: `inv snapshot.list`; to restore one without its later"
     " writes: `inv restore NAME`"
 )
+# The prefixes of the kinds that are writes, and the suffixes of the exceptions.
+_WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
+_READS = (" get", " list")
 
 
 @dataclass(slots=True)
@@ -101,6 +104,11 @@ class Request(NamedTuple):
     member: int
     content: bytes
     auth_revision: int = 0
+
+    @property
+    def is_write(self) -> bool:
+        """Whether it may change keys, users or roles, whose loss a client notices."""
+        return self.kind.startswith(_WRITES) and not self.kind.endswith(_READS)
 
 
 def last_entry_in(snapshot: Path) -> int:

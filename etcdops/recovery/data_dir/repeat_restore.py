@@ -79,7 +79,7 @@ def restore_again(
         raise EtcdFailed(f"{site}: could not restore {snapshot.name}: {why}")
     path = work / name
     if bump and not has_flag:
-        _copy_with_revision(
+        copy_with_revision(
             directory / DATABASE, path, snapshot.info.stored_revision + bump
         )
     else:
@@ -89,7 +89,7 @@ def restore_again(
     return Snapshot(snapshot.name, path, info, None)
 
 
-def _copy_with_revision(database: Path, copy: Path, revision: int) -> None:
+def copy_with_revision(database: Path, copy: Path, revision: int) -> None:
     """Emulate --bump-revision and --mark-compacted for releases without these flags."""
     require_free_space(copy.parent, database.stat().st_size)
     with Database(database) as db:

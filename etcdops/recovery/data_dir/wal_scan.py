@@ -38,6 +38,7 @@ class ScannedWal:
         terms: The first readable entry of each Raft term.
         last_member_change: The last entry that changes the cluster's members, or 0. The
             entry that adds the first member of a new cluster does not count.
+        last_write: The last readable entry that may change keys, users or roles.
         tail_problem: Why entries may be missing after the last one, or ''.
         is_torn: Whether the WAL ends with a partially written record.
         damaged_files: The names of the files that contain a damaged region.
@@ -56,6 +57,7 @@ class ScannedWal:
     compactions: list[int] = field(default_factory=list)
     terms: dict[int, int] = field(default_factory=dict)
     last_member_change: int = 0
+    last_write: wal.Position = field(default_factory=wal.Position)
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> ScannedWal:
@@ -212,6 +214,8 @@ class ScannedWal:
         if not (request := parse_request(entry)):
             return
         self.members.add(request.member)
+        if request.is_write:
+            self.last_write = wal.Position(entry.term, entry.index)
         if request.kind == "compact":
             self.compactions.append(entry.index)
         if version := new_cluster_version(LoggedRequest(entry.data, request)):

@@ -108,7 +108,7 @@ class Executor:
                 " you specify it by name"
             )
         loss = known_loss(run.config)
-        catalog = with_hosts(stored, views, on_hosts, loss, run.now())
+        catalog = with_hosts(stored, views, on_hosts, loss, run.now(), ids)
         return cls(backups, stored, replace(catalog, unresponsive=list(views.errors)))
 
     def plan(self, target: Target) -> Plan:

@@ -35,10 +35,15 @@ class PlanReplay:
     """A replay of one plan, with entries from the WAL archive and the hosts.
 
     ``later`` is a snapshot from after the end of the plan, to compare the result with.
+    ``base`` is the snapshot to start from, if the caller already has it.
     """
 
     def __init__(
-        self, executor: Executor, plan: Plan, later: Snapshot | None = None
+        self,
+        executor: Executor,
+        plan: Plan,
+        later: Snapshot | None = None,
+        base: Snapshot | None = None,
     ) -> None:
         if plan.no_wal:
             raise plan.no_wal
@@ -46,7 +51,7 @@ class PlanReplay:
         self._run = executor.backups.run
         self._plan = plan
         self._later = later
-        self._base = executor.fetch(plan.base) if plan.base else None
+        self._base = base or (executor.fetch(plan.base) if plan.base else None)
         # Include the file with the backup's own last entry, which the backup may not
         # have applied yet (see first_entry.py).
         last = entry_of(plan.base) if plan.base else 0

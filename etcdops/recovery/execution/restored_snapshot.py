@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
-from functools import partial
+from pathlib import Path
 
 from etcdops import __version__
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.quota_and_defrag import quota_in_config
 from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.formats.etcd_files.wal import Position
+from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.users import Users
 from etcdops.output import count, printable
@@ -29,9 +31,10 @@ from etcdops.recovery.plan.member_wal import FOREVER
 from etcdops.recovery.plan.omitted_writes import (
     omitted_write_reasons,
 )
-from etcdops.recovery.plan.planner import Plan
-from etcdops.recovery.plan.recovery_target import EndOfWal, PointTarget
+from etcdops.recovery.plan.planner import Plan, plan_fork
+from etcdops.recovery.plan.recovery_target import END, PointTarget, RecoveryPoint
 from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.replay.edit import edit_snapshot
 from etcdops.recovery.replay.etcd_locator import EtcdFailed
 from etcdops.recovery.replay.etcd_replayer import EtcdReplayer, SavedData
@@ -219,15 +222,21 @@ def describe_auth_changes(earlier: Users, later: Users) -> list[str]:
     return changes
 
 
-def end_of_wal(
-    executor: Executor, id_: str, survivor: Snapshot | None
-) -> tuple[Snapshot, PlanReplay]:
-    """Return a timeline's state after its last write anywhere, and the finished replay.
+def snapshot_at_fork(executor: Executor, fork: TimelineRecord) -> Snapshot:
+    """Return the data with which a restore or recovery started a timeline."""
+    while True:
+        with executor.attempt():
+            return _at_end(executor, plan_fork(executor.stored, fork, executor.damage))
 
-    If a ``survivor`` snapshot is given, the replay is compared with it along the way.
+
+def end_of_wal(
+    executor: Executor, timeline: Timeline, base: Snapshot | None, path: Path
+) -> tuple[Snapshot, Position, str]:
+    """Replay the WALs of all hosts and the store onto ``base``, or an empty cluster.
+
+    Return the result, which is saved in ``path``, its last entry, and why it may be
+    missing later writes, or ''.
     """
-    run = executor.backups.run
-    timeline = executor.catalog.timeline(id_)
     known = [
         revision_time
         for revision_time in timeline.times(timeline.backups[-1:])
@@ -235,34 +244,30 @@ def end_of_wal(
     ]
     written = [wal.written for _, wal in timeline.wals]
     written += [record.time for record in known[-1:]]
+    manifest = base.manifest if base else None
+    entry = (base.last_entry or last_entry_in(base.path)) if base else 0
+    segments = [file for file in timeline.archive if file.end.entry > entry]
+    plan = Plan(timeline, RecoveryPoint(END), manifest, segments)
+    replay = PlanReplay(executor, plan, base=base)
 
-    def to_end(
-        replay: PlanReplay, wal: WalReplay[EtcdReplayer]
-    ) -> tuple[str, SavedData]:
-        if survivor:
-            wal.advance_to(survivor.info.revision)
-            wal.compare(survivor)
+    def to_end(wal: WalReplay[EtcdReplayer]) -> tuple[str, SavedData]:
         replay.advance_to_end(wal)
-        replay.confirm(wal)
-        if known and known[-1].revision > wal.revision:
-            run.ui.warn(
-                f"the WAL reaches only revision {wal.revision}, but the cluster had"
-                f" reached {known[-1].revision}"
-            )
-        saved = wal.replayer.save(executor.backups.work / "end-of-wal.db")
+        # Without a recorded hash, the caller compares the result with other copies.
+        if wal.mismatch or wal.witnesses.verified.revision >= wal.revision:
+            replay.confirm(wal)
+        saved = wal.replayer.save(path)
         return _name_at_end(wal.origin, saved), saved
 
-    while True:
-        with executor.attempt():
-            plan = executor.plan(EndOfWal(timeline))
-            replay = PlanReplay(executor, plan)
-            name, saved = replay.replay_with_etcd(partial(to_end, replay))
-            break
-    source = plan.base or _placeholder_manifest(run, timeline)
+    name, saved = replay.replay_with_etcd(to_end)
+    trouble = replay.trouble
+    if not trouble and known and known[-1].revision > saved.info.revision:
+        trouble = f"the cluster had reached revision {known[-1].revision}"
+    source = manifest or _placeholder_manifest(executor.backups.run, timeline)
     times = revision_times.format_records(known[-MAX_REVISION_TIMES:])
     source = source.model_copy(update={"times": times})
     saved = _within_quota(executor, saved)
-    return _build_snapshot(name, saved, source, max(written)), replay
+    snapshot = _build_snapshot(name, saved, source, max(written, default=None))
+    return snapshot, replay.position, trouble
 
 
 def rebuilt_snapshot(

@@ -27,10 +27,6 @@ from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
-# Prefixes of the request kinds whose loss a client would notice. Kinds that end with
-# one of READS are excluded.
-WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
-READS = (" get", " list")
 MAX_FILES_SEARCHED = 3  # how many WAL files to search for a member's newest writes
 DISCARD_DATA_HINT = (
     "if nobody needs these writes, on that host: `systemctl stop etcd`;"
@@ -99,7 +95,7 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
         f" its WAL contains at least {count(missing, 'acknowledged write')} that the"
         " cluster does not have",
         "to back up the cluster's data and then continue with this member's data:"
-        f" `inv restore {name}`; or, {DISCARD_DATA_HINT}",
+        f" `inv restore --from-member={name}`; or, {DISCARD_DATA_HINT}",
         name,
     )
 
@@ -160,9 +156,7 @@ def _writes_in(entries: Iterable[WalEntry]) -> Writes:
     return {
         entry.index: hash(entry.data)
         for entry in entries
-        if (request := parse_request(entry))
-        and request.kind.startswith(WRITES)
-        and not request.kind.endswith(READS)
+        if (request := parse_request(entry)) and request.is_write
     }
 
 

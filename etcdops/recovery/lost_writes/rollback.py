@@ -135,7 +135,7 @@ def _mark_from_data(name: str, cluster_id: int, revision: int) -> HighWaterMark:
         cluster_id,
         revision,
         f"data of {name}",
-        command=_restore_hint(name),
+        command=_restore_hint(f"--from-member={name}"),
     )
 
 

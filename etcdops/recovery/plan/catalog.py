@@ -261,6 +261,7 @@ def with_hosts(
     on_hosts: Iterable[Manifest],
     loss: HighWaterMark | None,
     now: datetime,
+    own_ids: Collection[str] = (),
 ) -> Catalog:
     """Return the catalog extended with the members, their WALs and their backups.
 
@@ -270,6 +271,7 @@ def with_hosts(
         on_hosts: The backups found on the hosts.
         loss: The high-water mark from before a known rollback. Files that contain the
             writes lost in that rollback are omitted.
+        own_ids: Timelines to include even if they exist only in set-aside data.
     """
     backups = {
         backup.name: backup
@@ -282,6 +284,7 @@ def with_hosts(
     # Ignore the IDs of set-aside data, which may come from another cluster that the
     # host once belonged to.
     ids = {
+        *own_ids,
         *running.values(),
         *(record.cluster_id for record in catalog.history.records),
         *(backup.cluster_id for backup in backups.values()),

@@ -149,7 +149,7 @@ def undo_hint(
         replaced = backups[rescue] if rescue else before
         for name, timeline in sorted(set_aside, reverse=True):
             if timeline in (before.cluster_id, replaced.cluster_id):
-                return f"{UNDO}: `inv restore {name}`"
+                return f"{UNDO}: `inv restore --from-set-aside={name}`"
         if rescue:
             command = f"`inv restore {shlex.quote(rescue)}`"
             return _partial_undo_hint(end_of(backups[rescue]), command)

@@ -22,7 +22,6 @@ from etcdops.recovery.plan.recovery_target import (
     AtRevision,
     ChangesSince,
     CommandLineTarget,
-    EndOfWal,
     PointTarget,
     RecoveryPoint,
     Target,
@@ -30,6 +29,7 @@ from etcdops.recovery.plan.recovery_target import (
     restore_command_for,
 )
 from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import (
@@ -100,9 +100,6 @@ def plan(catalog: Catalog, target: Target, damage: Damage = NO_DAMAGE) -> Plan:
         case ChangesSince():
             bases = _bases_for_changes(coverage, target)
             return _plan_replay(catalog, coverage, bases, RecoveryPoint(target.until))
-        case EndOfWal():
-            bases = [*reversed(coverage.bases), None]
-            return _plan_replay(catalog, coverage, bases, RecoveryPoint(END))
 
 
 def plan_or_none(catalog: Catalog, target: Target, damage: Damage) -> Plan | None:
@@ -139,8 +136,9 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
     """Plan up to the timeline's last stored write, refusing to settle for less."""
     timeline = _named_timeline(catalog, target) or chosen_timeline(catalog, damage)
     coverage = Coverage(timeline, damage)
-    if at_fork := _plan_fork(catalog, coverage):
-        return at_fork
+    is_empty = not (timeline.stored_revision or catalog.listing.unreadable)
+    if is_empty and (fork := catalog.history.fork_of(timeline.id)):
+        return plan_fork(catalog, fork, damage)
     newest = end_of(latest_backup(catalog, timeline))
     stored = timeline.stored_end or newest
     revision = max([stored.revision, *_unreadable_revisions(catalog, target, newest)])
@@ -171,20 +169,15 @@ def _unreadable_revisions(
     return [backup.revision for backup in named if backup.time >= newest.time]
 
 
-def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
-    """Plan for a timeline with nothing stored yet, using the data it started from.
-
-    That data is the parent timeline's state at the fork. Return None if this case does
-    not apply.
-    """
-    fork = catalog.history.fork_of(coverage.timeline.id)
-    if not fork or coverage.timeline.stored_revision or catalog.listing.unreadable:
-        return None
-    parent = Coverage(catalog.timeline(fork.parent).until(fork.began), coverage.damage)
+def plan_fork(catalog: Catalog, fork: TimelineRecord, damage: Damage) -> Plan:
+    """Plan for the data that a timeline started from: its parent's at the fork."""
+    parent = Coverage(catalog.timeline(fork.parent).until(fork.began), damage)
     point = RecoveryPoint(fork.fork_revision, fork.began, fork.fork_entry)
-    # A restore's rescue backup holds the data that was replaced, whose users may
-    # differ.
-    for backup in reversed(parent.backups if fork.cause == "recover" else parent.bases):
+    # The rescue backup of a running cluster holds the data that was replaced, whose
+    # users may differ. One without an entry was built from stopped members' data.
+    built = [backup for backup in parent.backups if backup.entry is None]
+    usable = parent.backups if fork.cause == "recover" else [*parent.bases, *built]
+    for backup in reversed(usable):
         is_missing_entries = point.entry and end_of(backup).entry < point.entry
         if backup.revision == point.revision and not is_missing_entries:
             return Plan(parent.timeline, point, backup, replays=False)

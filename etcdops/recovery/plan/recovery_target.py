@@ -167,16 +167,9 @@ class ChangesSince:
     until: int
 
 
-@dataclass(frozen=True)
-class EndOfWal:
-    """The state after the last write on any host or in the store."""
-
-    timeline: Timeline
-
-
 PointTarget = AtTime | AtRevision
 CommandLineTarget = PointTarget | Latest  # targets that a user can specify
-Target = CommandLineTarget | AtPoint | ChangesSince | EndOfWal
+Target = CommandLineTarget | AtPoint | ChangesSince
 
 
 def flags_of(target: CommandLineTarget) -> str:

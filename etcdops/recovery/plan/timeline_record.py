@@ -40,6 +40,9 @@ class TimelineRecord(BaseModel):
     # The last entry of that data, if a restore replayed the WAL. The revision alone is
     # not enough, because users change without a new revision.
     fork_entry: int = 0
+    # The revision at which the timeline started, after the bump. 0 if it is unknown, or
+    # if the data was edited, so that the timeline's WAL does not continue the parent's.
+    first_revision: int = 0
     # The highest stored revision of the replaced timelines, or 0.
     replaced_revision: int = 0
     takes_over: bool = False  # the operator confirmed the old cluster may still run

@@ -43,6 +43,8 @@ def first_entries(replay_input: ReplayInput) -> list[int]:
     base = replay_input.base
     if not base:
         return [1]
+    if base.last_entry:  # an earlier replay or a restore has reset the stored index
+        return [base.last_entry + 1]
     index = last_entry_in(base.path)
     candidates = [index + 1]
     # The replay itself reports an unreadable entry, if it gets that far.

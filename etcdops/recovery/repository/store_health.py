@@ -58,7 +58,8 @@ def lost_writes_reason(end: WalPosition, member: str) -> Reason:
         f"the cluster has lost writes that are in the store, up to {end.record}: VM"
         " snapshots may have been rolled back; WAL archiving has stopped",
         "to restore those writes, discarding all writes since the rollback:"
-        f" `inv restore latest`; to continue without them: `inv restore {member}`",
+        f" `inv restore latest`; to continue without them:"
+        f" `inv restore --from-member={member} --accept-loss`",
     )
 
 
@@ -233,7 +234,8 @@ class StoreHealth:
                 f"{name} is running on timeline {id_}, which is not backed up: the"
                 f" store follows the timeline of {chosen}",
                 f"to keep the data of the other members: `inv add-member {name}`; to"
-                f" replace their data with the data of {name}: `inv restore {name}`",
+                f" replace their data with the data of {name}:"
+                f" `inv restore --from-member={name}`",
             )
         timeline = self.timeline
         if timeline and timeline.archive_end and self._is_rolled_back(timeline):

@@ -53,6 +53,7 @@ def start_timeline(
     cause: str,
     source: Manifest | None = None,
     last_entry: int = 0,
+    first_revision: int = 0,
 ) -> None:
     """Record that a task has just started the cluster with a new cluster ID.
 
@@ -62,6 +63,7 @@ def start_timeline(
         cause: The name of the task.
         source: The manifest of the data that the cluster started with.
         last_entry: The last WAL entry in that data, if a restore replayed it.
+        first_revision: See ``TimelineRecord``.
     """
     run = repository.run
     id_ = cluster_id_of(query_members(run.without_password(), queries="status"))
@@ -76,6 +78,7 @@ def start_timeline(
             "parent": source.cluster_id,
             "fork_revision": source.revision,
             "fork_entry": last_entry,
+            "first_revision": first_revision,
         }
         record = record.model_copy(update=fork)
     repository.forget_listing()  # an unavailable store may have recovered

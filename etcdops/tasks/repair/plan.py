@@ -149,7 +149,9 @@ def _without_cluster(state: ClusterState) -> Iterator[Route]:
             yield from _without_doubtful_members(state)
     elif is_lost:
         yield Scenario(state).route()
-        yield Route([task("deploy")], goal="To create an empty cluster instead")
+        yield Route(
+            [task("deploy", "--start-over")], goal="To create an empty cluster instead"
+        )
     else:
         needs_files = state.having(Fault.NEW, Fault.MISCONFIGURED)
         last = task("deploy" if needs_files else "start")

@@ -403,7 +403,8 @@ class Scenario:
             text = f"{_keep_off(lost_hosts)}, and {edit} config.yaml"
             route.append(steps.by_hand(text, lost_hosts))
         if self.intact:
-            restore = [task("restore", max(self.intact, key=self._raft_position))]
+            newest = max(self.intact, key=self._raft_position)
+            restore = [task("restore", f"--from-member={newest}")]
         elif failing:  # recover refuses data whose fault it does not recognize
             restore = [steps.REBUILD_SNAPSHOT, task("restore", "FILE")]
         else:

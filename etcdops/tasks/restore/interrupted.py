@@ -102,7 +102,7 @@ def _undo_hint(run: Run, old: OldCluster) -> str:
     name, _ = max(set_aside)
     return (
         "to return to the newest data that is set aside, losing all writes since then:"
-        f" `inv restore {name}`"
+        f" `inv restore --from-set-aside={name}`"
     )
 
 

@@ -8,7 +8,7 @@ the WAL therefore costs nothing.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -17,27 +17,43 @@ from typing import Any, Self
 
 from etcdops import host_scripts
 from etcdops.atomic_file import create_private_dir, file_errors
-from etcdops.errors import DamagedData, LockLost, OpsError, Reason
+from etcdops.errors import (
+    CommandTimeout,
+    ConnectionLost,
+    DamagedData,
+    DiskFull,
+    LockLost,
+    OpsError,
+    Reason,
+    Unreachable,
+)
 from etcdops.formats.etcd.etcdctl_output import parse_object
+from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.wal import Position
-from etcdops.output import Reporter
-from etcdops.recovery.data_dir.comparison import compare
+from etcdops.output import count
+from etcdops.recovery.data_dir import commits
+from etcdops.recovery.data_dir.audit import audit
 from etcdops.recovery.data_dir.files import MemberFiles
-from etcdops.recovery.data_dir.rebuild import RebuildResult, rebuild
+from etcdops.recovery.data_dir.hidden_keys import find_hidden_keys
+from etcdops.recovery.data_dir.rebuild import NOT_COMPARED, RebuildResult, rebuild
 from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.data_dir.start_points import find_start_points
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.execution.restored_snapshot import rebuilt_snapshot
 from etcdops.recovery.plan.member_wal import FILE_NAME
+from etcdops.recovery.plan.recovery_target import END
 from etcdops.recovery.replay.etcd_locator import ClusterEtcdLocator
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import fetch_file
-from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.hosts.script_report import Report, decode
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore.candidates import Candidate, newest
+from etcdops.tasks.restore.candidates import Candidate, Trace
 
 DATABASE = "db"
 LOCK_TIMEOUT = 30  # seconds that send-member-file.sh waits for the database
+# The errors after which a file may well be readable at the next attempt.
+PASSING_ERRORS = (DiskFull, Unreachable, ConnectionLost, CommandTimeout)
+UNKNOWN_END = Position(END, END)  # no candidate reaches it
 SALVAGE_HINT = (
     "to read whatever is left, copy that data directory from the host, and run"
     " `inv snapshot.rebuild --data=COPY --to=FILE --allow-damage`"
@@ -54,7 +70,13 @@ class MemberCopy:
         files: The modification time of each of its files on the host, by name.
         identity: The host's identity.json from the time of that data.
         rebuilt: The state of its database after its WAL, once ``rebuild`` has found it.
+        commit: The commit of its database from which that state was built. Unlike the
+            end of the WAL, it has only committed writes.
         error: Why its files could not be fetched or its database cannot be used.
+        restored_entry: The entry at which a restore left the WAL, or 0 if unknown.
+        is_damaged: Whether ``error`` is damage in its database.
+        is_read: Whether there is nothing left to fetch.
+        is_unknown: Whether its WAL could not be fetched, though it may be intact.
     """
 
     run: Run
@@ -65,13 +87,24 @@ class MemberCopy:
     identity: dict[str, Any] = field(default_factory=dict)
     wal: ScannedWal = field(default_factory=lambda: ScannedWal([]))
     rebuilt: Candidate | None = None
+    commit: Snapshot | None = None
     error: str = ""
+    restored_entry: int = 0
+    is_damaged: bool = False
+    is_read: bool = False
+    is_unknown: bool = False
 
     @classmethod
-    def with_wal(cls, run: Run, name: str, work: Path, aside: str = "") -> Self:
-        """Fetch and scan the member's WAL. A failure is recorded in ``error``."""
-        copy = cls(run, name, work / f"copy-of-{name}", aside)
-        copy._attempt(copy._read_wal)
+    def with_wal(
+        cls, run: Run, name: str, work: Path, aside: str = "", since: int = 0
+    ) -> Self:
+        """Fetch and scan the member's WAL, at least from entry ``since`` on.
+
+        A failure is recorded in ``error``.
+        """
+        copy = cls(run, name, work / f"copy-of-{name}{aside}", aside)
+        failure = copy._attempt(partial(copy._read_wal, since))
+        copy.is_unknown = isinstance(failure, PASSING_ERRORS)
         return copy
 
     @property
@@ -85,10 +118,18 @@ class MemberCopy:
         return str(self.identity.get("token", ""))
 
     @property
-    def last_written(self) -> Position:
-        """The WAL's last readable entry, or the next one if damage follows it."""
-        end = self.wal.end
-        return replace(end, index=end.index + 1) if self.wal.tail_problem else end
+    def traces(self) -> list[Trace]:
+        """The WAL's last readable write, and any damage that may hide later ones."""
+        source = f"the data of {self.name}"
+        if self.is_unknown:
+            return [Trace(source, self.name, UNKNOWN_END)]
+        traces = [Trace(source, self.name, self.wal.last_write)]
+        if problem := self.wal.tail_problem:
+            # Only its database can show how far the member had got.
+            end = self.wal.end
+            damaged = replace(end, index=end.index + 1) if self.rebuilt else UNKNOWN_END
+            traces.append(Trace(source, self.name, damaged, problem=problem))
+        return traces
 
     @property
     def obstacle(self) -> Reason | None:
@@ -106,28 +147,72 @@ class MemberCopy:
 
     def rebuild(self) -> None:
         """Set ``rebuilt`` or ``error``, and delete the copied files."""
-        if not self.error:
-            self._attempt(self._rebuild)
+        if not (self.error or self.is_read):
+            self.is_damaged = isinstance(self._attempt(self._rebuild), DamagedData)
+        self.is_read = True
+        self.delete_files()
+
+    def delete_files(self) -> None:
         shutil.rmtree(self.directory, ignore_errors=True)
 
-    def _attempt(self, work: Callable[[], None]) -> None:
+    def audited(self, candidate: Candidate) -> Candidate:
+        """Return a snapshot of this member with the doubts that its WAL raises.
+
+        Raise ``DamagedData`` if the snapshot is certainly wrong.
+        """
+        if self.is_damaged:
+            raise DamagedData(self.error)
+        if self.is_read:  # ``rebuild`` has made the same checks
+            known = self.rebuilt or candidate
+            return replace(
+                candidate, doubts=known.doubts, seems_damaged=known.seems_damaged
+            )
+        path = candidate.snapshot.path
+        with Database(path) as db:
+            commit = db.meta
+        commits.require_readable(path, commit)
+        # Only the snapshot of a running member records where it is in the WAL.
+        is_placed = candidate.snapshot.manifest and candidate.snapshot.manifest.entry
+        is_placed = is_placed or not candidate.is_past_wal
+        findings = (
+            [*audit(path, self.wal, candidate.position.index)] if is_placed else []
+        )
+        for finding in findings:
+            if finding.is_certain:
+                raise DamagedData(finding.text)
+        doubts = [finding.text for finding in findings]
+        if hidden := find_hidden_keys(path, commit, self.wal):
+            doubts.append(f"a lost page may be hiding {count(len(hidden), 'key')}")
+        return replace(candidate, doubts=(*doubts,), seems_damaged=bool(doubts))
+
+    def _attempt(self, work: Callable[[], None]) -> OpsError | None:
         try:
             work()
         except LockLost:
             raise
         except OpsError as error:  # the other sources may have everything
             self.error = error.message
+            return error
+        return None
 
-    def _read_wal(self) -> None:
+    def _read_wal(self, since: int) -> None:
         self.run.ui.step(f"Read the WAL of {self.name}")
         host = self.run.fleet[self.name]
         report = Report(host.run(host_scripts.SEND_MEMBER_FILE, self.aside, "").stdout)
         self.files = {name: int(time) for name, time in report.of_kind("file")}
         self.identity = parse_object(decode(report["identity"]))
         create_private_dir(self.directory)
-        names = sorted(filter(FILE_NAME.fullmatch, self.files))
+        files = filter(None, map(FILE_NAME.fullmatch, sorted(self.files)))
+        starts = {file[0]: int(file["entry"], 16) for file in files}
+        first = max((entry for entry in starts.values() if entry <= since), default=0)
+        names = [name for name, entry in starts.items() if entry >= first]
         self.wal = ScannedWal.read([*map(self._fetch, names)])
         self.run.ui.line(str(self.wal))
+        if self.wal.beginning.has_first_entry:
+            # A restore writes in term 1, and the first leader starts with no request.
+            later = (entry for entry in self.wal.all_entries() if entry.term > 1)
+            entry = next(later, None)
+            self.restored_entry = entry.index - 1 if entry and not entry.data else 0
 
     def _fetch(self, name: str) -> Path:
         host = self.run.fleet[self.name]
@@ -145,23 +230,32 @@ class MemberCopy:
         files = MemberFiles(database, [*self.wal.files])
         starts = find_start_points(files, self.wal, None, locator)
         # The WAL alone is replayed elsewhere, together with those of the other hosts.
-        commits = [start for start in starts.usable if start.is_member_database]
-        if not commits:
+        own = [start for start in starts.usable if start.is_member_database]
+        if not own:
             raise DamagedData("its database is unusable")
         source = DataDirSource(
             database,
             self.wal,
-            replace(starts, usable=commits),
+            replace(starts, usable=own),
             locator,
-            release=commits[0].release(self.wal),
+            release=own[0].release(self.wal),
         )
-        self.rebuilt = self._keep(rebuild(source, None))
+        result = rebuild(source, None)
+        rebuilt = self._candidate(result)
+        commit = result.start.snapshot
+        assert commit
+        path = self._keep(commit.path, "commit")
+        self.commit = replace(commit, name=f"the database of {self.name}", path=path)
+        self.rebuilt = rebuilt
 
-    def _keep(self, result: RebuildResult) -> Candidate:
-        """Move a result out of ``directory``, and describe it."""
-        path = self.directory.with_name(f"{self.directory.name}.db")
-        with file_errors(path):
-            saved = replace(result.saved, path=result.saved.path.replace(path))
+    def _keep(self, path: Path, purpose: str) -> Path:
+        """Move a file out of ``directory``."""
+        kept = self.directory.with_name(f"{self.directory.name}-{purpose}.db")
+        with file_errors(kept):
+            return path.replace(kept)
+
+    def _candidate(self, result: RebuildResult) -> Candidate:
+        saved = replace(result.saved, path=self._keep(result.saved.path, "rebuilt"))
         source = f"the database of {self.name}"
         snapshot = rebuilt_snapshot(
             self.run,
@@ -174,14 +268,23 @@ class MemberCopy:
             taken=datetime.fromtimestamp(max(self.files.values()), UTC),
         )
         warnings = []
-        if result.doubts:
-            warnings.append(f"{source} is unconfirmed: {'; '.join(result.doubts)}")
         if problem := self.wal.problem_after(saved.last_entry):
             revision = saved.info.revision
             warnings.append(f"writes after revision {revision} may be lost: {problem}")
         is_logged = any(saved.last_entry in entries for entries in self.wal.ranges)
         position = replace(result.position(self.wal), committed=self.wal.committed)
-        return Candidate(source, snapshot, position, not is_logged, (*warnings,))
+        return Candidate(
+            source,
+            snapshot,
+            position,
+            self.name,
+            self.name,
+            result.start.revision,
+            is_past_wal=not is_logged,
+            doubts=(*result.doubts,),
+            seems_damaged=result.doubts not in ([], [NOT_COMPARED]),
+            warnings=(*warnings,),
+        )
 
 
 def read_all(run: Run, names: Iterable[str], work: Path) -> list[MemberCopy]:
@@ -191,68 +294,3 @@ def read_all(run: Run, names: Iterable[str], work: Path) -> list[MemberCopy]:
         copies.append(MemberCopy.with_wal(run, name, work))
         copies[-1].rebuild()
     return copies
-
-
-def choose(best: Candidate | None, copies: Sequence[MemberCopy]) -> Candidate | None:
-    """Return the newest of ``best`` and the databases in ``copies`` that verify.
-
-    A database has no checksums, so ``best`` wins a tie. Without ``best``, the copy from
-    the most recently created cluster determines which others are comparable.
-    """
-    for copy in sorted(copies, key=lambda copy: token_time(copy.token), reverse=True):
-        if not (rebuilt := copy.rebuilt):
-            continue
-        if not best or (_is_newer(rebuilt, best) and _agrees(rebuilt, best)):
-            best = rebuilt
-    return best
-
-
-def _is_newer(rebuilt: Candidate, best: Candidate) -> bool:
-    return rebuilt.cluster_id == best.cluster_id and newest([best, rebuilt]) is not best
-
-
-def _agrees(rebuilt: Candidate, older: Candidate) -> bool:
-    """Return whether two candidates have the same records in their common history.
-
-    Their last records can differ without any damage, because ``older`` may end with
-    entries that were never committed.
-    """
-    comparison = compare(rebuilt.snapshot, older.snapshot.path)
-    common = comparison.last_equal
-    end = older.position
-    # After the histories have diverged, two records can be equal by coincidence.
-    if end.committed and end.term < rebuilt.position.term and not older.is_past_wal:
-        uncommitted = max(end.index - end.committed, 0)  # at most one revision each
-        common = min(common, older.snapshot.info.revision - uncommitted)
-    return not 0 < comparison.first_different <= common
-
-
-def announce(
-    ui: Reporter, chosen: Candidate, copies: Sequence[MemberCopy]
-) -> list[Reason]:
-    """Report which data is used and what it may be missing; return ``unused_data``."""
-    revision = chosen.snapshot.info.revision
-    ui.line(f"{chosen.source} has the newest data, up to revision {revision}")
-    unused = [*unused_data(chosen, copies)]
-    for warning in (*chosen.warnings, *map(str, unused)):
-        ui.warn(warning)
-    return unused
-
-
-def unused_data(chosen: Candidate, copies: Sequence[MemberCopy]) -> Iterator[Reason]:
-    """Yield a reason for each of ``copies`` that may have writes beyond ``chosen``."""
-    for copy in copies:
-        if copy.cluster_id not in ("", chosen.cluster_id):
-            why = f"it belongs to a different cluster ({copy.cluster_id})"
-        elif copy.rebuilt and _is_newer(copy.rebuilt, chosen):
-            why = f"its database is newer than {chosen.source}, but does not match it"
-        elif not chosen.reaches(copy.wal.end):
-            why = f"its WAL could not be replayed to its end at entry {copy.wal.last}"
-        elif copy.error and copy.wal.tail_problem:
-            why = copy.error
-        elif not chosen.reaches(copy.last_written):
-            why = copy.wal.tail_problem
-        else:
-            continue
-        message = f"the data of {copy.name} may have writes that are omitted: {why}"
-        yield Reason(message, SALVAGE_HINT)

@@ -135,7 +135,9 @@ class OldCluster:
         if self.statuses or not names:
             return ""
         if self.damaged and backup and backup.cluster_id == self.recorded_id:
-            command = "`inv restore --at=TIME`" if self.is_kubeadm else "`inv recover`"
+            command = "`inv recover`"
+            if self.is_kubeadm:
+                command = f"`inv restore --from-member={min(self.damaged)}`"
             return (
                 f"the WALs on {', '.join(self.damaged)} may have later writes than"
                 f" this snapshot; to keep them, run this instead: {command}"
@@ -144,8 +146,8 @@ class OldCluster:
             f"the data on disk on {', '.join(names)} may be newer than this backup,"
             " and the restored cluster will not have those writes; to keep them, first"
             " find out why etcd is not responding: `inv status`; to restore a member's"
-            " own data instead, without any writes that only other members have:"
-            f" `inv restore {names[0] if len(names) == 1 else 'MEMBER'}`"
+            " own data instead:"
+            f" `inv restore --from-member={names[0] if len(names) == 1 else 'MEMBER'}`"
         )
 
     def abandoned_members(self, config: Config) -> list[str]:

@@ -1,11 +1,8 @@
 """The recover task: build a new cluster from the survivors after losing quorum.
 
-A survivor is a reachable host with data that is not known to be damaged. The newest of
-these sources is restored on every reachable host:
-
-- a snapshot of each survivor (survivors.py);
-- a backup, extended with the WALs of the store and all hosts (recover_from_wal.py);
-- the database of a member that cannot start, extended with its WAL (member_copy.py).
+A survivor is a reachable host with data that is not known to be damaged. The survivors
+are stopped and saved (survivors.py), and choice.py selects among their data, that of
+the damaged members, and the store. The result is restored on every reachable host.
 
 Lost members are not part of the new cluster. If a quorum of them comes back, the old
 cluster runs alongside the new one. This cannot be prevented from here, so the operator
@@ -29,8 +26,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.why_down import STATUS_HINT, Fault
-from etcdops.output import format_size
-from etcdops.recovery.execution.executor import Executor
+from etcdops.output import count
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
@@ -40,6 +36,7 @@ from etcdops.remote.cluster import certificates
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.facts import read_facts
+from etcdops.remote.hosts.preflight.member_list import token_time
 from etcdops.remote.hosts.preflight.settings import exceeds_quota
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -50,37 +47,42 @@ from etcdops.tasks.restore import (
     member_copy,
     old_cluster,
     post_restore,
-    recover_from_wal,
     swap_data,
+    verdict,
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
-from etcdops.tasks.restore.candidates import Candidate
+from etcdops.tasks.restore.choice import DataChoice
 from etcdops.tasks.restore.leases import LeaseCutover
 from etcdops.tasks.restore.member_copy import SALVAGE_HINT, MemberCopy
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.other_installation import REBUILD_HINT, unread_data
 from etcdops.tasks.restore.restore_preflight import (
     data_cannot_be_replaced,
+    not_enough_space_to_recover,
     running_members_not_in_config,
     serving_without_ssh,
     warn_of_new_settings,
 )
+from etcdops.tasks.restore.search import Search
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.survivors import (
     restart_survivors,
     save_newest,
     save_stopped,
     skip_survivor,
+    store_if_rebuilt,
     store_rescue,
 )
 from etcdops.tasks.restore.swap_data import DataSwap
+from etcdops.tasks.restore.verdict import Overrides
+from etcdops.tolerated import tolerate
 
 PATRONI_PLAN_LINE = (
     "if the data includes Patroni, restore it paused, without its leader and nodes"
 )
 
 
-def recover(run: Run, *, trusts_wal: bool = False) -> None:
+def recover(run: Run, overrides: Overrides, *, trusts_wal: bool = False) -> None:
     """Build a new cluster on all reachable hosts from the survivors' data."""
     run.dependents.scope = "restore"
     hosts = old_cluster.read_reachable(run)
@@ -107,14 +109,17 @@ def recover(run: Run, *, trusts_wal: bool = False) -> None:
     with open_backups(
         reachable_run, hosts.recorded_id, trusts_wal=trusts_wal
     ) as backups:
-        executor = Executor.of_store(backups)
-        recover_from_wal.show_stored(executor, hosts)
         stale = StaleDirectory.find(backups.repository)
         stale.warn()
-        recovery = Recovery(run, reachable_run, hosts, backups, stale.old_passwords)
-        recovery.read_damaged()
+        recovery = Recovery(
+            run, reachable_run, hosts, backups, overrides, stale.old_passwords
+        )
+        recovery.look_ahead()
         post_steps = post_restore.steps(
-            backups.repository, hosts.facts, executor.stored, recovery.finish_cutover
+            backups.repository,
+            hosts.facts,
+            backups.repository.catalog(),
+            recovery.finish_cutover,
         )
         steps = [
             firewall.add,
@@ -139,6 +144,7 @@ def _refusals(
         statuses = [hosts.facts[name].view.status for name in hosts.survivors]
         sizes = [status.db_size if status else 0 for status in statuses]
         yield from no_data_to_recover(hosts)
+        yield from not_enough_space_to_recover(reachable_run, hosts)
         yield from exceeds_quota(run.config, min(sizes, default=0))
     yield from data_cannot_be_replaced(reachable_run, hosts)
     yield from preflight.tls.restore_changes_scheme(run.config, hosts.facts)
@@ -175,11 +181,13 @@ class Recovery:
     reachable_run: Run  # limited to the reachable hosts
     hosts: OldCluster
     backups: Backups
+    overrides: Overrides
     old_passwords: Collection[str] = ()  # see ``ApplicationCutover``
     damaged: Sequence[MemberCopy] = ()
-    chosen: Candidate | None = None  # set before the confirmation if none survives
-    unused: Sequence[Reason] = ()  # the data that may have later writes than ``chosen``
-    is_complete: bool = False  # whether ``chosen`` has all writes of all sources
+    search: Search | None = None
+    announced: DataChoice = field(default_factory=DataChoice)  # before the confirmation
+    unused: Sequence[Reason] = ()  # the data that may have writes that are omitted
+    is_complete: bool = False  # whether the chosen data has all writes of all sources
     started_at: float = 0.0  # monotonic time of the confirmation
     cutover: ApplicationCutover = field(init=False)  # set once the data is chosen
 
@@ -193,58 +201,82 @@ class Recovery:
         split = self.hosts.split
         return sorted(split.largest.names) if split else self.hosts.survivors
 
-    def read_damaged(self) -> None:
-        """Read the members that cannot start and, if none survives, choose the data.
-
-        Their data cannot change, so this runs before the confirmation prompt, and the
-        operator sees the result first.
-        """
+    def look_ahead(self) -> None:
+        """Choose the data as far as that is possible without stopping a member."""
         run = self.reachable_run
-        self.damaged = member_copy.read_all(run, self.hosts.damaged, self.backups.work)
+        hosts = self.hosts
+        self.damaged = member_copy.read_all(run, hosts.damaged, self.backups.work)
         for copy in self.damaged:
             if obstacle := copy.obstacle:
                 run.ui.warn(str(obstacle))
-        if self.hosts.survivors:
+        if not hosts.survivors:
+            latest = max(self.damaged, key=lambda copy: token_time(copy.token))
+            self._start_search(latest.cluster_id or hosts.recorded_id)
+            self.announced = self._settle()
+            assert self.announced.chosen
+            size = self.announced.chosen.snapshot.info.size
+            preflight.refuse(exceeds_quota(run.config, size))
+        elif run.dry_run or not run.yes:  # otherwise nobody reads it in time
+            self._preview_survivors()
+
+    def _preview_survivors(self) -> None:
+        run = self.reachable_run
+        hosts = self.hosts
+        facts = [hosts.facts[name] for name in self.sources]
+        status = facts[0].view.status
+        recorded = str(facts[0].identity.get("cluster_id", ""))
+        search = self._start_search(f"{status.cluster_id:x}" if status else recorded)
+        for fact in facts:
+            if fact.view.status:
+                with tolerate(OpsError):  # it is read again once it has stopped
+                    search.read_running(fact.name)
+            elif not fact.is_running:
+                [copy] = member_copy.read_all(run, [fact.name], self.backups.work)
+                search.add_copy(copy)
+        read = {candidate.origin for candidate in search.candidates}
+        if unread := [name for name in self.sources if name not in read]:
+            run.ui.line(
+                f"{', '.join(unread)} must be stopped before its data can be read, so"
+                " the keys have not been counted or compared with other copies yet"
+            )
             return
-        chosen = self._extend(None, self.damaged)
-        if not chosen:
+        self.announced = self._settle()
+
+    def _start_search(self, cluster_id: str) -> Search:
+        # After a split brain, the other sources may belong to any of the clusters.
+        is_split = bool(self.hosts.split)
+        self.search = Search(self.backups, cluster_id, self.overrides.trusted, is_split)
+        for copy in () if is_split else self.damaged:
+            self.search.add_copy(copy)
+        return self.search
+
+    def _settle(self) -> DataChoice:
+        """Choose among everything that has been read, and show the result."""
+        assert self.search
+        choice = self.search.choose()
+        if not choice.chosen:
             raise _no_data_refusal(
                 self.hosts,
                 "no reachable host has a usable database, or a WAL that continues from"
                 " a backup",
             )
-        self._use(chosen, self.damaged)
-        size = chosen.snapshot.info.size
-        preflight.refuse(exceeds_quota(run.config, size))
-        run.ui.line(f"{chosen.snapshot.name}: {format_size(size)}")
-
-    def _extend(
-        self, survivor: Candidate | None, damaged: Sequence[MemberCopy]
-    ) -> Candidate | None:
-        """Return the newest data of ``survivor``, the store and damaged members."""
-        backups = self.backups
-        if survivor:
-            ends = {copy.name: copy.wal.end for copy in damaged}
-            later = recover_from_wal.recover_later_writes(backups, survivor, ends)
-            return member_copy.choose(later, damaged)
-        replayed = None
-        try:
-            replayed = recover_from_wal.recover_without_survivor(backups)
-        except OpsError as error:
-            if not any(copy.rebuilt for copy in damaged):
-                raise
-            self.run.ui.warn(f"could not replay the WAL onto a backup: {error}")
-        chosen = member_copy.choose(replayed, damaged)
-        if chosen and not replayed:  # the store has not been considered yet
-            return recover_from_wal.recover_later_writes(backups, chosen, {})
-        return chosen
-
-    def _use(self, chosen: Candidate, damaged: Sequence[MemberCopy]) -> None:
-        self.chosen = chosen
-        self.unused = member_copy.announce(self.run.ui, chosen, damaged)
-        self.is_complete = not (self.unused or chosen.warnings or self.hosts.split)
+        verdict.settle(self.search, choice, self.overrides)
+        self.unused = [*verdict.unused_data(self.search, choice)]
+        has_doubts = any(verdict.doubts(choice))
+        self.is_complete = not (self.unused or has_doubts or self.hosts.split)
         if self.is_complete:
             self.run.ui.line("only writes that reached no survivor are lost")
+        return choice
+
+    def _confirm_if_worse(self, choice: DataChoice) -> None:
+        """Ask again if stopping the survivors has revealed a loss or a doubt."""
+        known = {copy.name for copy in self.damaged if copy.obstacle}
+        if choice.is_worse_than(self.announced, known):
+            assert choice.chosen
+            self.run.confirm(
+                f"This is worse than announced. Continue with {choice.chosen.source}",
+                otherwise="no data was replaced",
+            )
 
     def confirm(self) -> None:
         run = self.run
@@ -258,10 +290,11 @@ class Recovery:
         lost = [*hosts.abandoned_members(run.config), *damaged]
         action = f"Abandon {', '.join(lost)}, and create" if lost else "Create"
         source = f"the data of {', '.join([*self.sources, *readable])}"
+        if chosen := self.announced.chosen:
+            source = f"{chosen.source} ({count(chosen.key_count, 'key')})"
         warn_about_v2_keys(run)
         run.confirm(
-            f"{action} a new cluster {run.config.cluster.name} from"
-            f" {self.chosen.snapshot.name if self.chosen else source}",
+            f"{action} a new cluster {run.config.cluster.name} from {source}",
             hosts.facts,
             answer=run.config.cluster.name,
         )
@@ -323,27 +356,21 @@ class Recovery:
         run = self.reachable_run
         hosts = self.hosts
         backups = self.backups
-        if not hosts.survivors:
-            assert self.chosen
-            store_rescue(backups, self.chosen.snapshot)
-            return self.chosen.snapshot
         for name in hosts.survivors:
             if name not in self.sources:
                 try:
                     store_rescue(backups, save_newest(run, [name], backups).snapshot)
                 except DiskFull as error:
                     skip_survivor(run, name, error, backups.work)
-        saved = save_stopped(run, self.sources, backups)
-        damaged = [*self.damaged, *saved.damaged]
-        if hosts.split:  # the other sources may belong to any of the clusters
-            newest = member_copy.choose(saved.best, saved.damaged)
-        else:
-            newest = self._extend(saved.best, damaged)
-        chosen = saved.require_included(newest)
-        self._use(chosen, damaged)
-        if not saved.best or chosen.snapshot is not saved.best.snapshot:
-            store_rescue(backups, chosen.snapshot)
-        return chosen.snapshot
+        choice = self.announced
+        if hosts.survivors:
+            saved = save_stopped(run, self.sources, backups)
+            saved.add_to(self.search or self._start_search(saved.cluster_id))
+            choice = self._settle()
+            self._confirm_if_worse(choice)
+        assert choice.chosen
+        store_if_rebuilt(backups, choice.chosen.snapshot)
+        return choice.chosen.snapshot
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
         run = self.run
@@ -591,7 +618,9 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
 
 def _no_data_refusal(hosts: OldCluster, message: str) -> Refused:
     """Return a refusal with ``message``, unless another installation has left data."""
-    hint = "to restore from the store, without any later writes: `inv restore latest`"
+    flag = " --accept-loss" if hosts.damaged else ""
+    command = f"`inv restore latest{flag}`"
+    hint = f"to restore from the store, without any later writes: {command}"
     places = [
         f"{name}:{path}"
         for name, fact in hosts.facts.items()

@@ -9,18 +9,20 @@ from etcdops.recovery.execution.restored_snapshot import (
     snapshot_at,
     without_wal,
 )
+from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.source_cluster import open_source_backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
+from etcdops.tasks.restore import newer_than_latest
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.from_member import snapshot_member
+from etcdops.tasks.restore.from_set_aside import read_set_aside
 from etcdops.tasks.restore.old_cluster import OldCluster
-from etcdops.tasks.restore.set_aside_source import read_set_aside
-from etcdops.tasks.restore.source import MemberSource, Source
+from etcdops.tasks.restore.source import MemberSource, SetAsideSource, Source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
-from etcdops.tasks.restore.swap_data import RESTORE_ID
+from etcdops.tasks.restore.verdict import Overrides
 
 
 @dataclass(frozen=True)
@@ -38,6 +40,7 @@ class RestoreRequest:
     source: Source
     of_cluster: str
     as_it_is: bool
+    overrides: Overrides
 
     @property
     def is_copy(self) -> bool:
@@ -59,10 +62,14 @@ class RestoreRequest:
         """Fetch or build the verified snapshot that the source refers to."""
         own = self.backups
         source = self.source
+        old = self.old
         if isinstance(source, MemberSource):
-            return without_wal(own, snapshot_member(own, self.old, source.name))
-        if isinstance(source, Backup) and RESTORE_ID.fullmatch(source.word):
-            return without_wal(own, read_set_aside(own, self.old, source.word))
+            snapshot = snapshot_member(own, old, source.name, self.overrides)
+            return without_wal(own, snapshot)
+        if isinstance(source, SetAsideSource):
+            return without_wal(
+                own, read_set_aside(own, old, source.name, self.overrides)
+            )
         with open_source_backups(self.of_cluster, own) as backups:
             match source:
                 case LocalFile() | Backup():
@@ -71,6 +78,23 @@ class RestoreRequest:
                     return latest_in_store(backups, source)
                 case AtTime() | AtRevision():
                     return snapshot_at(backups, source)
+
+    def check_omitted_writes(self, snapshot: Snapshot) -> None:
+        """Refuse or warn if no member serves, and the hosts may have later writes."""
+        old = self.old
+        source = self.source
+        if old.with_quorum or isinstance(source, MemberSource):
+            return
+        # The interrupted run has already decided this, and has stopped the cluster.
+        is_resumed = old.unfinished_swap.endswith(snapshot.fingerprint)
+        if isinstance(source, Latest) and not (self.is_copy or is_resumed):
+            catalog = self.backups.repository.catalog()
+            id_ = source.timeline or planner.chosen_timeline(catalog).id
+            newer_than_latest.check(self.backups, old, id_, snapshot, self.overrides)
+            if id_ == old.recorded_id:
+                return
+        if warning := old.newer_data_warning(snapshot.manifest):
+            self.backups.run.ui.warn(warning)
 
     def plan_cutover(
         self, snapshot: Snapshot, stale: StaleDirectory

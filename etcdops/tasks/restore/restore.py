@@ -31,30 +31,25 @@ from etcdops.tasks.restore.leases import LeaseCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.request import RestoreRequest
 from etcdops.tasks.restore.rescue import SAVE_LAST_SNAPSHOT, save_last_snapshot
-from etcdops.tasks.restore.source import MemberSource, Source, parse_source
+from etcdops.tasks.restore.source import MemberSource, SetAsideSource, Source
 from etcdops.tasks.restore.stale_directory import StaleDirectory
 from etcdops.tasks.restore.summary import show_summary, swap_plan_lines
+from etcdops.tasks.restore.survivors import store_if_rebuilt
 from etcdops.tasks.restore.swap_data import DataSwap
+from etcdops.tasks.restore.verdict import Overrides
 
 
 def restore(
     run: Run,
-    which: str | None,
+    source: Source,
+    overrides: Overrides,
     *,
-    at: str | None,
-    revision: str | None,
-    raw: bool,
-    of_cluster: str,
+    of_cluster: str = "",
     as_it_is: bool = False,
-    timeline: str | None = None,
     trusts_wal: bool = False,
     takes_over: bool = False,
 ) -> None:
-    """Replace all data in the cluster with the source given on the command line.
-
-    See ``parse_source`` for how the arguments select the source.
-    """
-    source = parse_source(run, which, at, revision, raw, timeline)
+    """Replace all data in the cluster with ``source``."""
     run.dependents.scope = "none" if as_it_is else "restore"
     old = inspect_cluster(run, source)
     is_restored = interrupted.complete_swap(run, old)
@@ -63,17 +58,20 @@ def restore(
     with open_backups(
         run, old.recorded_id, trusts_wal=trusts_wal, takes_over=takes_over
     ) as backups:
-        request = RestoreRequest(backups, old, source, of_cluster, as_it_is)
+        request = RestoreRequest(backups, old, source, of_cluster, as_it_is, overrides)
         stale = request.inspect_store(is_restored=is_restored)
         if is_restored:
             interrupted.run_remaining_steps(request, stale)
             return
         if isinstance(source, MemberSource):
-            from_member.record_plan(run, old, source.name)
-            if run.dry_run:  # taking the member's snapshot may require stopping it
-                return
+            from_member.refuse_if_blocked(old, source.name)
+            if source.name not in old.statuses:
+                from_member.record_plan(run, old, source.name)
+                if run.dry_run:
+                    return
 
         snapshot = request.fetch_snapshot()
+        request.check_omitted_writes(snapshot)
         cutover = request.plan_cutover(snapshot, stale)
         restoration = run_preflight(request, cutover, stale)
         show_summary(request, cutover)
@@ -106,7 +104,15 @@ def run_preflight(
     restore_preflight.check(run, old, cutover.snapshot, request.of_cluster)
     preflight.refuse(cutover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
-    return Restoration(request.backups, old, cutover, stale, firewall)
+    return Restoration(
+        request.backups,
+        old,
+        cutover,
+        stale,
+        firewall,
+        request.source,
+        request.overrides,
+    )
 
 
 @dataclass
@@ -118,6 +124,8 @@ class Restoration:
     cutover: ApplicationCutover
     stale: StaleDirectory
     firewall: ports.RuleChanges
+    source: Source
+    overrides: Overrides
     started_at: float = 0.0  # monotonic time of the confirmation
 
     def confirm(self) -> None:
@@ -166,6 +174,9 @@ class Restoration:
         old = self.old
         if old.unfinished:  # the previous steps have undone it
             old = old_cluster.read(run)
+        if isinstance(self.source, MemberSource | SetAsideSource):
+            # Until its first backup, the new timeline can be restored only from this.
+            store_if_rebuilt(self.backups, self.cutover.snapshot)
         stopped = {name: old.facts[name] for name in old.stopped}
         known_revision = swap_data.newest_revision(
             run, self.backups.repository.manifests(), {} if old.statuses else stopped
@@ -206,7 +217,13 @@ class Restoration:
                 run, current.facts, "status"
             )
         )
+        source = self.source
         save_last_snapshot(self.backups, current)
+        if isinstance(source, MemberSource) and not self.overrides.accepts_loss:
+            snapshot = self.cutover.snapshot
+            from_member.refuse_later_writes(
+                run, old_cluster.read(run), source.name, snapshot
+            )
         return current
 
     def follow_up(self) -> list[Step]:

@@ -9,12 +9,14 @@ from etcdops import local_files
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.recovery_target import PointTarget, parse_point_target
 from etcdops.recovery.snapshots.snapshot_ref import (
+    Backup,
     Latest,
     SnapshotRef,
     parse_snapshot_ref,
 )
 from etcdops.remote.runs import time_args
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore.swap_data import RESTORE_ID
 
 
 @dataclass(frozen=True)
@@ -24,8 +26,21 @@ class MemberSource:
     name: str
 
 
-# LocalFile | Backup | Latest | MemberSource | AtTime | AtRevision
-Source = SnapshotRef | MemberSource | PointTarget
+@dataclass(frozen=True)
+class SetAsideSource:
+    """The data that an earlier restore or recovery has replaced."""
+
+    name: str
+
+
+Source = SnapshotRef | MemberSource | SetAsideSource | PointTarget
+
+
+def parse_host_source(run: Run, member: str | None, aside: str | None) -> Source | None:
+    """Return the source that --from-member or --from-set-aside selects, if any."""
+    if member is not None:
+        return MemberSource(run.config.member(run.config.name_of(member)).name)
+    return None if aside is None else SetAsideSource(aside.removeprefix("aside-"))
 
 
 def parse_source(
@@ -38,9 +53,9 @@ def parse_source(
 ) -> Source:
     """Return the source that the arguments of ``inv restore`` select.
 
-    ``word`` is the positional argument. It can be a snapshot reference, a time or a
-    member name; a file with that name takes precedence. Together with ``at`` or
-    ``revision`` it is optional, and selects the backup whose history is used.
+    ``word`` is the positional argument. It can be a snapshot reference or a time; a
+    file with that name takes precedence. Together with ``at`` or ``revision`` it is
+    optional, and selects the backup whose history is used.
     """
     if word and at is None and time_args.is_time(word) and not _is_file_name(word):
         at = word
@@ -60,9 +75,31 @@ def parse_source(
     if wanted:
         return wanted
     assert stored  # the task requires at least one of word, at and revision
-    if stored.word in run.names and not local_files.is_file(Path(stored.word)):
-        return MemberSource(stored.word)
+    if isinstance(stored, Backup):
+        _reject_other_names(run, stored.word)
     return stored
+
+
+def _reject_other_names(run: Run, word: str) -> None:
+    """Raise ``UsageError`` if ``word`` names a member or set-aside data."""
+    if run.config.name_of(word) in run.names:
+        raise UsageError(
+            f"{word} is a member, not a backup",
+            hint=(
+                f"to repair only that member: `inv replace-member {word}`; to replace"
+                " the data of all members with its data:"
+                f" `inv restore --from-member={word}`"
+            ),
+        )
+    if RESTORE_ID.fullmatch(word):
+        raise UsageError(
+            f"{word} is set-aside data, not a backup",
+            hint=(
+                "to replace the data of all members with it:"
+                f" `inv restore --from-set-aside={word}`; to repair only one member:"
+                " `inv replace-member NAME`"
+            ),
+        )
 
 
 def _is_file_name(word: str) -> bool:

@@ -23,7 +23,7 @@ from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.request import RestoreRequest
 from etcdops.tasks.restore.rescue import SAVE_LAST_SNAPSHOT
-from etcdops.tasks.restore.source import MemberSource
+from etcdops.tasks.restore.source import SetAsideSource
 from etcdops.tasks.restore.swap_data import DataSwap
 
 
@@ -37,9 +37,16 @@ def show_summary(request: RestoreRequest, cutover: ApplicationCutover) -> None:
     old = request.old
     snapshot = cutover.snapshot
     _show_data(repository, old, snapshot)
-    is_member_source = isinstance(request.source, MemberSource)
-    if not is_member_source and (warning := old.newer_data_warning(snapshot.manifest)):
-        run.ui.warn(warning)
+    # Only the snapshot of a running member records its entry. The undo has already
+    # looked for later writes.
+    manifest = snapshot.manifest
+    is_early = manifest and manifest.purpose == "rescue" and manifest.entry is not None
+    if is_early and not isinstance(request.source, SetAsideSource):
+        run.ui.warn(
+            f"writes after revision {snapshot.info.revision} may be missing, because"
+            " the cluster kept running after this backup; to undo the last restore with"
+            " all of them, use the command that this prints: `inv restore-undo`"
+        )
     check_take_over(repository)
     for line in cutover.lines:
         run.ui.line(f"it will {line}")
@@ -76,13 +83,6 @@ def _show_data(repository: Repository, old: OldCluster, snapshot: Snapshot) -> N
             " detected"
         )
     run.ui.line(summary_line)
-    # Only the snapshot of a running member records its entry.
-    if manifest and manifest.purpose == "rescue" and manifest.entry is not None:
-        run.ui.warn(
-            f"writes after revision {info.revision} may be missing, because the cluster"
-            " kept running after this backup; to undo the last restore with all of"
-            " them, use the command that this prints: `inv restore-undo`"
-        )
     create.warn_about_v2_keys(run)
     restore_preflight.warn_of_new_settings(run, old)
     if info.auth_enabled:

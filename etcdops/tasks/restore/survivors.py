@@ -26,10 +26,11 @@ from etcdops.remote.cluster.query_members import query_member
 from etcdops.remote.cluster.settings_rollback import starting
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
-from etcdops.tasks.restore import host_steps, member_copy
-from etcdops.tasks.restore.candidates import Candidate, newest
+from etcdops.tasks.restore import host_steps, member_copy, verdict
+from etcdops.tasks.restore.candidates import Candidate
 from etcdops.tasks.restore.member_copy import SALVAGE_HINT, MemberCopy
 from etcdops.tasks.restore.old_cluster import OldCluster, unsaved_data_reason
+from etcdops.tasks.restore.search import Search
 
 # Sends the WAL files in name order, which is also their sequence order, and reports the
 # size of the last one.
@@ -48,36 +49,59 @@ class Survivors:
     """The data of stopped members.
 
     Attributes:
-        best: The newest data on which etcd could start, if any.
+        saved: The data on which etcd could start, newest WAL first.
         damaged: The members on whose data it could not.
     """
 
-    best: Candidate | None
+    saved: Sequence[Candidate]
     damaged: Sequence[MemberCopy] = ()
 
-    def require_included(self, chosen: Candidate | None) -> Candidate:
-        """Return ``chosen``, or raise if only a damaged member has the last writes.
+    @property
+    def cluster_id(self) -> str:
+        ids = [
+            candidate.snapshot.manifest.cluster_id
+            for candidate in self.saved
+            if candidate.snapshot.manifest
+        ]
+        return [*ids, *(copy.cluster_id for copy in self.damaged)][0]
 
-        The operator was not told of this damage, and so has not accepted that loss.
-        """
+    def add_to(self, search: Search) -> None:
         for copy in self.damaged:
-            is_matched = self.best and self.best.reaches(copy.wal.end)
-            if not (is_matched or (chosen and chosen.reaches(copy.last_written))):
-                why = copy.error or "its WAL is damaged"
-                raise _unsaved_newest_error(HostError(why, host=copy.name), copy.name)
-        assert chosen
-        return chosen
+            search.add_copy(copy)
+        for candidate in reversed(self.saved):
+            search.add_saved(candidate)
+            if (
+                manifest := candidate.snapshot.manifest
+            ) and manifest.purpose == "rescue":
+                search.rescued[candidate.origin] = manifest.name
 
 
-def save_newest(
-    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = MANAGED_UNIT
-) -> Candidate:
-    """Stop members of a single cluster, and return the newest of their data."""
-    saved = save_stopped(run, names, backups, runtime, stores_rescues=False)
-    chosen = saved.require_included(member_copy.choose(saved.best, saved.damaged))
-    for warning in chosen.warnings:
+def save_newest(run: Run, names: Sequence[str], backups: Backups) -> Candidate:
+    """Stop members of a single cluster, and return the newest of their data.
+
+    Its ``warnings`` are all reasons to keep that data on the hosts. Raise
+    ``HostsFailed`` if it is known to omit writes.
+    """
+    survivors = save_stopped(run, names, backups, stores_rescues=False)
+    search = Search(backups, survivors.cluster_id, is_isolated=True)
+    survivors.add_to(search)
+    choice = search.choice_so_far()
+    chosen = choice.chosen
+    # An intact member has shown where the WAL of a damaged one ends.
+    omitted = choice.losses if chosen in survivors.saved else choice.omitted
+    if omitted or not chosen:
+        name = omitted[0].origin if omitted else names[0]
+        copy = search.copies.get(name)
+        why = copy.error if copy and copy.error else "its data is damaged"
+        raise _unsaved_newest_error(HostError(why, host=name), name)
+    warnings = [*verdict.doubts(choice)]
+    warnings += [
+        f"{chosen.source} differs from {candidate.source}"
+        for candidate in choice.rivals
+    ]
+    for warning in warnings:
         run.ui.warn(warning)
-    return chosen
+    return replace(chosen, warnings=(*warnings,))
 
 
 def save_stopped(
@@ -131,9 +155,7 @@ def save_stopped(
         elif not saved:
             raise _unsaved_newest_error(error, name)
         run.ui.warn(str(error))
-    return Survivors(
-        newest(saved) if saved else None, member_copy.read_all(run, damaged, work)
-    )
+    return Survivors(saved, member_copy.read_all(run, damaged, work))
 
 
 def _save(
@@ -159,7 +181,9 @@ def _save(
         f" {manifest.revision}"
     )
     snapshot = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
-    return Candidate(name, snapshot, position, is_past_wal)
+    return Candidate(
+        name, snapshot, position, name, name, manifest.revision, is_past_wal
+    )
 
 
 def store_rescue(backups: Backups, snapshot: Snapshot) -> Snapshot:
@@ -169,6 +193,12 @@ def store_rescue(backups: Backups, snapshot: Snapshot) -> Snapshot:
     return replace(snapshot, name=manifest.name, manifest=manifest)
 
 
+def store_if_rebuilt(backups: Backups, snapshot: Snapshot) -> None:
+    """Store a snapshot that a replay has produced, which no backup has yet."""
+    if snapshot.generated_for:
+        store_rescue(backups, snapshot)
+
+
 def _unsaved_newest_error(error: OpsError, name: str) -> HostsFailed:
     return HostsFailed(
         [error],
@@ -176,7 +206,7 @@ def _unsaved_newest_error(error: OpsError, name: str) -> HostsFailed:
             f"{name} has the newest data of all survivors, so fix the error; or,"
             f" {SALVAGE_HINT}; or, to continue without its data, remove {name} from"
             " config.yaml, then repeat: `inv recover`; or, to use no survivor and lose"
-            " any writes that are not in the store: `inv restore latest`"
+            " any writes that are not in the store: `inv restore latest --accept-loss`"
         ),
     )
 

@@ -155,6 +155,13 @@ class DataSwap:
         return info.stored_revision + self.bump if self.bump else info.revision
 
     @property
+    def _unedited_revision(self) -> int:
+        """The first revision, or 0 if the data differs from that of ``source``."""
+        is_source = self.source and self.source.sha256 == self.snapshot.info.sha256
+        has_new_leases = self.leases and self.leases.ended
+        return self.revision if is_source and not has_new_leases else 0
+
+    @property
     def result(self) -> str:
         """A summary of the outcome for the operator."""
         old_data = (
@@ -325,9 +332,8 @@ class DataSwap:
         After this, the swap cannot be undone.
         """
         try:
-            record = partial(
-                start_timeline, repository, task, self.source, self.last_entry
-            )
+            fork = self.source, self.last_entry, self._unedited_revision
+            record = partial(start_timeline, repository, task, *fork)
             set_old_data_aside(self.run, self.id, self.run.names, record)
         except HostsFailed as error:
             hint = (

@@ -191,17 +191,17 @@ def test_restore_from_an_unresponsive_member_restarts_its_pods(
     manifests = f"ls {kubeadm.MANIFESTS}"
     before = hosts.each(manifests)
 
-    def restore_until_saving() -> tuple[Process, Held]:
+    def restore_until_saving(*flags: str) -> tuple[Process, Held]:
         held = hosts.hold("etcd02", "truncate")
-        run = ours.start("restore", "etcd02", "--yes")
+        run = ours.start("restore", "--from-member=etcd02", "--yes", *flags)
         held.reached()
         hosts.sh("etcd02", kubeadm.MEND_ETCD)
         return run, held
 
     hosts.sh("etcd02", kubeadm.BREAK_ETCD)
-    planned = ours.inv("restore", "etcd02", "--dry-run").ok().lines
+    planned = ours.inv("restore", "--from-member=etcd02", "--dry-run").ok().lines
     assert f"etcd02  {KubeadmPods.stop}" in planned
-    ours.inv("restore", "etcd02").failed(3)
+    ours.inv("restore", "--from-member=etcd02").failed(3)
     assert "no-terminal" in ours.refusal_kinds()
     assert hosts.each(manifests) == before
 
@@ -216,7 +216,7 @@ def test_restore_from_an_unresponsive_member_restarts_its_pods(
 
     hosts.sh("etcd02", kubeadm.BREAK_ETCD)
     hosts.eventually(lambda: ours.inv("put", "/missed", "3").code == 0)
-    run, held = restore_until_saving()
+    run, held = restore_until_saving("--accept-loss")
     held.release()
     run.end().ok()
     assert ours.inv("keys").ok().lines == ["/a", "/b"]

@@ -34,11 +34,11 @@ def test_member_with_the_only_copy_of_writes_is_protected(
     hosts.eventually(lambda: cluster.etcdctl("etcd01", late) == "")
 
     hosts.eventually(lambda: MISSING_WRITES in cluster.inv("status").stderr)
-    cluster.inv("status").failed(5, MISSING_WRITES, "inv restore etcd03")
+    cluster.inv("status").failed(5, MISSING_WRITES, "inv restore --from-member=etcd03")
     for task in ("replace-member", "remove-member"):
         cluster.inv(task, "etcd03", "--yes").failed(3)
         assert "last-copy-of-writes" in cluster.refusal_kinds()
-    cluster.inv("restore", "etcd03", "--yes").ok()
+    cluster.inv("restore", "--from-member=etcd03", "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n4"
     cluster.inv("status").ok()
     hosts.each(f"rm -rf {OLD}", NAMES)

@@ -120,8 +120,9 @@ def test_unusable_data_is_named_before_the_prompt_and_at_the_end(
 
     crash_with(hosts, "etcd02", damage)
     ours.inv("recover").failed(3, "etcd02: ", SALVAGE)
-    assert "no-terminal" in ours.refusal_kinds()
-    done = ours.inv("recover", "--yes").ok()
+    ours.inv("recover", "--yes").failed(3, "--accept-loss", "--base=")
+    assert "newer-writes" in ours.refusal_kinds()
+    done = ours.inv("recover", "--yes", "--accept-loss").ok()
     print(done.stderr)
     (aside,) = hosts.sh("etcd02", f"ls -d {paths.STATE_DIR}/aside-*").split()
     (line,) = (
@@ -140,7 +141,7 @@ def test_unusable_data_is_named_before_the_prompt_and_at_the_end(
     assert b"/late/5" in dead_folder.keys_in(salvaged)[1]
 
 
-@pytest.mark.parametrize("task", ["recover", "restore etcd02"])
+@pytest.mark.parametrize("task", ["recover", "restore --from-member=etcd02"])
 def test_survivor_that_has_not_noticed_its_damage_keeps_its_last_writes(
     project: NewProject, hosts: Hosts, task: str
 ) -> None:
@@ -162,7 +163,7 @@ def test_survivor_that_has_not_noticed_its_damage_keeps_its_last_writes(
     assert_has_late_keys(ours, "etcd02")
 
 
-def test_damaged_last_write_is_not_dropped_without_consent(
+def test_unreadable_last_write_is_named_but_does_not_block(
     project: NewProject, hosts: Hosts
 ) -> None:
     ours = project(ssh={"connect_timeout": 1}, cluster={"settings": RARE_COMMITS})
@@ -175,10 +176,6 @@ def test_damaged_last_write_is_not_dropped_without_consent(
     hosts.lab.off("etcd02")
     hosts.lab.off("etcd03")
     change_record(member_dir(hosts, "etcd01"))
-    ours.inv("recover", "--yes").failed(4, SALVAGE)
-
-    # Once etcd has failed on the damage, it is known before the prompt.
-    crash_with(hosts, "etcd01", lambda _: None)
     ours.inv("recover").failed(3, SALVAGE)
     done = ours.inv("recover", "--yes").ok()
     assert SALVAGE in done.stderr.partition(LEFT_TO_DO)[2]
@@ -301,6 +298,10 @@ def test_only_member_keeps_every_key_after_any_damage(
             # Without a peer, etcd does not crash if the end of its WAL is missing, but
             # it may never become ready. The runbook covers that.
             if what.startswith("newest WAL") and "byte" not in what:
-                steps = [f"inv restore {name}"] if "inv recover" not in steps else steps
+                steps = (
+                    [f"inv restore --from-member={name}"]
+                    if "inv recover" not in steps
+                    else steps
+                )
             assert Outage(ours).follow(steps) in (["recover"], ["restore"])
     assert kept.keys(ours) == keys

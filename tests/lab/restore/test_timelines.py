@@ -196,7 +196,7 @@ def test_recover_uses_the_store_and_old_hosts_do_not_take_over(
     with ArchiverProcess(cluster) as archiver:
         archiver.says(phrase("reading the WAL from") + " etcd03")
         said = cluster.inv("status").failed(5, "inv add-member etcd01").stderr
-        cluster.inv(*hinted(said, "restore etcd01"), "--dry-run").ok()
+        cluster.inv(*hinted(said, "restore --from-member=etcd01"), "--dry-run").ok()
         hosts.sh("etcd03", "systemctl stop etcd")
         archiver.says(phrase("was replaced but is running again"))
         cluster.inv("backup").failed(3, "--new-timeline")
@@ -232,7 +232,9 @@ def test_recover_without_the_store_can_return_to_the_old_cluster(
         hosts.lab.on(name)
     hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /old 1 || :") == "OK")
     cluster.inv(*hinted(said, "restore latest")).ok()
-    cluster.inv(*hinted(cluster.inv("status").stderr, "restore etcd01"), "--yes").ok()
+    cluster.inv(
+        *hinted(cluster.inv("status").stderr, "restore --from-member=etcd01"), "--yes"
+    ).ok()
     assert kept.keys(cluster, "etcd03")["/old"] == "1"
     cluster.inv("status").ok()
 

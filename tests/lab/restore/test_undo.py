@@ -31,6 +31,11 @@ def printed_undo(project: Project) -> tuple[list[str], str]:
     return hinted(hint, "restore "), hint
 
 
+def printed_aside(project: Project) -> tuple[str, str]:
+    (_, flag), hint = printed_undo(project)
+    return flag.removeprefix("--from-set-aside="), hint
+
+
 def undo(project: Project) -> Done:
     done = project.inv(*printed_undo(project)[0], "--yes").ok()
     print(done.stderr)
@@ -97,7 +102,7 @@ def test_writes_after_the_rescue_backup_are_restored_until_the_data_is_dropped(
     run.end().ok()
     hosts.each("rm /usr/local/sbin/flock")
 
-    (_, aside), hint = printed_undo(ours)
+    aside, hint = printed_aside(ours)
     assert MAY_BE_MISSING not in hint
     (rescue,) = (ours.directory / "backups").glob("*-rescue.json")
     assert f"-r{last}-" not in rescue.name
@@ -112,12 +117,12 @@ def test_writes_after_the_rescue_backup_are_restored_until_the_data_is_dropped(
     assert "added-last" in ours.etcdctl("etcd01", "role list")
 
     ours.inv("snapshot.drop", aside, "--yes").ok()
-    ours.inv("restore", aside, "--yes").failed(2, aside)
+    ours.inv("restore", f"--from-set-aside={aside}", "--yes").failed(2, aside)
     done = ours.inv("restore", rescue.stem, "--yes").ok()
     assert MAY_BE_MISSING in done.stderr
     assert kept.keys(ours) == rescued
 
-    (_, aside), _ = printed_undo(ours)
+    aside, _ = printed_aside(ours)
     ours.inv("snapshot.drop", aside, "--yes").ok()
     (_, name), hint = printed_undo(ours)
     assert name.endswith("-rescue") and MAY_BE_MISSING in hint
@@ -136,7 +141,8 @@ def test_restore_of_a_cluster_that_was_down_is_undone_without_a_rescue_backup(
     ours.inv("stop", "--yes").ok()
     for name in NAMES if what else ():
         damage(member_dir(hosts, name), what)
-    ours.inv("restore", "latest", "--yes").ok()
+    ours.inv("restore", "latest", "--yes").failed(3, "--accept-loss")
+    ours.inv("restore", "latest", "--yes", "--accept-loss").ok()
     assert kept.keys(ours) != everything
     undo(ours)
     assert kept.keys(ours) == everything

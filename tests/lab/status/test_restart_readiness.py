@@ -66,7 +66,10 @@ def test_leftover_force_new_cluster_is_detected_and_repaired(
         print(cluster.refuses(3, task=task, kind="last-copy-of-writes").stderr)
     hosts.sh("etcd01", FORCE)
     on_host, task = follow(cluster)
-    assert (on_host.partition(":")[0], task) == ("etcd01", "restore etcd02")
+    assert (on_host.partition(":")[0], task) == (
+        "etcd01",
+        "restore --from-member=etcd02",
+    )
     assert cluster.inv("get", "/only-there/4").ok().stdout == "it"
     cluster.inv("restart").ok()
     cluster.adopt()

@@ -57,9 +57,9 @@ def test_manual_restore_on_every_host_is_detected_and_resolved(
         (finding,) = new.inv(task, "--json").json()["findings"]
         assert revisions in finding["found"]
     for task in ("deploy", "restart", "disable-tls", "add-member etcd02"):
-        new.inv(*task.split(), "--yes").failed(3, "inv restore etcd02")
+        new.inv(*task.split(), "--yes").failed(3, "inv restore --from-member=etcd02")
         assert [*new.refusal_kinds()] == ["separate-clusters"]
-    assert follow(new) == ["restore etcd02"]
+    assert follow(new) == ["restore --from-member=etcd02"]
     assert new.etcdctl("etcd03", "get /own --print-value-only") == "only-on-etcd02"
     assert saved(new) == {*NAMES}
     listed = new.inv("snapshot.list").ok()
@@ -100,7 +100,7 @@ def test_manually_restored_single_member_is_taken_over(project: NewProject) -> N
     new = project(members=members("etcd01"))
     new.inv("deploy").ok()
     restore_without_flags(new, ["etcd01"])
-    assert follow(new, "deploy") == ["restore etcd01"]
+    assert follow(new, "deploy") == ["restore --from-member=etcd01"]
     new.inv("deploy").ok()
 
 
@@ -111,7 +111,7 @@ def test_the_archiver_stops_until_there_is_one_cluster(project: NewProject) -> N
         force_new_cluster(new)
         archiver.says(SEPARATE)
         write_to_each(new)
-        new.inv("restore", "etcd02", "--yes").ok()
+        new.inv("restore", "--from-member=etcd02", "--yes").ok()
         new.inv("put", "/after", "restore").ok()
         archiver.catches_up()
         new.inv("status").ok()

@@ -160,7 +160,9 @@ def _restore_a_frozen_member(ours: Project) -> Done:
     ours.hosts.each("systemctl stop etcd", (BEFORE, AFTER))
     ours.hosts.sh(HOST, "systemctl kill --signal=STOP etcd")
     answers = {"to continue:": answer}
-    return ours.terminal("restore", HOST, answers=answers, seconds=300).ok()
+    return ours.terminal(
+        "restore", f"--from-member={HOST}", answers=answers, seconds=300
+    ).ok()
 
 
 def _undo_a_restore(ours: Project) -> Done:
@@ -215,7 +217,7 @@ SCENARIOS = {
         _replace_after_a_prompt, {*RUNNING, STARTED_LATE} - {STOPPED_LATE}
     ),
     "restore": Scenario(_inv("backup", "restore latest --yes")),
-    "restore from a member": Scenario(_inv(f"restore {HOST} --yes")),
+    "restore from a member": Scenario(_inv(f"restore --from-member={HOST} --yes")),
     "restore from a frozen member after a prompt": Scenario(
         _restore_a_frozen_member, {*RUNNING} - {STOPPED_LATE, "test-start-limit"}
     ),

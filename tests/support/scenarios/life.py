@@ -128,7 +128,7 @@ LIFE = [
     Case(f"restore-keys {kept.PREFIX}"),
     Case("restore latest"),
     Case("snapshot.drop", old_data),
-    Case("restore etcd02"),
+    Case("restore --from-member=etcd02"),
     Case("restore-undo", lambda project: killed(project, "latest", "new data coming")),
     Case("client.add shop /shop/ --unenforced"),
     Case("auth-enable"),

@@ -140,7 +140,8 @@ def _address_mismatch_error(
     if listed.has_default_peer_url:
         hint = (
             "it was probably restored by hand; to recreate the cluster from this"
-            f" member's data, replacing the data of all others: `inv restore {name}`"
+            f" member's data, replacing the data of all others:"
+            f" `inv restore --from-member={name}`"
         )
     return Refused(
         f"its address is {', '.join(listed.peer_urls)} in the running cluster, but"

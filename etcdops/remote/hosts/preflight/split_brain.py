@@ -53,6 +53,6 @@ def _reunify_hint(split: SplitBrain, facts: Facts) -> str:
             " `inv recover`"
         )
     return (
-        f"a restore {effect}: `inv restore {name}`; to keep another member's data:"
-        f" {DOCS_LINK}"
+        f"a restore {effect}: `inv restore --from-member={name}`; to keep another"
+        f" member's data: {DOCS_LINK}"
     )

@@ -91,7 +91,7 @@ def test_split_brain_is_the_only_refusal_and_allows_restore() -> None:
     (reason,) = caught.value.reasons
     assert "etcd01 at revision 41, etcd02 at revision 50" in reason.message
     assert reason.hint.startswith("a restore saves each cluster's data")
-    assert "`inv restore etcd02`" in reason.hint
+    assert "`inv restore --from-member=etcd02`" in reason.hint
     assert not [*preflight.member_list.member_address_mismatches(config(), SPLIT)]
 
 

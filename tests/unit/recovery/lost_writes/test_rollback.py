@@ -131,7 +131,12 @@ def test_healthy_cluster_is_not_reported_as_rolled_back(
         ),
         # One member had newer data and has rejoined the others.
         (at((100, 500), (100, 500), (200, 500)), [backup(200)], 200, "-r200"),
-        (at((200, 501), (100, 500), (100, 500)), [], 200, "inv restore etcd01"),
+        (
+            at((200, 501), (100, 500), (100, 500)),
+            [],
+            200,
+            "inv restore --from-member=etcd01",
+        ),
     ],
 )
 def test_rollback_is_detected_and_a_remedy_is_suggested(
@@ -270,7 +275,7 @@ def test_stopped_member_is_read_briefly_and_only_with_a_quorum(cluster, others, 
     missing = find_in(cluster)
     assert cluster.reads == reads
     assert not reads or missing.furthest.revision == 1_200_000
-    assert not reads or missing.command.endswith("`inv restore etcd03`")
+    assert not reads or missing.command.endswith("`inv restore --from-member=etcd03`")
 
 
 @pytest.mark.parametrize("is_down", [False, True])
@@ -367,7 +372,7 @@ def test_member_data_is_preferred_to_a_backup_with_another_id() -> None:
     earlier_cluster = manifest(revision=900, cluster_id="b")
     missing = compare(views, [*members_ahead(views).values()], [earlier_cluster])
     assert missing
-    assert missing.command == f"{COST}: `inv restore etcd01`"
+    assert missing.command == f"{COST}: `inv restore --from-member=etcd01`"
 
 
 def test_unreadable_member_data_is_not_set_aside(

@@ -155,16 +155,20 @@ def test_undo_uses_the_rescue_backup_or_else_the_old_timeline(hours, command):
 def test_undo_prefers_the_data_that_was_set_aside(rescues):
     store = catalog(ARCHIVE, [*BACKUPS, *rescues, FIRST], [RESTORE])
     hint = undo_hint(store, "c2", set_aside=[("older", "c0"), ("last", ID)])
-    assert hint.endswith(": `inv restore last`")
+    assert hint.endswith(": `inv restore --from-set-aside=last`")
     assert "missing" not in hint
 
 
 @pytest.mark.parametrize(
     ("set_aside", "has_rescue", "command"),
     [
-        ([("1", ID), ("2", "c2")], True, "`inv restore 2`"),
-        ([("1", ID), ("2", "c2")], False, "`inv restore 2`"),
-        ([("1", ID), ("2", "c2"), ("2", "c0")], True, "`inv restore 2`"),
+        ([("1", ID), ("2", "c2")], True, "`inv restore --from-set-aside=2`"),
+        ([("1", ID), ("2", "c2")], False, "`inv restore --from-set-aside=2`"),
+        (
+            [("1", ID), ("2", "c2"), ("2", "c0")],
+            True,
+            "`inv restore --from-set-aside=2`",
+        ),
         ([("1", ID)], True, "-r90-rescue`"),
     ],
 )

@@ -25,7 +25,6 @@ from etcdops.recovery.plan.recovery_target import (
     AtRevision,
     AtTime,
     ChangesSince,
-    EndOfWal,
     RecoveryPoint,
 )
 from etcdops.recovery.plan.timeline import Timeline
@@ -375,7 +374,6 @@ class TestRevisionsAndTimes:
         for target in (
             AtPoint(timeline, RecoveryPoint(5)),
             ChangesSince(timeline, 1, 5, 5),
-            EndOfWal(timeline),
         ):
             assert refusal(store, target).message.endswith(maybe)
 
@@ -477,12 +475,6 @@ class TestOtherTargets:
         assert made.base == (rescue if uses_rescue else NEW)
         assert made.end == RecoveryPoint(END)
         assert plan(catalog(), target, damaged(rescue)).base in BACKUPS
-
-    def test_end_of_wal_is_replayed_from_the_newest_usable_backup(self):
-        target = EndOfWal(Timeline(ID, BACKUPS, ARCHIVE))
-        made = plan(catalog(), target)
-        assert (made.base, made.end) == (NEW, RecoveryPoint(END))
-        assert plan(catalog(), target, damaged(NEW)).base == OLD
 
 
 @pytest.mark.parametrize("target", [Latest(), AtRevision(35)])

@@ -889,7 +889,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             "the hosts are separate clusters, each with its own writes (etcd01 and"
             " etcd03 at revision 41, etcd02 at revision 41), probably after a restore"
             " by hand; a restore saves each cluster's data, and creates one cluster"
-            " from the data of etcd01: inv restore etcd01; to keep another member's"
+            " from the data of etcd01: inv restore --from-member=etcd01; to keep another member's"
             " data: docs/restore.md#resolve-a-split-brain"
         ],
     ),

@@ -40,7 +40,7 @@ WORDS = {
     "move-member": "etcd03 --address=192.0.2.23",
     "remove-member": "etcd02",
     "replace-member": "etcd02",
-    "restore": "etcd02",
+    "restore": "--from-member=etcd02",
     "stop": "--yes",
     "trust-ca": "etcd02",
 }
@@ -142,5 +142,5 @@ def test_restore_refuses_kubeadm_data_in_a_custom_directory(
 ) -> None:
     for name in NAMES:
         fake_hosts[name].put(paths.ADOPTED, POD.replace(paths.STATE_DIR, "/data"))
-    assert inv("restore etcd02") == 3
+    assert inv("restore --from-member=etcd02") == 3
     assert "with its data in /data" in capsys.readouterr().err

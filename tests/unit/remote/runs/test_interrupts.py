@@ -332,11 +332,11 @@ def test_restore_restarts_a_member_that_it_stopped_despite_ctrl_c(
             interrupts.stop_if_interrupted()  # as before every round of commands
             restarted.append("etcd02")
 
-    monkeypatch.setattr(from_member, "save_newest", save)
-    monkeypatch.setattr(from_member, "store_rescue", Mock())
+    monkeypatch.setattr(from_member, "save_stopped", save)
+    monkeypatch.setattr(from_member, "_compare_with_others", Mock())
     monkeypatch.setattr(from_member, "restart_survivors", restart)
     interrupts.planned = True
     backups = Mock(run=build_run(interrupts=interrupts))
     old = Mock(statuses={}, facts=three(serving))
-    from_member.snapshot_member(backups, old, "etcd02")
+    from_member.snapshot_member(backups, old, "etcd02", Mock())
     assert restarted == ["etcd02"]

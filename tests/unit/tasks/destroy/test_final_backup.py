@@ -15,6 +15,7 @@ from etcdops.errors import ConnectionLost, HostError, HostsFailed, OpsError
 from etcdops.formats.etcd.cluster_health import MIN_BUMPED_REVISION
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.formats.etcd_files.wal import Position, Wal
+from etcdops.recovery.data_dir.key_comparison import KeyComparison
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import Repository
@@ -24,7 +25,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandKilled
 from etcdops.tasks.destroy import final_backup
 from etcdops.tasks.destroy.final_backup import FinalBackup
-from etcdops.tasks.restore import survivors
+from etcdops.tasks.restore import search, survivors
 from etcdops.tasks.restore.old_cluster import OldCluster
 from tests.support.builders.cluster_state import (
     CLUSTER_ID,
@@ -69,6 +70,7 @@ class StoppedCluster:
             "verify_snapshot",
             lambda path: SimpleNamespace(revision=self.revisions[path.stem]),
         )
+        monkeypatch.setattr(search, "compare_keys", lambda *_: KeyComparison())
         monkeypatch.setattr(new_backup, "read_trust", self._read_trust)
         monkeypatch.setattr(final_backup, "open_backups", self._open_backups)
 

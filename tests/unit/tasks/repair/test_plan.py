@@ -160,7 +160,7 @@ PLANS = {
     ),
     "the last copy is in a running process": (
         state(WAITING, DAMAGED, DAMAGED, deleted_files=DELETED[:1]),
-        {LOSSY: ["`inv restore etcd01`"]},
+        {LOSSY: ["`inv restore --from-member=etcd01`"]},
     ),
     "unknown panic of the only member": (
         state(silent(failure="panic: no such thing")),
@@ -309,7 +309,7 @@ PLANS = {
         state(NEW, NEW, NEW, has_formed=False),
         {
             FROM_BACKUP: ["`inv restore latest`"],
-            "To create an empty cluster instead:": ["`inv deploy`"],
+            "To create an empty cluster instead:": ["`inv deploy --start-over`"],
         },
     ),
     "new hosts and a backup, one unreachable": (
@@ -462,7 +462,7 @@ PLANS = {
     ),
     "kubeadm, two damaged": (
         state(DAMAGED, WAITING, DAMAGED, runtimes=KUBEADM),
-        {LOSSY: ["`inv restore etcd02`"]},
+        {LOSSY: ["`inv restore --from-member=etcd02`"]},
     ),
     "Docker, stopped": (
         state(OK, STOPPED, OK, runtimes=DOCKER),
@@ -741,7 +741,7 @@ STEPS = {
             *3 * [DAMAGED],
             deleted_files=DELETED[:1],
         ),
-        ["`inv restore etcd01`"],
+        ["`inv restore --from-member=etcd01`"],
     ),
     "restore from the member that responds": (
         state(
@@ -750,7 +750,7 @@ STEPS = {
             *3 * [DAMAGED],
             deleted_files=DELETED[1:2],
         ),
-        ["`inv restore etcd02`"],
+        ["`inv restore --from-member=etcd02`"],
     ),
 }
 

@@ -163,10 +163,10 @@ def test_split_brain_takes_precedence_over_advice_on_lost_hosts() -> None:
     ("hosts", "backup_id", "command"),
     [
         ((DAMAGED, stopped()), "c1", "inv recover"),
-        ((DAMAGED, stopped(runtime=PODS)), "c1", "inv restore --at=TIME"),
-        ((DAMAGED, stopped()), "7", "inv restore MEMBER"),
-        ((DAMAGED, fresh()), None, "inv restore etcd01"),
-        ((fresh(), stopped()), "c1", "inv restore etcd02"),
+        ((DAMAGED, stopped(runtime=PODS)), "c1", "inv restore --from-member=etcd01"),
+        ((DAMAGED, stopped()), "7", "inv restore --from-member=MEMBER"),
+        ((DAMAGED, fresh()), None, "inv restore --from-member=etcd01"),
+        ((fresh(), stopped()), "c1", "inv restore --from-member=etcd02"),
     ],
 )
 def test_newer_data_warning_has_the_command_that_keeps_the_data(

@@ -32,7 +32,8 @@ def backups_of(monkeypatch: pytest.MonkeyPatch, tmp_path):
     for name in ("quorum_not_lost", "_refusals", "ports", "_show_survivors"):
         monkeypatch.setattr(recover, name, MagicMock())
     monkeypatch.setattr(recover, "warn_of_new_settings", Mock())
-    monkeypatch.setattr(recover.Executor, "of_store", stop)
+    monkeypatch.setattr(recover, "StaleDirectory", Mock())
+    monkeypatch.setattr(recover.Recovery, "look_ahead", lambda self: stop(self.backups))
     monkeypatch.setattr(request, "StaleDirectory", Mock())
     monkeypatch.setattr(
         request.RestoreRequest, "fetch_snapshot", lambda self: stop(self.backups)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -16,6 +17,8 @@ from etcdops.errors import DiskFull, HostError, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.host_results import HostResults
+from etcdops.recovery.data_dir.key_comparison import KeyComparison
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts
@@ -23,11 +26,13 @@ from etcdops.remote.hosts.restart_state import RestartState
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.remote.ssh import Fleet
-from etcdops.tasks.restore import recover, recover_from_wal
+from etcdops.tasks.restore import recover, search
 from etcdops.tasks.restore import survivors as saving
-from etcdops.tasks.restore.candidates import Candidate
+from etcdops.tasks.restore.candidates import Candidate, newest
+from etcdops.tasks.restore.choice import DataChoice
 from etcdops.tasks.restore.member_copy import MemberCopy
 from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.verdict import Overrides
 from tests.support.builders.cluster_state import (
     NAMES,
     config,
@@ -47,6 +52,12 @@ from tests.unit.tasks.restore.failing_hosts import Fleet as FakeFleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 
 pytestmark = pytest.mark.usefixtures("no_dependents")
+
+
+@pytest.fixture(autouse=True)
+def same_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(search, "compare_keys", lambda *_: KeyComparison())
+
 
 AWAY = Unreachable("no answer within 10 s", host="etcd01")
 
@@ -102,19 +113,17 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     monkeypatch.setattr(recover.post_restore, "steps", lambda *_: [])
     monkeypatch.setattr(recover.post_restore, "finish_interrupted", lambda *_: None)
     monkeypatch.setattr(recover, "start_timeline", lambda *_: None)
-    monkeypatch.setattr(recover_from_wal, "show_stored", lambda *_: None)
-    monkeypatch.setattr(
-        recover_from_wal, "recover_later_writes", lambda _, saved, damaged: saved
-    )
     monkeypatch.setattr(recover.member_copy, "read_all", lambda *_: [])
 
     def save(*_: object):
         output.append("stopped")
-        snapshot = SimpleNamespace(info=SimpleNamespace(size=20480, revision=7))
-        return saving.Survivors(Candidate("etcd02", snapshot, Position()))
+        return Mock()
 
+    snapshot = Snapshot("saved", Path(), Mock(size=20480, revision=7), manifest())
+    saved = Candidate("etcd02", snapshot, Position(), "etcd02", "etcd02", 7)
     monkeypatch.setattr(recover, "save_stopped", save)
-    monkeypatch.setattr(recover.Recovery, "_use", lambda *_: None)
+    monkeypatch.setattr(recover.Recovery, "_preview_survivors", lambda _: None)
+    monkeypatch.setattr(recover.Recovery, "_settle", lambda _: DataChoice(saved))
     monkeypatch.setattr(
         recover.ApplicationCutover, "plan", lambda *args, **_: NoApplications(*args)
     )
@@ -167,7 +176,7 @@ def test_confirmation_is_based_on_all_hosts(
     set_hosts(monkeypatch, SURVIVOR)
     monkeypatch.setattr(run, "confirm", confirm)
     with pytest.raises(Refused, match="the hosts have changed since you were asked"):
-        recover.recover(run)
+        recover.recover(run, Overrides())
     assert "stopped" not in output
 
 
@@ -186,7 +195,7 @@ def test_survivors_restart_if_a_lost_host_returns_before_the_swap(
         recover, "restart_survivors", lambda part, hosts: output.append("restarted")
     )
     with pytest.raises(Refused, match="etcd03 can be reached again"):
-        recover.recover(run)
+        recover.recover(run, Overrides())
     assert asked == [["etcd01", "etcd03"]]
     assert output[-4:] == ["stopped", "prepared", "discarded", "restarted"]
 
@@ -205,7 +214,7 @@ def test_interrupt_before_the_swap_deletes_what_was_staged(
         recover, "restart_survivors", lambda part, hosts: output.append("restarted")
     )
     with pytest.raises(KeyboardInterrupt):
-        recover.recover(run)
+        recover.recover(run, Overrides())
     assert output[-4:] == ["stopped", "prepared", "discarded", "restarted"]
 
 
@@ -231,7 +240,7 @@ def test_data_that_exceeds_the_quota_is_refused(
         recover, "restart_survivors", lambda part, hosts: output.append("restarted")
     )
     with pytest.raises(Refused, match="nothing was changed") as refused:
-        recover.recover(run)
+        recover.recover(run, Overrides())
     assert "etcd would reject every write" in refused.value.reasons[0].message
     assert output[-2:] == done
 
@@ -241,7 +250,7 @@ def test_data_is_swapped_if_the_hosts_have_not_changed(
 ) -> None:
     set_hosts(monkeypatch, SURVIVOR)
     set_answers(monkeypatch, AWAY, AWAY)
-    recover.recover(run)
+    recover.recover(run, Overrides())
     assert output[2:5] == [
         "survivors with data: etcd02; needed for a quorum: 2",
         "stopped",
@@ -266,7 +275,7 @@ def test_interrupted_recovery_is_canceled_if_a_quorum_is_back(
     )
     set_hosts(monkeypatch, hosts, hosts)
     run.dry_run = True
-    recover.recover(run)
+    recover.recover(run, Overrides())
     assert (
         output.pop() == "etcd01  cancel the interrupted recovery; systemctl start etcd"
     )
@@ -285,7 +294,7 @@ def test_interrupted_recovery_is_canceled_if_a_quorum_is_back(
         return HostResults({name: work(SimpleNamespace(name=name)) for name in NAMES})
 
     monkeypatch.setattr(Fleet, "try_all", try_all)
-    recover.recover(run)
+    recover.recover(run, Overrides())
     assert done[0] == "etcd01 ('resume', 'recover')"
     assert output[-1] == (
         "the interrupted recovery is canceled, and etcd is starting on etcd01: `inv"
@@ -299,7 +308,7 @@ def test_recover_is_refused_if_a_quorum_still_has_its_data(
 ) -> None:
     set_hosts(monkeypatch, reachable(cut_short("etcd01"), cut_short("etcd02")))
     with pytest.raises(Refused) as caught:
-        recover.recover(run)
+        recover.recover(run, Overrides())
     words = (
         "nothing is lost: the data is still on etcd01, etcd02, and a quorum needs 2 of"
         " 3 members"
@@ -327,7 +336,7 @@ def test_damaged_data_is_set_aside_and_not_used(
     set_answers(monkeypatch)
     questions: list[str] = []
     monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
-    recover.recover(run)
+    recover.recover(run, Overrides())
     assert questions == [
         "Abandon the data of etcd01, the data of etcd02, and create a new cluster"
         " etcd-cluster from the data of etcd03"
@@ -350,7 +359,7 @@ def test_recover_is_refused_if_the_start_failure_is_fixable(
     full = [damaged(name, "no space left on device") for name in NAMES[:2]]
     set_hosts(monkeypatch, reachable(*full, cut_short("etcd03")))
     with pytest.raises(Refused) as caught:
-        recover.recover(run)
+        recover.recover(run, Overrides())
     (reason,) = caught.value.reasons
     assert (
         reason.message
@@ -385,7 +394,7 @@ def test_successful_recovery_is_finished_without_the_lost_host(
         "try_all",
         lambda self, work, names: HostResults({name: views[name] for name in names}),
     )
-    recover.recover(run)
+    recover.recover(run, Overrides())
     names = ["etcd01", "etcd02"]
     assert output[:2] == [f"recorded {names}", f"{ID} set aside on {names}"]
 
@@ -401,7 +410,7 @@ def test_recovery_after_an_address_change_abandons_nothing(
     set_answers(monkeypatch)
     questions: list[str] = []
     monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
-    recover.recover(run)
+    recover.recover(run, Overrides())
     what = "Create a new cluster etcd-cluster from the data of etcd01, etcd02, etcd03"
     assert questions == [what]
     assert output[:3] == [
@@ -441,7 +450,7 @@ def test_only_the_newest_survivor_needs_local_disk_space(
     monkeypatch.setattr(saving, "verify_snapshot", lambda path: info())
     repository = SimpleNamespace(add_rescue=lambda path, saved: saved)
     backups: Any = SimpleNamespace(work=tmp_path, repository=repository)
-    snapshot = saving.save_stopped(run, NAMES[:2], backups).best.snapshot
+    snapshot = saving.save_stopped(run, NAMES[:2], backups).saved[0].snapshot
     assert [*tmp_path.glob("*.db")] == [snapshot.path]
     assert "old data of etcd02" in run.left_to_do[0].message
 
@@ -480,7 +489,7 @@ def test_etcd_is_not_started_on_a_damaged_wal_or_a_learner(monkeypatch, tmp_path
     monkeypatch.setattr(saving, "save_stopped_member", save)
     monkeypatch.setattr(saving.member_copy, "read_all", lambda _, names, __: names)
     saved = saving.save_stopped(run, [*logs], SimpleNamespace(work=tmp_path))
-    assert saved == saving.Survivors(None, [*logs])
+    assert saved == saving.Survivors([], [*logs])
 
 
 def no_leader(name: str, **known: Any) -> HostFacts:
@@ -621,7 +630,7 @@ def test_intact_quorum_is_started_after_an_undo(
     set_answers(monkeypatch, AWAY)
     start = Mock()
     monkeypatch.setattr(recover.swap_data, "start_old_members", start)
-    recover.recover(run)
+    recover.recover(run, Overrides())
     assert [name for call in start.call_args_list for name in call.args[2]] == started
     assert ("swapped" in output) == (not started)
 
@@ -639,7 +648,7 @@ def test_member_that_serves_without_ssh_is_not_abandoned(
     monkeypatch.setattr(recover, "serving_without_ssh", probe)
     monkeypatch.setattr(recover, "restart_survivors", Mock())
     with pytest.raises(Refused) as caught:
-        recover.recover(run)
+        recover.recover(run, Overrides())
     assert caught.value.reasons == (refusal,)
     assert "swapped" not in output
 
@@ -677,9 +686,12 @@ class Survivors:
         self.run = Run(work / "config.yaml")
         self.run.config = config()
         self.run._fleet = FakeFleet()
-        self.backups = Mock(work=work, repository=Mock(add_rescue=self.add_rescue))
+        self.backups = Mock(
+            run=self.run, work=work, repository=Mock(add_rescue=self.add_rescue)
+        )
         monkeypatch.setattr(recover.host_steps, "step", self.step)
         monkeypatch.setattr(saving, "_read_wal", self.read_wal)
+        monkeypatch.setattr(search.Search, "choose", search.Search.choice_so_far)
         monkeypatch.setattr(saving, "save_stopped_member", self.save)
         monkeypatch.setattr(
             saving,
@@ -700,7 +712,13 @@ class Survivors:
     def read_copies(self, run: Run, names: Sequence[str], work: Path) -> list[Any]:
         """Return copies whose databases are unusable."""
         return [
-            MemberCopy(run, name, work, wal=Mock(end=self.positions[name]), error="bad")
+            MemberCopy(
+                run,
+                name,
+                work,
+                wal=ScannedWal([], tail_problem="", last_write=self.positions[name]),
+                error="bad",
+            )
             for name in names
         ]
 
@@ -711,15 +729,20 @@ class Survivors:
         assert log.position == self.positions[host.name]
         if host.name in self.errors:
             raise self.errors[host.name]
-        return manifest(member=host.name), host.name in self.truncated
+        return manifest(member=host.name, keys=1), host.name in self.truncated
 
     def add_rescue(self, path: Path, saved: Any) -> Any:
         assert path.stem == saved.member
         self.rescued.append(saved.member)
         return saved
 
+    def recovery(self, hosts: OldCluster) -> recover.Recovery:
+        return recover.Recovery(self.run, self.run, hosts, self.backups, Overrides())
+
     def newest(self, names: Sequence[str] = NAMES, **options: bool) -> str:
-        best = saving.save_stopped(self.run, names, self.backups, **options).best
+        best = newest(
+            saving.save_stopped(self.run, names, self.backups, **options).saved
+        )
         name, snapshot, position = best.source, best.snapshot, best.position
         assert snapshot.path.stem == snapshot.manifest.member == name
         assert snapshot.name == snapshot.manifest.name
@@ -776,13 +799,12 @@ def test_damage_that_is_found_late_is_fatal_only_if_writes_would_be_lost(
         survivors.with_damaged_wal = [name]
     else:
         survivors.errors[name] = HostError("does not start: wal: file not found")
-    saved = saving.save_stopped(survivors.run, NAMES, survivors.backups)
-    assert [copy.name for copy in saved.damaged] == [name]
+    save = partial(saving.save_newest, survivors.run, NAMES, survivors.backups)
     if name == "etcd03":
-        assert saved.require_included(saved.best).source == "etcd02"
+        assert save().source == "etcd02"
         return
     with pytest.raises(OpsError) as caught:
-        saved.require_included(saved.best)
+        save()
     assert "snapshot.rebuild" in caught.value.hint
 
 
@@ -794,40 +816,33 @@ def test_largest_cluster_wins_after_a_split_brain(
     if is_full:
         survivors.errors["etcd01"] = DiskFull("full")
     run = survivors.run
-    recovery = recover.Recovery(run, run, reachable(*SPLIT), survivors.backups)
+    recovery = survivors.recovery(reachable(*SPLIT))
     assert recovery._newest_data().path.stem == "etcd02"
     assert survivors.rescued == ["etcd01", "etcd02", "etcd03"][is_full:]
     assert ["etcd01" in todo.message for todo in run.left_to_do] == [True] * is_full
 
 
-@pytest.mark.parametrize("source", ["survivor", "later writes", "no survivor"])
-def test_data_from_a_wal_wins_and_is_stored_as_a_rescue_backup(
-    survivors: Survivors, monkeypatch: pytest.MonkeyPatch, source: str
+@pytest.mark.parametrize(
+    ("doubts", "answer", "rescued"),
+    [((), None, ["wal"]), (("x",), None, ["wal"]), (("x",), "no", [])],
+)
+def test_replayed_data_is_stored_and_a_new_doubt_is_confirmed_first(
+    survivors: Survivors, monkeypatch, doubts, answer, rescued
 ) -> None:
-    snapshot = Snapshot("wal", Path("wal.db"), info(), manifest(member="wal"))
-    replayed = Candidate("the WAL", snapshot, Position(3, 80))
-    intact = [] if source == "no survivor" else [cut_short("etcd03")]
-    hosts = reachable(damaged("etcd01"), *intact)
-
-    def later_writes(backups: Any, saved: Candidate, damaged: Any) -> Candidate:
-        assert (backups, saved.source) == (survivors.backups, "etcd03")
-        assert damaged == {"etcd01": Position(2, 90)}
-        return replayed if source == "later writes" else saved
-
-    monkeypatch.setattr(recover_from_wal, "recover_later_writes", later_writes)
-    monkeypatch.setattr(recover.member_copy, "announce", lambda *_: [])
-    monkeypatch.setattr(
-        recover_from_wal, "recover_without_survivor", lambda backups: replayed
+    snapshot = Snapshot(
+        "wal", Path("wal.db"), info(), manifest(member="wal", keys=1), (9, 1)
     )
-    recovery = recover.Recovery(survivors.run, survivors.run, hosts, survivors.backups)
-    recovery.read_damaged()
-    expected = {
-        "survivor": ["etcd03"],
-        "later writes": ["etcd03", "wal"],
-        "no survivor": ["wal"],
-    }[source]
-    assert recovery._newest_data().path.stem == expected[-1]
-    assert survivors.rescued == expected
+    replayed = Candidate(
+        "the WAL", snapshot, Position(), "b", "etcd01", 1, doubts=doubts
+    )
+    monkeypatch.setattr(search.Search, "choose", lambda _: DataChoice(replayed))
+    confirm = Mock(side_effect=answer and Refused("no", kind="not-confirmed"))
+    monkeypatch.setattr(survivors.run, "confirm", confirm)
+    recovery = survivors.recovery(reachable(cut_short("etcd03")))
+    with pytest.raises(Refused) if answer else nullcontext():
+        assert recovery._newest_data() is snapshot
+    assert confirm.called == bool(doubts)
+    assert survivors.rescued == ["etcd03", *rescued]
 
 
 def test_members_of_different_clusters_take_precedence_over_a_quorum(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
+from inspect import unwrap
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,6 +14,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from etcdops import paths
+from etcdops.cli.tasks import ns
 from etcdops.errors import (
     ConnectionLost,
     HostError,
@@ -65,7 +67,7 @@ from tests.unit.tasks.restore.no_applications import NoApplications
 
 pytestmark = pytest.mark.usefixtures("no_dependents")
 
-USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
+restore_task = unwrap(ns["restore"].body)
 SHA = "0badcafe"
 ID = f"20261128T160450Z-{SHA}"
 
@@ -108,7 +110,7 @@ def restore_again(
         sha: str = SHA,
         unhealthy: str = "",
         passes_check: bool = False,
-        which: str = "latest",
+        **source_flags: str,
     ) -> None:
         source = Snapshot("asked", Path(), SimpleNamespace(sha256=sha), None)
 
@@ -152,7 +154,7 @@ def restore_again(
         monkeypatch.setattr(restore.restore_preflight, "check", check)
         monkeypatch.setattr(restore.ApplicationCutover, "plan", NoApplications)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
-        restore.restore(run, which, **USUAL)
+        restore_task(run, **source_flags or {"snapshot": "latest"})
 
     return restore_again
 
@@ -189,14 +191,14 @@ def test_file_named_like_a_member_is_treated_as_a_snapshot(
     monkeypatch.chdir(tmp_path)
     Path("etcd01").touch()
     with pytest.raises(Started):
-        restore_again({}, which="etcd01")
+        restore_again({}, snapshot="etcd01")
 
 
 def test_member_blocked_by_another_restore_is_not_restored(
     restore_again: Callable[..., None], output: list[str]
 ) -> None:
     with pytest.raises(Refused, match=f"restore {ID} was interrupted") as caught:
-        restore_again({"etcd02": BLOCKED}, which="etcd02")
+        restore_again({"etcd02": BLOCKED}, from_member="etcd02")
     assert caught.value.hint.startswith("`inv restore-undo`")
     assert output == []
 
@@ -264,14 +266,14 @@ def test_invalid_target_is_refused_before_contacting_hosts(
 ) -> None:
     run._fleet = None
     with pytest.raises(UsageError, match=r"--at|--revision"):
-        restore.restore(run, None, **USUAL | {"at": at, "revision": revision})
+        restore_task(run, at=at, revision=revision)
 
 
 def test_future_time_is_judged_by_the_hosts_clocks(run: Run) -> None:
     """The control machine's clock may be hours behind."""
     run._fleet = PresetFleet({})
     with pytest.raises(UsageError, match="in the future"):
-        restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
+        restore_task(run, at="2999-01-01 14:31")
 
 
 def test_relative_time_is_refused_when_resuming(
@@ -282,7 +284,7 @@ def test_relative_time_is_refused_when_resuming(
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(old_cluster, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m now refers to a later time"):
-        restore.restore(run, None, **USUAL | {"at": "10m"})
+        restore_task(run, at="10m")
 
 
 def test_dry_run_finishes_nothing(

@@ -6,8 +6,10 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from etcdops.recovery.snapshots.snapshot_ref import Latest
 from etcdops.remote.runs.steps import Step
 from etcdops.tasks.restore import restore
+from etcdops.tasks.restore.verdict import Overrides
 from tests.support.builders.runs import build_run
 
 
@@ -27,7 +29,6 @@ def test_revocations_and_firewall_rules_precede_the_new_cluster(
     request.old.unfinished = ""
     firewall = MagicMock(add=step("add rules"), remove=step("remove old rules"))
     for name in (
-        "parse_source",
         "inspect_cluster",
         "open_backups",
         "restore_preflight",
@@ -42,6 +43,6 @@ def test_revocations_and_firewall_rules_precede_the_new_cluster(
     monkeypatch.setattr(restore.Restoration, "replace_data", lambda _: step("swap"))
     monkeypatch.setattr(restore.post_restore, "steps", lambda *_: [])
 
-    restore.restore(run, "latest", at=None, revision=None, raw=False, of_cluster="")
+    restore.restore(run, Latest(), Overrides())
     assert sorted(done[:2]) == ["add rules", "revoke"]
     assert done[2:] == ["swap", "remove old rules"]

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from inspect import unwrap
 from pathlib import Path
 
 import pytest
 
+from etcdops.cli.tasks import ns
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore.source import MemberSource, Source, parse_source
+from etcdops.tasks.restore.source import (
+    MemberSource,
+    Source,
+    parse_host_source,
+    parse_source,
+)
 from tests.support.builders.cluster_state import config
 from tests.support.fakes.fleet import PresetFleet
 
@@ -35,7 +42,6 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
         ("/tmp/a.db", None, None, LocalFile("/tmp/a.db", Path("/tmp/a.db"))),
         ("a.db", None, None, Backup("a.db")),
         ("latest", None, None, Latest()),
-        ("etcd02", None, None, MemberSource("etcd02")),
         ("10m", None, None, AtTime(EARLIER, None, "10m")),
         (None, "10m", None, AtTime(EARLIER, None, "10m")),
         ("latest", "10m", None, AtTime(EARLIER, None, "10m")),
@@ -47,6 +53,44 @@ def test_every_kind_of_source_is_parsed(
     run: Run, word: str | None, at: str | None, revision: str | None, source: Source
 ) -> None:
     assert parse_source(run, word, at, revision) == source
+
+
+@pytest.mark.parametrize(
+    ("word", "flag"),
+    [
+        ("etcd02", "--from-member"),
+        ("192.0.2.12", "--from-member"),
+        ("20261128T160450Z-0badcafe", "--from-set-aside"),
+    ],
+)
+def test_member_or_set_aside_data_needs_its_own_flag(run, word, flag):
+    with pytest.raises(UsageError) as caught:
+        parse_source(run, word, None, None)
+    assert f"`inv restore {flag}={word}`" in caught.value.hint
+    assert "inv replace-member" in caught.value.hint
+
+
+def test_member_is_selected_by_name_or_address(run):
+    assert parse_host_source(run, "192.0.2.12", None) == MemberSource("etcd02")
+    assert parse_host_source(run, None, None) is None
+    for unknown in ("etcd09", ""):
+        with pytest.raises(UsageError):
+            parse_host_source(run, unknown, None)
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        {"from_member": "etcd02", "snapshot": "latest"},
+        {"from_member": "etcd02", "from_set_aside": "x"},
+        {"from_set_aside": "x", "revision": "5"},
+        {"from_set_aside": "x", "of_cluster": "other"},
+        {"snapshot": "latest", "trust_copy": "etcd02"},
+    ],
+)
+def test_conflicting_sources_are_rejected(run, flags):
+    with pytest.raises(UsageError, match="--from-member"):
+        unwrap(ns["restore"].body)(run, **flags)
 
 
 @pytest.mark.parametrize("word", ["a.db", "etcd02", "10m"])

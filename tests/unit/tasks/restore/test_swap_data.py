@@ -405,11 +405,17 @@ def test_rollback_starts_only_members_that_ran_and_have_their_data_back(
     assert done.warn.called is bool(broken or start_error)
 
 
-def test_commit_records_the_timeline_of_the_unedited_snapshot(swap, done) -> None:
-    replace(swap, source="manifest", last_entry=9).commit("repository", "recover")
+@pytest.mark.parametrize("edit", ["", "keys", "leases"])
+def test_commit_records_the_timeline_of_the_unedited_snapshot(swap, done, edit) -> None:
+    """The new timeline's WAL continues that snapshot only if nothing was edited."""
+    source = Mock(sha256="edited" if edit == "keys" else swap.snapshot.info.sha256)
+    leases = Mock(ended={7} if edit == "leases" else set())
+    swap = replace(swap, source=source, last_entry=9, leases=leases)
+    swap.commit("repository", "recover")
+    first_revision = 0 if edit else swap.revision
     assert done.mock_calls == [
         *steps("seal", ID),
-        call.start_timeline("repository", "recover", "manifest", 9),
+        call.start_timeline("repository", "recover", source, 9, first_revision),
         *steps("commit", ID),
     ]
 

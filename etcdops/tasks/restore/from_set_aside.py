@@ -1,0 +1,58 @@
+"""``restore --from-set-aside``: undo a restore with the data that it has replaced.
+
+The rescue backup is taken while the old cluster still accepts writes, to keep the
+downtime short. Only the set-aside data has the last of them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from etcdops.errors import Reason, Refused, UsageError
+from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.tasks.restore import verdict
+from etcdops.tasks.restore.member_copy import SALVAGE_HINT, MemberCopy
+from etcdops.tasks.restore.old_cluster import OldCluster
+from etcdops.tasks.restore.search import Search
+from etcdops.tasks.restore.verdict import Overrides
+
+
+def read_set_aside(
+    backups: Backups, old: OldCluster, aside: str, overrides: Overrides
+) -> Snapshot:
+    """Return the last state of the cluster whose data is set aside as ``aside``."""
+    run = backups.run
+    names = [name for name, state in old.restores.items() if aside in state.set_aside]
+    if not names:
+        raise UsageError(
+            f"no host has old data named {aside}",
+            hint="for another way to undo the last restore: `inv restore-undo`",
+        )
+    copies = [MemberCopy.with_wal(run, name, backups.work, aside) for name in names]
+    copies.sort(key=lambda copy: copy.wal.end, reverse=True)
+    # A host that had missed an earlier restore had the data of a different cluster.
+    [(id_, _)] = Counter(copy.cluster_id for copy in copies).most_common(1)
+    own = [copy for copy in copies if copy.cluster_id == id_]
+    own[0].rebuild()
+    search = Search(backups, id_, overrides.trusted)
+    for copy in copies:
+        search.add_copy(copy)
+    choice = search.choose()
+    if not choice.chosen:
+        raise Refused(
+            f"no host has usable data in {aside}",
+            details=[Reason(copy.error, host=copy.name) for copy in own],
+            hint=f"{SALVAGE_HINT}; or restore a -rescue backup: `inv snapshot.list`",
+            kind="no-data",
+        )
+    chosen = verdict.settle(search, choice, overrides)
+    run.left_to_do += verdict.unused_data(search, choice)
+    # Every acknowledged write is on a majority of the members.
+    if len(own) < quorum(len(run.names)):
+        run.ui.warn(
+            f"writes after revision {chosen.revision} may be missing, because {aside}"
+            f" is only on {', '.join(copy.name for copy in own)}"
+        )
+    return chosen.snapshot

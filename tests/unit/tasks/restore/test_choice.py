@@ -1,0 +1,320 @@
+"""The choice of data keeps every readable write with its right value, or refuses."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.formats.etcd_files.wal import Position
+from etcdops.recovery.data_dir.key_comparison import KeyComparison
+from etcdops.tasks.restore.candidates import ARCHIVE, Candidate, Trace, newest
+from etcdops.tasks.restore.choice import DataChoice, DataEvidence, choose
+from tests.unit.tasks.restore.source_model import Copy, World
+
+NAMES = ("etcd01", "etcd02", "etcd03")
+END = 12
+
+
+def random_world(chance: random.Random) -> World:
+    """Return members that are intact, lagging, damaged, wrong or missing."""
+    world = World([], {})
+    for name in NAMES[: chance.choice([1, 2, 3, 3])]:
+        last = chance.choice([END, END, chance.randint(3, END)])
+        applied = chance.randint(max(last - 2, 1), last)
+        wrong = frozenset([chance.randint(1, applied)] * (chance.random() < 0.25))
+        if chance.random() < 0.8:  # otherwise, its WAL is missing
+            first = chance.choice([1, *3 * [chance.randint(1, applied)]])
+            gap = {chance.randint(first, last)} if chance.random() < 0.25 else set()
+            world.wals[name] = {*range(first, last + 1)} - gap
+        if chance.random() < 0.7:  # otherwise, its database is missing or unusable
+            has_doubts = bool(wrong) and chance.random() < 0.3
+            world.copies.append(Copy(name, name, applied, wrong, has_doubts))
+        if chance.random() < 0.4:
+            until = chance.randint(1, applied)
+            shared = frozenset(n for n in wrong if n <= until and chance.random() < 0.5)
+            world.copies.append(Copy(f"backup-of-{name}", name, until, shared))
+    return world
+
+
+def is_refusal(choice: DataChoice) -> bool:
+    return bool(not choice.chosen or choice.rivals or choice.losses)
+
+
+def assert_is_right(world: World, choice: DataChoice) -> None:
+    """Assert that nothing readable is omitted, or contradicts the chosen data."""
+    chosen = choice.chosen
+    right = [copy for copy in world.copies if not copy.wrong]
+    logged = {entry for entries in world.wals.values() for entry in entries}
+    assert chosen.revision >= max([0, *logged, *(copy.until for copy in right)])
+    for revision, _ in chosen.snapshot.errors:
+        assert all(copy.until < revision for copy in right)
+        assert world.reach(0) < revision or not chosen.is_database
+
+
+@pytest.mark.parametrize("task", ["recover", "undo", "from a member"])
+def test_every_readable_write_is_kept_or_the_task_refuses(task, seed):
+    chance = random.Random(seed)
+    accepted = 0
+    for _ in range(1500):
+        world = random_world(chance)
+        databases = [copy.name for copy in world.copies if copy.name in NAMES]
+        first = databases if task == "recover" else databases[:1]
+        wanted = "".join(first) if task == "from a member" else ""
+        choice = world.choose(first, wanted)
+        if not is_refusal(choice):
+            accepted += 1
+            assert_is_right(world, choice)
+    assert accepted > 500
+
+
+def test_recovery_is_refused_only_for_a_wrong_copy_or_a_gap(seed):
+    chance = random.Random(seed)
+    for _ in range(1500):
+        world = random_world(chance)
+        if any(copy.wrong for copy in world.copies):
+            continue
+        best = max(world.reach(n) for n in [0, *(copy.until for copy in world.copies)])
+        last = max([0, *(max(wal, default=0) for wal in world.wals.values())])
+        choice = world.choose(
+            [copy.name for copy in world.copies if copy.name in NAMES]
+        )
+        assert is_refusal(choice) == (not best or best < last), world
+        assert not best or choice.chosen.revision == best, world
+
+
+def test_every_copy_that_a_refusal_offers_can_be_trusted(seed):
+    chance = random.Random(seed)
+    disputes = 0
+    for _ in range(1500):
+        world = random_world(chance)
+        databases = [copy.name for copy in world.copies if copy.name in NAMES]
+        choice = world.choose(databases)
+        for option in [choice.chosen, *choice.rivals] if choice.rivals else []:
+            disputes += 1
+            decided = world.choose(databases, trusted=option.origin)
+            errors = decided.chosen.snapshot.errors
+            covered = {error for error in errors if error[0] <= option.revision}
+            assert covered == option.snapshot.errors, world
+    assert disputes > 50
+
+
+def members(wrong=(), until=END, **known) -> list[Copy]:
+    return [
+        Copy(name, name, until, frozenset([2] * (name in wrong)), **known)
+        for name in NAMES
+    ]
+
+
+RECENT = {name: {*range(8, END + 1)} for name in NAMES}
+
+
+@pytest.mark.parametrize(
+    ("copies", "read"),
+    [
+        ([Copy("rescue", "etcd02", END)], ["rescue"]),
+        ([Copy("rescue", "etcd02", 10)], ["rescue", "rescue+WAL"]),
+        ([Copy("rescue", "etcd01", END)], ["etcd02"]),
+        ([], ["etcd02"]),
+    ],
+    ids=["complete", "behind", "from the same member", "no store"],
+)
+def test_undo_reads_only_until_an_independent_copy_agrees(copies, read):
+    world = World([*members(), *copies], RECENT)
+    choice = world.choose(["etcd01"])
+    assert (choice.chosen.origin, choice.is_verified) == ("etcd01", True)
+    assert world.read == ["etcd01", *read]
+
+
+def test_third_member_decides_although_a_backup_shares_the_damage():
+    rescue = Copy("rescue", "etcd01", END, frozenset([2]))
+    choice = World([*members(["etcd01"]), rescue], RECENT).choose(["etcd01"])
+    assert not (is_refusal(choice) or choice.chosen.snapshot.errors)
+
+
+@pytest.mark.parametrize("has_doubts", [False, True])
+def test_confirmed_copy_wins_a_tie_that_is_otherwise_refused(has_doubts):
+    wrong, right, _ = members(["etcd01"])
+    world = World([replace(wrong, has_doubts=has_doubts), right], RECENT)
+    choice = world.choose(["etcd01"])
+    assert is_refusal(choice) != has_doubts
+    assert not has_doubts or choice.chosen.origin == "etcd02"
+
+
+def test_backup_that_predates_the_disputed_record_takes_no_side():
+    wrong, right, _ = members(["etcd01"])
+    assert World([wrong, right, Copy("old", "etcd02", 1)], RECENT).choose(NAMES).rivals
+
+
+def test_wal_from_the_first_entry_wins_against_the_only_database():
+    world = World(members(["etcd01"])[:1], {"etcd01": {*range(1, END + 1)}})
+    choice = world.choose(["etcd01"])
+    assert not (is_refusal(choice) or choice.chosen.snapshot.errors)
+
+
+def test_only_copy_is_offered_with_its_doubts():
+    choice = World(members(has_doubts=True)[:1], RECENT).choose(["etcd01"])
+    assert choice.is_doubtful and not is_refusal(choice)
+
+
+def test_trusting_a_copy_abandons_the_later_writes_of_those_that_differ():
+    copies = [
+        Copy("etcd01", "etcd01", END, frozenset([2])),
+        Copy("etcd02", "etcd02", 9),
+    ]
+    world = World([*copies, Copy("backup", "etcd03", 5)], {})
+    assert [loss.origin for loss in world.choose(NAMES).losses] == ["etcd01"]
+    choice = world.choose(NAMES, trusted="etcd02")
+    assert choice.omitted and not is_refusal(choice)
+
+
+def candidate(name, term, index, revision, committed=0, **known) -> Candidate:
+    snapshot = SimpleNamespace(
+        info=SimpleNamespace(revision=revision), manifest=SimpleNamespace(keys=revision)
+    )
+    position = Position(term, index, committed)
+    return Candidate(name, snapshot, position, name, name, revision, **known)
+
+
+def choice_of(*candidates, comparison=None, traces=(), is_wanted=False) -> DataChoice:
+    """Choose among candidates of which only the first compares as ``comparison``."""
+
+    def compare(*pair):
+        return comparison if pair.count(candidates[0]) == 1 else None
+
+    wanted = candidates[0] if is_wanted else None
+    return choose(
+        DataEvidence(
+            candidates, traces, lambda *pair: compare(*pair) or KeyComparison(), wanted
+        )
+    )
+
+
+@pytest.mark.parametrize(
+    ("second", "wins"),
+    [
+        (candidate("b", 3, 81, 7), True),
+        (candidate("b", 4, 70, 5), True),
+        (candidate("b", 2, 90, 9), False),  # its last entries were never committed
+        (candidate("b", 2, 70, 9, is_past_wal=True), True),
+        (candidate("b", 2, 70, 7, is_past_wal=True), False),
+        (candidate("b", 3, 80, 8), True),  # the other has skipped a write
+        (candidate("b", 3, 80, 7), False),
+    ],
+)
+def test_newest_candidate_is_chosen_by_wal_and_revision(second, wins):
+    first = candidate("a", 3, 80, 7)
+    assert newest([first, second]) is (second if wins else first)
+
+
+def test_confirmed_candidate_wins_a_tie_in_position():
+    doubtful = candidate("a", 2, 50, 40, doubts=("x",))
+    assert choice_of(doubtful, candidate("b", 2, 50, 40)).chosen.origin == "b"
+
+
+@pytest.mark.parametrize(
+    ("term", "first_different", "is_used"),
+    [(3, 36, True), (3, 35, False), (2, 36, False)],
+)
+def test_deposed_leader_may_differ_in_its_uncommitted_writes(
+    term, first_different, is_used
+):
+    deposed = candidate("a", 2, 50, 40, committed=45)
+    comparison = KeyComparison(first_different, 40)
+    choice = choice_of(deposed, candidate("b", term, 60, 50), comparison=comparison)
+    assert choice.chosen.origin == "b"
+    assert is_refusal(choice) != is_used
+
+
+def test_deposed_leader_omits_the_writes_that_replaced_its_own():
+    deposed, other = candidate("a", 2, 50, 40, committed=49), candidate("b", 3, 52, 40)
+    choice = choice_of(deposed, other, comparison=KeyComparison(40, 40), is_wanted=True)
+    assert [loss.origin for loss in choice.losses] == ["b"]
+    assert not is_refusal(choice_of(deposed, other, is_wanted=True))
+
+
+@pytest.mark.parametrize("doubts", [(), ("not compared",)])
+def test_unconfirmed_database_does_not_replace_a_survivor_without_a_comparison(doubts):
+    newer, survivor = (
+        candidate("a", 2, 60, 50, doubts=doubts),
+        candidate("b", 2, 50, 40),
+    )
+    choice = choice_of(newer, survivor, comparison=KeyComparison(is_complete=False))
+    assert choice.chosen is newer and not choice.is_verified
+    assert is_refusal(choice) == bool(doubts)
+
+
+@pytest.mark.parametrize(
+    ("term", "revision", "is_fork", "is_used"),
+    [
+        (3, 45, True, True),
+        (2, 38, True, True),
+        (2, 45, True, False),
+        (3, 45, False, False),
+    ],
+    ids=["rollback", "others skipped writes", "it skipped writes", "damage"],
+)
+def test_wanted_member_may_have_another_history_but_no_damage(
+    term, revision, is_fork, is_used
+):
+    others = [candidate(name, term, 60, revision) for name in "bc"]
+    traces = [Trace(name, name, revision=revision) for name in ("b", ARCHIVE)]
+    choice = choice_of(
+        candidate("a", 2, 60, 40),
+        *others,
+        comparison=KeyComparison(30, 38, is_fork=is_fork),
+        traces=traces,
+        is_wanted=True,
+    )
+    assert choice.chosen.origin == "a"
+    assert is_refusal(choice) != is_used
+
+
+@pytest.mark.parametrize(
+    ("trace", "is_omitted", "is_refused"),
+    [
+        (Trace("b", "b", Position(2, 50)), False, False),
+        (Trace("b", "b", Position(2, 51)), True, True),
+        (Trace("b", "b", Position(1, 70)), False, False),
+        (Trace("b", "b", Position(2, 51), problem="damaged"), True, False),
+        (Trace("b", "b", revision=40), False, False),
+        (Trace("b", "b", revision=41), True, True),
+    ],
+)
+def test_only_readable_later_writes_block(trace, is_omitted, is_refused):
+    choice = choice_of(candidate("a", 2, 50, 40), traces=[trace])
+    assert (bool(choice.omitted), is_refusal(choice)) == (is_omitted, is_refused)
+
+
+def test_later_entries_that_changed_nothing_do_not_block_the_wanted_data():
+    wanted, replayed = candidate("a", 2, 50, 40), candidate("b", 2, 55, 40)
+    traces = [Trace("b", "b", Position(2, 55))]
+    assert is_refusal(choice_of(wanted, traces=traces, is_wanted=True))
+    assert not is_refusal(choice_of(wanted, replayed, traces=traces, is_wanted=True))
+
+
+PLAIN = DataChoice(candidate("a", 2, 50, 40))
+LOSSY = replace(PLAIN, omitted=[Trace("b", "b", problem="damaged")])
+DOUBTFUL = DataChoice(candidate("a", 2, 50, 40, doubts=("x",)))
+
+
+@pytest.mark.parametrize(
+    ("result", "announced", "known", "is_worse"),
+    [
+        (PLAIN, PLAIN, [], False),
+        (PLAIN, DataChoice(), [], False),
+        (DataChoice(candidate("a", 2, 51, 41)), PLAIN, [], False),
+        (DataChoice(candidate("a", 2, 51, 39)), PLAIN, [], True),
+        (LOSSY, PLAIN, [], True),
+        (LOSSY, LOSSY, [], False),
+        (LOSSY, DataChoice(), ["b"], False),
+        (DOUBTFUL, PLAIN, [], True),
+        (DOUBTFUL, DOUBTFUL, [], False),
+    ],
+)
+def test_result_is_worse_only_with_fewer_keys_or_a_new_doubt_or_loss(
+    result, announced, known, is_worse
+):
+    assert result.is_worse_than(announced, known) == is_worse
