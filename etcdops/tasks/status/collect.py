@@ -6,8 +6,8 @@ does not hide the others. The store is listed in the background at the same time
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
@@ -28,6 +28,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
 from etcdops.formats.etcd.running_restore import running_restore
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
+from etcdops.formats.etcd_files.stored_data import StoredData
 from etcdops.host_results import HostResults
 from etcdops.pki import ca_rollover
 from etcdops.recovery.lost_writes import diverged_member, rollback
@@ -43,7 +44,7 @@ from etcdops.recovery.store.factory import wait_for_store
 from etcdops.remote.cluster.compare_data import find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts import preflight, stored_data
 from etcdops.remote.hosts.facts import Facts, read_facts
 from etcdops.remote.hosts.probe import Probes
 from etcdops.remote.hosts.restart_state import NEXT_START
@@ -76,6 +77,7 @@ class Situation:
         expiring: The certificates that have expired or are due for renewal.
         recovery_hint: A line with the command that recreates the project directory from
             the store, or ''.
+        stored: What is on the disks of the members that are not serving.
         warnings: Problems with the control machine's project directory and timer, and
             limits that are not enforced.
     """
@@ -94,6 +96,7 @@ class Situation:
     upkeep: UpkeepRecord | None
     recovery_hint: str = ""
     warnings: Sequence[Reason] = ()
+    stored: Mapping[str, StoredData] = field(default_factory=dict)
 
 
 def collect_situation(run: Run, views: Views | None = None) -> Situation:
@@ -151,6 +154,7 @@ def collect_situation(run: Run, views: Views | None = None) -> Situation:
         ca_rotation=_ca_rotation(run),
         upkeep=upkeep and upkeep.after_restore(restored_at),
         recovery_hint=recovery_hint,
+        stored=stored_data.read_unless_serving(run.fleet, views),
         warnings=[*filter(None, warnings)],
     )
 

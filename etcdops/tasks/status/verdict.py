@@ -181,6 +181,7 @@ def cluster_state(situation: Situation) -> ClusterState:
         decisions=[
             _for_runtime(reason, views) for reason in situation.split or decisions
         ],
+        stored=situation.stored,
         never_joined=[name for name, start in starts.items() if not start.has_identity],
         backup=_restore_source(situation),
     )

@@ -82,6 +82,7 @@ def run_with(tmp_path, monkeypatch):
     monkeypatch.setattr(doctor, "DOCTOR_RULES", {"service": doctor.members.service})
     monkeypatch.setattr(inspection, "with_applications", lambda run, cluster: cluster)
     monkeypatch.setattr(collect.rollback, "find", lambda *_: None)
+    monkeypatch.setattr(collect.stored_data, "read_unless_serving", lambda *_: {})
     return create
 
 
