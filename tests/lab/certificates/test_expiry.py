@@ -12,6 +12,7 @@ from etcdops.config.load import load_config
 from etcdops.config.settings import PkiSection
 from etcdops.pki.keystore import Keystore
 from etcdops.tasks.clients import application, certificate
+from tests.support.clients.certificate_login import may
 from tests.support.cluster.certificates import old_authorities
 from tests.support.hosts import Hosts, Project, members
 from tests.support.phrases import phrase
@@ -64,7 +65,7 @@ def test_tasks_agree_on_what_expires(project: NewProject, hosts: Hosts) -> None:
     restored = ours.inv("restore", "latest", "--yes").ok().stderr
     assert EXPIRED in restored and "inv client.renew shop" in restored
     ours.inv("client.renew", "shop").ok()
-    write_to_each_member(ours, ours.directory / SHOP)
+    assert may(ours, "shop", "put /shop/a 1")
     assert ours.inv("status", "--json").ok().json()["warnings"] == []
 
 

@@ -319,9 +319,12 @@ def test_lost_pki_directory_is_recreated_from_the_hosts(
     """Follow docs/certificates.md, in a cluster that has a revoked application."""
     new = project()
     new.inv("deploy").ok()
-    pki, shop = new.directory / "pki", ("client.add", "shop", "--prefix=/shop/")
+    pki, shop = (
+        new.directory / "pki",
+        ("client.add", "shop", "--prefix=/shop/", "--unenforced"),
+    )
     new.inv(*shop).ok()
-    new.inv("client.add", "blog", "--prefix=/blog/").ok()
+    new.inv("client.add", "blog", "--prefix=/blog/", "--unenforced").ok()
     new.inv("client.revoke", "blog", "--yes").ok()
     pki.rename(new.directory / "lost")
     found = findings(new.inv("doctor", "--json"), "pki", "error")

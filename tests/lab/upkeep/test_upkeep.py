@@ -129,7 +129,7 @@ def test_short_lived_certificates_are_renewed_at_half_their_lifetime(
     pki = new.directory / "pki"
     old_authorities(pki)
     new.inv("deploy").ok()
-    new.inv("client.add", "shop", "--prefix=/shop/").ok()
+    new.inv("client.add", "shop", "--prefix=/shop/", "--unenforced").ok()
     new.inv("backup").ok()
     assert done(new) == ["drill"]
     backdate_certificates(new, timedelta(hours=1))
