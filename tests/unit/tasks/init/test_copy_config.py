@@ -105,6 +105,17 @@ def test_a_host_of_production_is_refused(tmp_path: Path, login: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("alias", "address"), [("db1", "10.0.0.11"), ("a.example.net", "10.0.9.11")]
+)
+def test_an_alias_for_a_host_of_production_is_refused(
+    tmp_path: Path, alias: str, address: str
+) -> None:
+    source = StoredProject(BUCKET, None, {CONFIG: PRODUCTION.encode()})
+    with pytest.raises(UsageError, match="is a host of prod"):
+        copy_text(tmp_path / "config.yaml", source, [alias], "copy", {alias: address})
+
+
+@pytest.mark.parametrize(
     ("store", "hosts", "name"),
     [
         ("", "10.0.9.11", "staging"),

@@ -429,3 +429,11 @@ def test_an_sftp_address_has_the_login_that_is_used(
 
     machines.write("home/.ssh/config", "")  # as on a new machine
     assert store_address(with_store(old, parse_address(address)[0]).config) == address
+
+
+def test_fetched_directory_keeps_the_age_key_out_of_git(machines) -> None:
+    directory = machines.root / "new"
+    directory.mkdir()
+    shutil.copy(machines.root / "age.txt", directory / "secret")
+    machines.fetch("new", key="new/secret")
+    assert {"*.db", "/secret"} <= {*(directory / ".gitignore").read_text().split()}
