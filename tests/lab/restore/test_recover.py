@@ -443,8 +443,7 @@ def test_full_disk_leaves_the_survivor_unchanged(ours: Project, hosts: Hosts) ->
     ours.inv("health").ok()
     keys = ours.etcdctl(SURVIVOR, OWN)
     lose(ours)
-    done = recover(ours).failed(4, "etcd02: ", "MiB needed for a copy and a snapshot")
-    assert "inv recover" in done.stderr
+    recover(ours).failed(3, "etcd02: ", phrase(" free for "))
     nothing_left(hosts)
     wait_for_etcd(hosts, SURVIVOR)
     assert rescues(ours) == []

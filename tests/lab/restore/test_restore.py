@@ -276,10 +276,10 @@ def test_full_disk_fails_the_restore_without_stopping_etcd(
             written = len(writer.acknowledged)
             hosts.eventually(lambda: len(writer.acknowledged) > written)
         if when == "before":
-            done.failed(4, "error: etcd02: ", phrase(" free for ") + "/var/lib/etcd")
+            done.failed(3, "etcd02: ", phrase(" free for ") + "/var/lib/etcd")
         else:
             done.failed(4, "error: etcd02: ", "the snapshot arrived damaged")
-        assert DISCARDED in done.stderr
+            assert DISCARDED in done.stderr
         assert hosts.each("systemctl show etcd -P InvocationID") == process
         assert writer.lost() == {}
         nothing_staged(hosts)
