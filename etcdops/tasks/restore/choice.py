@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from operator import attrgetter
 
 from etcdops.recovery.data_dir.key_comparison import KeyComparison
 from etcdops.tasks.restore.candidates import (
@@ -52,7 +53,7 @@ class DataChoice:
     """The chosen candidate, if any is usable, and what speaks for and against it.
 
     Attributes:
-        rivals: The candidates that differ from it and may be the right ones.
+        rivals: One candidate for each other version that may be the right one.
         refuted: The candidates that other copies have shown to be wrong.
         forks: The candidates with a different history than the wanted one.
         witnesses: The candidates from other members that confirm all of its copy.
@@ -133,9 +134,7 @@ def choose(evidence: DataEvidence) -> DataChoice:
         return DataChoice()
     return DataChoice(
         chosen,
-        rivals=[
-            candidate for candidate in accepted if _differ(evidence, chosen, candidate)
-        ],
+        rivals=_rivals(evidence, chosen, accepted),
         refuted=refuted,
         forks=forks,
         witnesses=[
@@ -182,6 +181,17 @@ def _is_useful(lead: Lead, choice: DataChoice, trusted: str) -> bool:
     if choice.is_verified or lead.origin == chosen.origin:
         return False
     return is_copy or may_get_further
+
+
+def _rivals(
+    evidence: DataEvidence, chosen: Candidate, accepted: Sequence[Candidate]
+) -> list[Candidate]:
+    """Return the newest candidate of each version that differs from ``chosen``."""
+    versions = [chosen]
+    for candidate in sorted(accepted, key=attrgetter("revision"), reverse=True):
+        if all(_differ(evidence, candidate, version) for version in versions):
+            versions.append(candidate)
+    return versions[1:]
 
 
 def _common_revision(

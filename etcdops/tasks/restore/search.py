@@ -373,7 +373,7 @@ class Search:
         lost = f"writes after revision {snapshot.info.revision} may be lost: {trouble}"
         self.candidates.append(
             Candidate(
-                f"the WAL after {copy.source}" if copy else "the WAL",
+                f"{copy.source} with the WAL" if copy else "the WAL",
                 snapshot,
                 position,
                 origin,

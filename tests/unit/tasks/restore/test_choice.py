@@ -318,3 +318,8 @@ def test_result_is_worse_only_with_fewer_keys_or_a_new_doubt_or_loss(
     result, announced, known, is_worse
 ):
     assert result.is_worse_than(announced, known) == is_worse
+
+
+def test_copies_that_agree_are_offered_as_one_alternative():
+    choice = World(members(["etcd01"]), RECENT).choose(["etcd01"], wanted="etcd01")
+    assert [rival.origin for rival in choice.rivals] == ["etcd02"]
