@@ -107,4 +107,5 @@ class RestoreRequest:
             as_it_is=self.as_it_is,
             is_copy=self.is_copy,
             old_passwords=stale.old_passwords,
+            backups=self.backups,
         )
