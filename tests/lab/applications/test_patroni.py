@@ -47,8 +47,8 @@ def change_members(postgres: Postgres) -> None:
     ):
         done = new.start(*task.split()).end(LONG)
         # Two members cannot restart to close Patroni's connections. add-member does.
-        if not (task.startswith("remove-member") and done.code == 5):
-            assert f"etcd04{IS_PRIMARY}" in done.ok().stdout, task
+        assert done.code in ((0, 5) if task.startswith("remove-member") else (0,)), done
+        assert f"etcd04{IS_PRIMARY}" in done.stdout, task
         assert postgres.never_failed(), task
 
 

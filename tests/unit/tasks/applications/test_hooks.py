@@ -5,9 +5,11 @@ from __future__ import annotations
 import sys
 
 import pytest
+from invoke.context import Context
+from invoke.exceptions import Exit
 
-from etcdops.cli.task import _ApplicationListener
-from etcdops.errors import Refused
+from etcdops.cli.task import Run, _ApplicationListener, task
+from etcdops.errors import NeedsAttention, OpsError, Refused
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.remote.hosts import connected_clients
 from etcdops.remote.runs.client_impact import ClientImpact, Revoked
@@ -138,3 +140,24 @@ def test_a_revocation_names_only_the_application_of_that_prefix(run, capsys):
 def test_api_server_hint_names_the_remaining_scheme(run, effect, scheme):
     (reason,) = Kubernetes("/registry/", ()).assess_impact(run, effect)
     assert reason.hint.startswith(f"they are {scheme}://")
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "waits"), [(NeedsAttention, 5, 1), (OpsError, 1, 0)]
+)
+def test_task_that_completes_with_a_finding_waits_for_the_applications(
+    calls, monkeypatch, tmp_path, error, code, waits
+):
+    monkeypatch.chdir(tmp_path)
+    waited = []
+    for known in (Patroni, Kubernetes):
+        monkeypatch.setattr(known, "wait", lambda self, run: waited.append(self) or ())
+
+    @task(read_only=True)
+    def revoke(run: Run) -> None:
+        run.announce(ClientImpact.INTERRUPTION)
+        raise error("a connection stays open")
+
+    with pytest.raises(Exit) as caught:
+        revoke(Context())
+    assert (caught.value.code, len(waited)) == (code, 2 * waits)
