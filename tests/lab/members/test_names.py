@@ -6,8 +6,9 @@ import json
 
 import pytest
 
+from tests.support.cluster.directories import run_all
 from tests.support.cluster.members import address
-from tests.support.hosts import NAMES
+from tests.support.hosts import NAMES, Hosts
 from tests.support.projects import NewProject
 
 
@@ -26,3 +27,17 @@ def test_members_are_named_only_after_their_own_address(project: NewProject) -> 
     assert {member["name"]: member["peerURLs"] for member in listed["members"]} == {
         name: [f"https://{name}:2380"] for name in (first, second)
     }
+
+
+@pytest.mark.slow
+def test_restore_keeps_a_name_from_a_lost_host(
+    project: NewProject, hosts: Hosts
+) -> None:
+    lost, new = map(address, NAMES[:2])
+    ours = project(members=[{"name": lost, "address": lost}])
+    run_all(ours, "deploy", "put /a 1", "backup")
+    hosts.bare()
+    ours.config["members"][0]["address"] = new
+    ours.write()
+    run_all(ours, "restore latest --yes", "deploy")
+    assert ours.etcdctl(NAMES[1], "get /a --print-value-only") == "1"

@@ -13,6 +13,8 @@ from etcdops.config.edit_config import Draft
 from etcdops.config.load import ConfigError, load_config
 from etcdops.config.member_rules import MAX_MEMBERS, next_name
 from etcdops.errors import UsageError
+from etcdops.host_results import HostResults
+from etcdops.remote.hosts import preflight
 from etcdops.remote.hosts.preflight.cross_host import named_after_other_host
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.init.adapt_config import with_hosts
@@ -172,3 +174,11 @@ def test_next_name_continues_the_pattern(names, expected):
 def test_name_is_required_if_there_is_no_pattern_to_continue(names, address):
     with pytest.raises(UsageError, match="needs a name"):
         next_name(names, address)
+
+
+def test_only_a_restore_accepts_the_name_of_a_lost_host():
+    moved = config(members=({"name": C, "address": D},))
+    facts = HostResults({C: replace(fresh(), name=C, addresses=frozenset({D}))})
+    kind = "name-of-other-host"
+    assert kind in {reason.kind for reason in preflight.for_deploy(moved, facts)}
+    assert kind not in {reason.kind for reason in preflight.for_restore(moved, facts)}

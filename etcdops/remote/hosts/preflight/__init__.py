@@ -70,6 +70,7 @@ def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.data_dir_mismatch(config, fact)
         yield from release.changed_since_adopt(fact)
     yield from release.would_never_compact(config, facts)
+    yield from cross_host.named_after_other_host(config, facts)
     yield from _cluster_checks(config, facts)
 
 
@@ -121,7 +122,7 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
     """Yield the refusals for a restore.
 
     A restore replaces the data, membership, etcd version and TLS mode, so these are not
-    compared with config.yaml.
+    compared with config.yaml. A member may keep the name of its lost host.
     """
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN_PATHS)
@@ -173,6 +174,7 @@ def for_new_member(
             yield from host.differs_from_config(config, fact)
         yield from host.member_mismatch(config, fact)
     yield from cross_host.host_conflicts(config, facts)
+    yield from cross_host.named_after_other_host(config, facts)
 
 
 def for_moved_member(

@@ -18,7 +18,6 @@ def host_conflicts(config: Config, facts: Facts) -> Iterator[Refused]:
     yield from same_machine(facts)
     yield from wrong_dns_names(config, facts)
     yield from clocks_differ(facts)
-    yield from named_after_other_host(config, facts)
 
 
 def named_after_other_host(config: Config, facts: Facts) -> Iterator[Refused]:
