@@ -42,7 +42,7 @@ def deploy(
     closing = revoked_connections.plan(
         run, facts, revokes=False, restarting=plan.restart
     )
-    plan = replace(plan, closing=closing.step.lines)
+    plan = replace(plan, closing=closing.expected)
     run.announce(*closing.effects)
     phases.confirm_plan(run, plan)
 
@@ -56,6 +56,10 @@ def deploy(
     phases.require_all_hosts(run, facts)
     phases.restart_members(run, plan, rollbacks)
     phases.check_cluster(run, plan)
+    try:
+        closing.step.do()
+    except revoked_connections.ConnectionsStayOpen:
+        phases.finish(run, plan, started)  # the rest of the deployment is done
+        raise
     phases.finish(run, plan, started)
-    closing.step.do()
     return is_new

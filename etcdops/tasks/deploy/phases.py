@@ -352,7 +352,7 @@ def report(run: Run, plan: DeployPlan, started: float, *, is_checked: bool) -> N
     document = {
         "changes": lines,
         "started": [*plan.start],
-        "restarted": [*plan.restart],
+        "restarted": [*plan.restart, *sorted(run.restarted.intersection(plan.closing))],
         "seconds": round(seconds, 1),
     }
     run.emit(document, text)

@@ -7,7 +7,7 @@ changes a host or pki.dir; phases.py carries the plan out.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from etcdops import paths
@@ -17,6 +17,7 @@ from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.pki.keystore import MemberPki
 from etcdops.remote.cluster import certificates, host_changes, pending_settings
 from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.revoked_connections import RESTART
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight, tls_stage, unmanaged_files
 from etcdops.remote.hosts.facts import Facts, HostFacts, views_of
@@ -41,7 +42,7 @@ class DeployPlan:
         start: The result of ``members_to_start``.
         restart: The result of ``members_to_restart``.
         by_hand: The unmanaged files that the changes would replace.
-        closing: The plan lines for closing connections with revoked certificates.
+        closing: The members to restart if a revoked certificate may be connected.
         not_compared: The result of ``skipped_comparisons``.
         with_newer_certificates: The hosts that keep their certificates because they are
             newer than those in pki.dir.
@@ -58,7 +59,7 @@ class DeployPlan:
     by_hand: Sequence[UnmanagedFile] = ()
     firewall: ports.RuleChanges = ports.NO_CHANGES
     timers: Sequence[Step] = ()
-    closing: Sequence[str] = ()
+    closing: Collection[str] = ()
     not_compared: Sequence[str] = ()
     with_newer_certificates: Sequence[str] = ()
     configured: Mapping[str, desired.DesiredHost] = field(default_factory=dict)
@@ -123,7 +124,8 @@ class DeployPlan:
         # The backup script can be in both the hosts' and the timers' changes; list it
         # once.
         timers = [line for line in plan_lines(self.timers) if line not in lines]
-        return [*lines, *timers, *self.closing]
+        closing = [f"{name}  {RESTART}" for name in self.closing]
+        return [*lines, *timers, *closing]
 
 
 def plan_deploy(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:

@@ -48,7 +48,8 @@ def restarted_by(project: Project, *task: str, code: int = 0) -> list[str]:
     """Run a task, and return the members that it planned to restart, and did."""
     before = project.hosts.each(PROCESS)
     plan = project.inv(*task, "--dry-run").ok().lines
-    done = project.inv(*task, "--yes")
+    is_deploy = task == ("deploy",)
+    done = project.inv(*task, "--yes", *["--json"] * is_deploy)
     done.failed(code) if code else done.ok()
     after = project.hosts.each(PROCESS)
     # A member that the task removes or replaces has another process anyway.
@@ -57,6 +58,7 @@ def restarted_by(project: Project, *task: str, code: int = 0) -> list[str]:
     ]
     planned = [line.split()[0] for line in plan if "systemctl restart etcd" in line]
     assert code or planned == restarted
+    assert not is_deploy or done.json()["restarted"] == restarted
     return restarted
 
 
