@@ -7,9 +7,10 @@ While authentication is off, every certificate has full access. ``client.add`` a
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 
-from etcdops.errors import Refused
+from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.credentials import ROOT
 from etcdops.formats.etcd.releases import minor
 from etcdops.remote.cluster import auth_state, host_changes
@@ -45,7 +46,8 @@ def enable_steps(
         added: Its record, if it also gets a user and a role.
         alternative: A hint on how to do without the certificate.
     """
-    facts = auth.inspect_healthy_cluster(run)
+    with offering_unenforced():
+        facts = auth.inspect_healthy_cluster(run)
     usage = lockout_checks.read_usage(run, facts)
     _, access = users_and_roles.read(run, None if usage.keys else ())
     if name not in access.all_users:  # its files are left from an earlier cluster
@@ -72,6 +74,16 @@ def enable_steps(
         )
         preflight.refuse([refusal])
     return [*auth.enable_steps(run, access), Step([], lambda: _report_enabled(run))]
+
+
+@contextmanager
+def offering_unenforced() -> Iterator[None]:
+    """Name the flag that does without the block's query, if that fails."""
+    try:
+        yield
+    except OpsError as error:
+        error.hint = "; ".join(filter(None, [error.hint, UNENFORCED_HINT]))
+        raise
 
 
 def setup_obstacles(facts: Facts) -> Iterator[str]:

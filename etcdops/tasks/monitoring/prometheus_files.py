@@ -77,7 +77,8 @@ def _enforcement_steps(run: Run) -> list[Step]:
     if not run.keystore.cas()[0].ca:
         return []  # issuing the certificate reports this
     certificate.plan(run.keystore, CLIENT, run.now())  # fail before etcd is changed
-    _, access = users_and_roles.read(run, ())
+    with enforcement.offering_unenforced():
+        _, access = users_and_roles.read(run, ())
     if access.on:
         return auth.finish_enabling(run, access)
     confirm = partial(credentials.confirm_password, run.credentials, password_prompt())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -238,3 +239,24 @@ def test_password_is_kept_and_removes_the_common_name(cluster: Cluster) -> None:
 def test_grpc_program_cannot_get_a_password(cluster: Cluster) -> None:
     with pytest.raises(UsageError, match="--password"):
         add(cluster.run, "coredns", with_password=True)
+
+
+@pytest.mark.parametrize(
+    ("module", "query", "task"),
+    [
+        (auth, "inspect_healthy_cluster", partial(add, name="shop", prefix="/shop/")),
+        (users_and_roles, "read", write_monitoring),
+    ],
+)
+def test_flag_is_offered_while_members_are_down(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, module, query: str, task
+) -> None:
+    if task is write_monitoring:
+        task = partial(task, directory=str(cluster.directory / "monitoring"))
+    down = HostError("etcd is not running", hint="`inv status`")
+    monkeypatch.setattr(module, query, Mock(side_effect=down))
+    with pytest.raises(HostError) as caught:
+        task(cluster.run)
+    assert "--unenforced" in caught.value.hint and not cluster.files
+    task(cluster.run, unenforced=True)
+    assert cluster.files and not cluster.is_on
