@@ -102,9 +102,8 @@ def _compare_with_others(
 ) -> Snapshot:
     """Add the other members of the same cluster, and return the verified choice."""
     run = search.run
-    parts = [part.names for part in old.split.parts] if old.split else [run.names]
-    names = next((part for part in parts if name in part), [name])
-    statuses = statuses_of(query_members(run, [*names], queries="status"))
+    names = _members_with(run, old, name)
+    statuses = statuses_of(query_members(run, names, queries="status"))
     for other in names:
         fact = old.facts[other]
         if status := statuses.get(other):
@@ -128,6 +127,12 @@ def _compare_with_others(
     return verdict.settle(search, choice, overrides, partial(_keep, old)).snapshot
 
 
+def _members_with(run: Run, old: OldCluster, name: str) -> list[str]:
+    """Return all members, or after a split brain, those on the side of ``name``."""
+    parts = [part.names for part in old.split.parts] if old.split else [run.names]
+    return next(([*part] for part in parts if name in part), [name])
+
+
 def _cannot_stop_writes(old: OldCluster, name: str) -> bool:
     """Return whether the member serves clients, and no task can stop it."""
     fact = old.facts[name]
@@ -146,11 +151,17 @@ def _keep(old: OldCluster, trace: Trace) -> str:
 
 
 def refuse_later_writes(
-    run: Run, current: OldCluster, name: str, snapshot: Snapshot
+    run: Run, old: OldCluster, current: OldCluster, name: str, snapshot: Snapshot
 ) -> None:
-    """Refuse if clients have written to the member since its data was saved."""
-    status = current.statuses.get(name)
-    has_more = status and status.revision > snapshot.info.revision
-    if has_more and not _cannot_stop_writes(current, name):
-        trace = Trace(f"the data of {name}", name)
-        raise verdict.loss_refusal(run, snapshot, [trace], _keep(current, trace))
+    """Refuse if clients have written to the member's cluster since it was ``old``."""
+    assert snapshot.manifest
+    for other in _members_with(run, old, name):
+        status = current.statuses.get(other)
+        if not status or f"{status.cluster_id:x}" != snapshot.manifest.cluster_id:
+            continue
+        # The choice has already accounted for the writes that it had back then.
+        known = old.statuses[other].revision if other in old.statuses else 0
+        has_more = status.revision > max(snapshot.info.revision, known)
+        if has_more and not _cannot_stop_writes(current, other):
+            trace = Trace(f"the data of {other}", other)
+            raise verdict.loss_refusal(run, snapshot, [trace], _keep(current, trace))

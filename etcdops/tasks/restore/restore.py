@@ -222,7 +222,7 @@ class Restoration:
         if isinstance(source, MemberSource) and not self.overrides.accepts_loss:
             snapshot = self.cutover.snapshot
             from_member.refuse_later_writes(
-                run, old_cluster.read(run), source.name, snapshot
+                run, self.old, old_cluster.read(run), source.name, snapshot
             )
         return current
 

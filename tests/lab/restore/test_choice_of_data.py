@@ -308,3 +308,26 @@ def test_members_data_is_restored_only_if_it_is_right_and_the_newest(
     follow(ours, said, "stop")
     follow(ours, said, "restore --from-member=etcd0[12]")
     assert_all_have(ours, keys)
+
+
+@pytest.mark.slow
+def test_stopped_members_data_is_refused_if_the_others_accept_a_write_meanwhile(
+    project: NewProject,
+) -> None:
+    ours = project()
+    ours.inv("deploy").ok()
+    kept.fill(ours, "early")
+    ours.inv("stop", "etcd03").ok()
+    cluster = kept.cluster_id(ours)
+
+    def write_and_confirm() -> str:
+        ours.etcdctl("etcd01", "put /orders/2 paid")
+        return "test"
+
+    done = ours.terminal(
+        "restore", "--from-member=etcd03", answers={PROMPT: write_and_confirm}
+    )
+    assert done.code == 3, done
+    assert "--from-member=etcd01" in done.stdout
+    assert kept.cluster_id(ours) == cluster
+    assert kept.keys(ours)["/orders/2"] == "paid"
