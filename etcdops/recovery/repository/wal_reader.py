@@ -242,6 +242,12 @@ class WalReader:
             if reader.tail[0].index > self.next_entry:
                 yield reader.tail[0]
 
+    @property
+    def _is_urgent(self) -> bool:
+        """Whether the WAL is needed to bring back a timeline that is not serving."""
+        is_serving = any(view.has_quorum for view in self.timeline.running.values())
+        return self.run.task in ("restore", "recover") and not is_serving
+
     def _fetch(
         self, name: str, member_wal: MemberWal, number: int, path: Path
     ) -> bool | None:
@@ -252,7 +258,9 @@ class WalReader:
         require_free_space(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
         results = self.run.fleet.try_all(
-            lambda host: fetch_wal_file(self.run.ui, host, member_wal, number, path),
+            lambda host: fetch_wal_file(
+                self.run.ui, host, member_wal, number, path, is_urgent=self._is_urgent
+            ),
             [name],
         )
         raise_local_error(results.errors.values())
@@ -267,12 +275,20 @@ def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
 
 
 def fetch_wal_file(
-    ui: Reporter, host: Host, member_wal: MemberWal, number: int, path: Path
+    ui: Reporter,
+    host: Host,
+    member_wal: MemberWal,
+    number: int,
+    path: Path,
+    *,
+    is_urgent: bool = False,
 ) -> bool:
-    """Fetch a WAL file to ``path``, and return whether another file follows it."""
-    send = partial(
-        host.run, host_scripts.SEND_WAL_FILE, member_wal.directory, str(number)
-    )
+    """Fetch a WAL file to ``path``, and return whether another file follows it.
+
+    Unless it ``is_urgent``, the host sends it at the lowest priority.
+    """
+    arguments = member_wal.directory, str(number), "urgent" if is_urgent else ""
+    send = partial(host.run, host_scripts.SEND_WAL_FILE, *arguments)
     with ui.transfer("fetch a WAL file from") as progress:
         report = fetch_file(host, send, path, progress)
     return "goes_on" in report

@@ -100,7 +100,7 @@ class FakeCluster:
         )
 
     def _fetch(
-        self, ui: object, host: Any, wal: MemberWal, number: int, path: Path
+        self, ui: object, host: Any, wal: MemberWal, number: int, path: Path, **_: bool
     ) -> bool:
         assert ui is self.run.ui
         if error := self.fetch_errors.get(host.name):

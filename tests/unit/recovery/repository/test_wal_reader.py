@@ -109,6 +109,22 @@ def test_entries_are_merged_from_the_wals_of_all_members(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize(
+    ("task", "is_throttled"), [("recover", False), ("snapshot.changes", True)]
+)
+def test_wal_is_sent_at_full_speed_only_to_end_an_outage(
+    task, is_throttled, fake_hosts: FakeHosts, tmp_path: Path
+):
+    host = fake_hosts["etcd01"]
+    write(host, committed(1, 3))
+    wals = timeline(fake_hosts)
+    host.program("nice", ': >/var/lib/etcd/throttled; shift 5; exec "$@"')
+    run = fake_hosts.run()
+    run.task = task
+    assert len([*WalReader(run, wals, tmp_path, 1).entries()]) == 3
+    assert host.path("/var/lib/etcd/throttled").exists() is is_throttled
+
+
 def test_transfer_reports_progress(fake_hosts: FakeHosts, tmp_path: Path) -> None:
     write(fake_hosts["etcd01"], committed(1, 1))
     run = fake_hosts.run()
