@@ -88,8 +88,8 @@ def _show_data(repository: Repository, old: OldCluster, snapshot: Snapshot) -> N
     if info.auth_enabled:
         users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(
-            "authentication is enabled in this snapshot, so these users will be"
-            f" restored with the passwords they had then: {users}"
+            f"authentication is enabled in this snapshot, whose users are {users};"
+            " any that client.add did not create get their old passwords back"
         )
     _show_running_cluster(repository, old, snapshot)
 

@@ -118,9 +118,10 @@ def show(search: Search, choice: DataChoice) -> None:
     if not search.wanted:
         ui.line(f"{chosen.source} has the newest data: {_contents(chosen)}")
     if choice.witnesses:
-        ui.line(f"its keys and values match {_names(choice.witnesses)}")
+        witnesses = _names(choice.witnesses)
+        ui.line(f"the keys and values in {chosen.source} match {witnesses}")
     elif not choice.is_verified:
-        ui.line("no copy from another member confirms all of its keys and values")
+        ui.line(f"no copy from another member confirms all of {chosen.source}")
     for candidate in choice.refuted:
         if candidate is not chosen and not candidate.is_replayed:
             ui.warn(
