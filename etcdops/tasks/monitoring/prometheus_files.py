@@ -145,9 +145,9 @@ def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
 
     Otherwise --dir=/etc/prometheus would overwrite the configuration there.
     """
-    if not local_files.exists(path):
-        return
     with atomic_file.file_errors(path, "read"):
+        if not local_files.exists(path):
+            return
         # Ignore hidden files, which a killed run may leave behind.
         names = [file.name for file in path.iterdir() if not file.name.startswith(".")]
     title = readme.partition(b"\n")[0]
