@@ -16,6 +16,7 @@ from hypothesis import settings
 
 from dev import parts
 from dev.testing import TIERS, WITH_HOSTS
+from etcdops import program_name
 from etcdops.tasks.lab import archives
 from tests.support.hosts import Hosts, Project, real
 
@@ -180,3 +181,10 @@ def ready_made(hosts: Hosts, tmp_path: Path) -> Project:
         version, _ = archives.newest(print)
     hosts.bare()
     return Project(hosts, tmp_path, version=version)
+
+
+@pytest.fixture(autouse=True)
+def _own_program_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a task that changes how commands are printed from affecting later tests."""
+    monkeypatch.setattr(program_name, "NAME", program_name.NAME)
+    monkeypatch.setattr(program_name, "_options", [])

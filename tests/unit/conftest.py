@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import program_name
 from etcdops.formats.etcd import known_bugs, releases
 from etcdops.host_results import HostResults
 from etcdops.recovery.replay.etcd_locator import EtcdLocator
@@ -32,13 +31,6 @@ def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
     }.items():
         monkeypatch.setitem(releases.LATEST_PATCHES, minor, version)
     monkeypatch.setattr(known_bugs, "MINOR_BUGS", {})
-
-
-@pytest.fixture(autouse=True)
-def _own_program_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep a task that changes how commands are printed from affecting later tests."""
-    monkeypatch.setattr(program_name, "NAME", program_name.NAME)
-    monkeypatch.setattr(program_name, "_options", [])
 
 
 @pytest.fixture(autouse=True)
