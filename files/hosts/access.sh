@@ -18,7 +18,8 @@ shift
 
 # etcd's JSON gateway and our own timers are not clients, but its proxies are.
 is_server() { # /proc/PID
-    is_etcd "$1" && ! tr '\0' '\n' <"$1/cmdline" | sed -n 2p | grep -qx -e grpc-proxy -e gateway
+    is_etcd "$1" || return
+    ! tr '\0' '\n' <"$1/cmdline" | sed -n 2p | grep -qx -e grpc-proxy -e gateway
 }
 own_sockets() {
     timers=$(grep -ls '/etcdops-[a-z]*\.service' /proc/[0-9]*/cgroup)

@@ -1,5 +1,5 @@
-# Ends the script with the fact "hung" if the member's data does not respond, because all
-# that follows would wait for it. formats/etcd/hung_data.py reads that fact.
+# Ends the script with the fact "hung" if the member's data does not respond, because
+# all that follows would wait for it. formats/etcd/hung_data.py reads that fact.
 # member.sh comes before this.
 # shellcheck disable=SC2154 # common.sh and member.sh set them
 hung_after=10 # seconds
@@ -15,13 +15,13 @@ touch_data() {
     # This is never answered from a cache.
     exec stat -f -- /var/lib/etcd "$member_data" "$member_wal"
 }
-# PID: succeeds once the process has waited for a single response for too long. On a disk
-# that is merely slow, it wakes up in between, which the kernel counts.
+# PID: succeeds once the process has waited for a single response for too long. On a
+# disk that is merely slow, it wakes up in between, which the kernel counts.
 is_stuck() {
     before='' silent=0
     while [ "$silent" -lt "$hung_after" ]; do
         sleep 1
-        now=$(grep -E '^(State|voluntary_ctxt_switches):' "/proc/$1/status") || return 1
+        now=$(grep -E '^(State|voluntary_ctxt_switches):' "/proc/$1/status") || return
         case $now in
         *'(running)'*) silent=0 ;;
         "$before") silent=$((silent + 1)) ;;
@@ -30,7 +30,7 @@ is_stuck() {
         before=$now
     done
 }
-# Prints one line. Nothing waits for these processes, since even SIGKILL may not end one.
+# Prints one line. Nothing waits for these processes, since even SIGKILL may fail.
 probe_data() {
     touch_data >/dev/null &
     probe=$!
@@ -39,7 +39,8 @@ probe_data() {
     echo responds
 }
 
-if { probe_data & } </dev/null 2>/dev/null | { read -r verdict && [ "$verdict" = hung ]; }; then
+if { probe_data & } </dev/null 2>/dev/null |
+    { read -r verdict && [ "$verdict" = hung ]; }; then
     report hung "$hung_after"
     exit 0
 fi

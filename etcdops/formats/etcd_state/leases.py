@@ -26,7 +26,8 @@ def holdings_in(snapshot: Path, ignored_prefixes: tuple[bytes, ...] = ()) -> Hol
     start with one of ``ignored_prefixes``.
     """
     attached: dict[bytes, tuple[int, int]] = {}
-    with_ignored_key, with_other_key = set(), set()
+    with_ignored_key = set()
+    with_other_key = set()
     with Database(snapshot) as db, translate_decode_errors(snapshot):
         ids = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
         for _, data in db.bucket(b"key") if ids else ():

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from etcdops.recovery.store.store import NoAccess
 from etcdops.remote.ssh.background import Activity, in_background
+from etcdops.tolerated import tolerate
 
 T = TypeVar("T")
 
@@ -62,6 +63,6 @@ def require_response(directory: Path) -> None:
 
 def resolve(directory: Path) -> Path:
     """Return the directory without symbolic links, or unchanged if it is hung."""
-    with suppress(HungDirectory):
+    with tolerate(HungDirectory):
         return unless_hung(directory, directory.resolve)
     return directory

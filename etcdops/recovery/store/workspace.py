@@ -38,7 +38,7 @@ def workspace_for(config: Config) -> AbstractContextManager[Path]:
     if config.backup.age:
         # A run that was killed before backup.age was set may have left an unencrypted
         # snapshot. The cleanup is best-effort.
-        with suppress(OSError, HungDirectory):
+        with tolerate(OSError, HungDirectory):
             require_response(directory)
             _delete_unused(directory)
         directory = config.resolve(PROJECT_WORK_DIR)

@@ -88,7 +88,8 @@ class Membership:
         if self.listed or not self.stored:
             return []
         newest = max(self.stored.values(), key=lambda stored: stored.last_entry)
-        learners, voters = set[str](), set[str]()
+        learners = set[str]()
+        voters = set[str]()
         for record in newest.members:
             addresses = learners if record.learner else voters
             addresses.update(map(url_address, record.peer_urls))

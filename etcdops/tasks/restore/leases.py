@@ -31,7 +31,7 @@ from etcdops.remote.hosts.facts import views_of
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 from etcdops.tasks.restore.old_cluster import OldCluster
-from etcdops.tasks.restore.wal_tail import WalTail
+from etcdops.tasks.restore.wal_tail import WalCursor
 from etcdops.tolerated import tolerate
 
 SHARED_LOCKS = "two clients of this cluster may now hold the same lock"
@@ -54,7 +54,7 @@ class LeaseCutover:
     work: Path
     restored: Holdings
     kept: Collection[int] = ()
-    tails: dict[str, WalTail] = field(default_factory=dict)
+    tails: dict[str, WalCursor] = field(default_factory=dict)
 
     @classmethod
     def for_restore(
@@ -115,7 +115,9 @@ class LeaseCutover:
         if len(voters) < needed:
             return self
         kept = {id_ for id_, keys in self.restored.items() if current.get(id_) == keys}
-        return replace(self, kept=kept, tails={name: WalTail(entry) for name in voters})
+        return replace(
+            self, kept=kept, tails={name: WalCursor(entry) for name in voters}
+        )
 
     @property
     def ended(self) -> set[int]:
@@ -134,7 +136,7 @@ class LeaseCutover:
         def changed_on(host: Host) -> set[int]:
             with tolerate(DecodeError, UnsupportedRequest):
                 operations = self.tails[host.name].fetch(host, self.work)
-                return {id_ for each in operations for id_ in held.changed_by(each)}
+                return {id_ for change in operations for id_ in held.changed_by(change)}
             return {*self.kept}
 
         unchanged: set[int] = set()

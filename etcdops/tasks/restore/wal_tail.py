@@ -23,7 +23,7 @@ from etcdops.remote.ssh import Host
 
 
 @dataclass
-class WalTail:
+class WalCursor:
     """A position in one member's WAL, which starts after the entry ``after``."""
 
     after: int
