@@ -356,11 +356,11 @@ def test_config_examples_load(text: str) -> None:
 
 
 def test_error_reference_quotes_the_code() -> None:
-    """Apart from placeholders, each message in docs/checks.md occurs in the source."""
+    """Apart from placeholders, each message in docs/errors.md occurs in the source."""
     sources = [*ROOT.glob("etcdops/**/*.py"), *ROOT.glob("files/*/*.sh")]
     code = re.sub(r'"\s*\n\s*f?"', "", "".join(path.read_text() for path in sources))
     rows = re.findall(
-        r"^\| (`[^|]*`)[^|]*\|", (ROOT / "docs/checks.md").read_text(), re.MULTILINE
+        r"^\| (`[^|]*`)[^|]*\|", (ROOT / "docs/errors.md").read_text(), re.MULTILINE
     )
     missing = []
     for message in re.findall(r"`([^`]+)`", " ".join(rows)):

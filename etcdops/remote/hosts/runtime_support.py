@@ -19,7 +19,7 @@ from etcdops.formats.etcd.runtime import (
 )
 from etcdops.output.markup import clauses
 
-RESTORE_CONTAINERS = "docs/members.md#restore-etcd-that-runs-in-containers"
+RESTORE_CONTAINERS = "docs/restore.md#restore-etcd-that-runs-in-containers"
 TABLE = {
     # These tasks only talk to etcd, read its files, or need no host at all.
     (ManagedUnit, AdoptedUnit, KubeadmPods, Container): (

@@ -36,7 +36,7 @@ from etcdops.tasks.restore.access_cutover import AccessCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.passwords import PasswordMatch
 
-PATRONI_DOCS = "docs/applications.md#restore-a-cluster-that-patroni-uses"
+PATRONI_DOCS = "docs/patroni.md#restore-a-cluster-that-patroni-uses"
 
 
 @dataclass(frozen=True)

@@ -87,7 +87,7 @@ def test_documented_steps_restore_one_cluster_that_survives_restarts(
 ) -> None:
     ours = adopted
     export, *on_hosts, record = code_blocks(
-        "members.md", "Restore etcd that runs in containers", indent=8
+        "restore.md", "Restore etcd that runs in containers", indent=8
     )
     ours.inv("put", "/app/kept", "precious").ok()
     backed_up = read(hosts, NAMES[0])["kvs"]
@@ -95,7 +95,7 @@ def test_documented_steps_restore_one_cluster_that_survives_restarts(
     ours.inv("del", "/app/kept").ok()
     ours.inv("put", "/app/later", "unwanted").ok()
     old = read(hosts, NAMES[0])["header"]
-    section = "docs/members.md#restore-etcd-that-runs-in-containers"
+    section = "docs/restore.md#restore-etcd-that-runs-in-containers"
     ours.inv("restore", "latest", "--yes").failed(3, section)
 
     # The test machine cannot download etcd.

@@ -87,7 +87,7 @@ def _impact_on_primary(
                 f"{cluster} needs new credentials, and its primary would be read-only"
                 " until it has them",
                 hint=(
-                    f"{cluster.patronictl('pause')}; docs/applications.md describes"
+                    f"{cluster.patronictl('pause')}; docs/patroni.md describes"
                     " the next steps"
                 ),
                 kind="patroni-cut-off",

@@ -14,10 +14,10 @@ from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, finding
 MANY_WATCHERS = 10_000  # as in the alert EtcdWatchersMany
 NO_NODE_HINT = (
     "start Patroni on its nodes and check its log; if this database is retired, see"
-    " docs/applications.md#check-the-applications"
+    " docs/status.md#check-the-applications"
 )
 NO_API_SERVER_HINT = (
-    "check each API server's log, and see docs/applications.md#check-the-applications"
+    "check each API server's log, and see docs/status.md#check-the-applications"
 )
 
 

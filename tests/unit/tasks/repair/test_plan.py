@@ -478,7 +478,7 @@ PLANS = {
             LOSSY: [
                 "rebuild a snapshot from the newest data: docs/rebuild.md",
                 "restore that snapshot or a backup:"
-                " docs/members.md#restore-etcd-that-runs-in-containers",
+                " docs/restore.md#restore-etcd-that-runs-in-containers",
             ]
         },
     ),
