@@ -221,7 +221,7 @@ report_restores() {
     }
     # The file of lock.sh outlives the lock, so check that its process still runs.
     [ ! -r /run/etcdops/owner ] || (
-        IFS=$tab read -r holder process _ who _ _ task _ </run/etcdops/owner
+        IFS=$tab read -r holder process _ who _ task _ </run/etcdops/owner
         case $task in restore | recover | restore-undo)
             ! grep -qsaF -- "$holder" "/proc/$process/cmdline" ||
                 report "restore${tab}running" "$task by $who" ;;

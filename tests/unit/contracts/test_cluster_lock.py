@@ -9,6 +9,8 @@ import pytest
 
 from etcdops.errors import LockLost
 from etcdops.remote.cluster import rolling_restart
+from etcdops.remote.hosts.facts import read_facts
+from etcdops.remote.runs.lock_owner import LockOwner
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.upkeep import upkeep
 from tests.support.builders.cluster_state import NAMES
@@ -79,3 +81,16 @@ def test_upkeep_does_not_treat_the_loss_as_one_failed_job(overtaken: Run) -> Non
     job = Mock(do=lambda run, state: change(run, "etcd01"))
     with pytest.raises(LockLost):
         upkeep._run_if_due(overtaken, job, Mock())
+
+
+@pytest.mark.parametrize(
+    ("task", "running"), [("restore", "restore by bob@desk"), ("deploy", "")]
+)
+def test_host_reports_the_restore_that_holds_its_lock(
+    fake_hosts: FakeHosts, task: str, running: str
+) -> None:
+    host = fake_hosts["etcd01"]
+    pid = host.process("/bin/sh", ["sh", "R1"])
+    host.put(OWNER, f"R1\t{pid}\t0\t{LockOwner('R1', 'bob@desk', 99, task).line}\n")
+    facts = fake_hosts.run().fleet.all(read_facts, ["etcd01"])["etcd01"]
+    assert facts.view.restore.running == running
