@@ -34,8 +34,8 @@ def serials_in(pki: PkiDir, directory: Path) -> frozenset[int]:
     """Return the serial numbers of a member's inherited certificates."""
     serials = revocation.serials_in(directory)
     ours = set(filter(serial_numbers.has_mark, serials))
-    # Our certificates have no mark if etcdops 0.1.0 issued them, or if an external CA
-    # signed our requests.
+    # Our certificates have no mark if an external CA signed our requests, or if they
+    # predate the mark.
     if _was_created_by_us(pki):
         ours |= revocation.issued_in(directory)
     # Without the CA's key, a matching profile would be a coincidence.

@@ -23,15 +23,14 @@ def next_serial(replaced: Iterable[int]) -> int:
 
 
 def has_mark(serial: int) -> bool:
-    """Return whether etcdops 0.2.0 or later generated this serial number."""
+    """Return whether this serial number has our mark, which external CAs do not set."""
     return serial >> (GENERATION_BITS + RANDOM_BITS) == MARK
 
 
 def generation_of(serial: int) -> int:
     """Return the generation encoded in a serial number.
 
-    It is 0 for a first certificate, and for one issued by etcdops 0.1.0 or another
-    tool.
+    It is 0 for a first certificate, and for one without our mark.
     """
     generation = (serial >> RANDOM_BITS) % (1 << GENERATION_BITS)
     return generation if has_mark(serial) else 0

@@ -2,7 +2,7 @@
 
 Timestamps cannot decide this, because an old cluster that comes back writes the newest
 files. Instead, ``deploy``, ``restore`` and ``recover`` each leave a record in the
-store, and this module processes those records in order. legacy_stores.py handles
+store, and this module processes those records in order. inferred_timelines.py handles
 timelines that have no record.
 
 Records are append-only, so they work in a bucket that forbids overwrites. A record in a
@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from operator import attrgetter
 
-from etcdops.recovery.plan import legacy_stores
+from etcdops.recovery.plan import inferred_timelines
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_record import (
     INFERRED,
@@ -75,7 +75,7 @@ def history_of(
     recorded = {record.cluster_id for record in records if record.cause != "backup"}
     unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
     inferred = [
-        legacy_stores.inferred_record(candidate)
+        inferred_timelines.inferred_record(candidate)
         for candidate in unrecorded
         if candidate.backups
     ]
@@ -88,7 +88,7 @@ def history_of(
     ]
     is_ours = any(
         _is_established(candidate, stored)
-        and not legacy_stores.may_be_replacement(candidate, stored)
+        and not inferred_timelines.may_be_replacement(candidate, stored)
         for candidate in ours
     )
     possible = ours if is_ours else [candidate for _, candidate in clusters]
@@ -191,7 +191,7 @@ def _rivals_of(
         return before.chosen
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
-    if legacy_stores.was_restored(record, stored[record.cluster_id], earlier):
+    if inferred_timelines.was_restored(record, stored[record.cluster_id], earlier):
         # Either old hosts came back or the restore was undone. The files look the same.
         return [
             timeline.id
@@ -226,8 +226,8 @@ def _ignores_switch(backup: Manifest, record: TimelineRecord) -> bool:
     """Return whether a backup was taken as if its timeline were still the chosen one.
 
     `inv backup FILE` also backs up an old cluster that has come back, and marks the
-    backup as not accepted. A backup without that field is assumed to be such a case if
-    it was taken on the new timeline's hosts.
+    backup as not accepted. A scheduled backup omits that field, and is assumed to be
+    such a case if it was taken on the new timeline's hosts.
     """
     if backup.accepted is None:
         return backup.addresses.isdisjoint(record.addresses)

@@ -162,7 +162,7 @@ def remove_member(run: Run, name: str) -> None:
             ),
             kind="nameless-member",
         )
-    elif revoke_member.has_keys(run, name):  # earlier releases did not revoke them
+    elif revoke_member.has_keys(run, name):  # it was removed by hand
         removal = Removal(
             run, name, member_list.survey_cluster(run, name), None, "is unknown", None
         )

@@ -187,8 +187,8 @@ def end_of(backup: Manifest) -> WalPosition:
 def furthest(ends: Collection[WalPosition]) -> WalPosition:
     """Return the position that includes the writes of all others on its timeline.
 
-    Users and leases change without a new revision, so the index breaks ties. Backups
-    from older releases do not record their index, and are compared by date instead.
+    Users and leases change without a new revision, so the index breaks ties. Scheduled
+    backups do not record their index, and are compared by date instead.
     """
     revision = max(end.revision for end in ends)
     last = [end for end in ends if end.revision == revision]

@@ -1,4 +1,4 @@
-"""Infer timeline history for stores written before etcdops kept timeline records.
+"""Infer the history of timelines that have no record, such as an adopted cluster's.
 
 Timelines are sorted by the time in their token, or else by their first backup. For each
 one without a record, timeline_history.py applies the first rule that matches:
