@@ -1,6 +1,7 @@
 """Express a change as a list of steps.
 
-A dry run prints the same steps that a real run executes, so the two cannot diverge.
+A dry run prints the same steps that a real run executes. A task whose steps depend on
+an earlier change, such as stopping a member to read its data, can only outline them.
 """
 
 from __future__ import annotations

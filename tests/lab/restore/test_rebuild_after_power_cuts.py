@@ -1,6 +1,9 @@
 """snapshot.rebuild without a base, after simulated power cuts (see power_cuts.py).
 
-With -s, each test prints its outcomes. BENCHMARKS.md has results of a larger run.
+With -s, each test prints its outcomes. The counts vary, because etcd lays out its pages
+differently in each run. A confirmed result must be exact. An exact one is often
+unconfirmed after a compaction, which rewrites old values: a lost page inside a large
+value leaves no trace unless the WAL or the file has another copy.
 """
 
 from __future__ import annotations
