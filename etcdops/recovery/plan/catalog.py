@@ -46,6 +46,7 @@ class Listing:
             disk is not mounted.
         unsent: Timeline records on the control machine that have yet to be uploaded.
         denial: A permission error, which means that an unreadable backup may be intact.
+        protected: The names of the backups that must not be deleted.
     """
 
     where: str = ""
@@ -59,6 +60,7 @@ class Listing:
     is_missing: bool = False
     unsent: Sequence[TimelineRecord] = ()
     denial: OpsError | None = None
+    protected: Collection[str] = ()
 
     def with_records(self, unsent: Iterable[TimelineRecord]) -> Listing:
         names = {record.name for record in self.records}

@@ -29,10 +29,7 @@ from etcdops.recovery.snapshots.snapshot_ref import Backup, LocalFile
 from etcdops.recovery.store.age_keys import AgeKeys, decryption_error, load_pyrage
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.local import LocalStore, pin_in_workspace
-from etcdops.recovery.store.manifest import (
-    FILE_NAME,
-    Manifest,
-)
+from etcdops.recovery.store.manifest import FILE_NAME, Manifest, backup_name
 from etcdops.recovery.store.store import Store
 from etcdops.recovery.store.workspace import workspace_with_fallback
 from etcdops.remote.runs.run import Run
@@ -98,11 +95,7 @@ class Backups:
         for manifest in self.repository.manifests():
             if name in (manifest.name, manifest.file):
                 return self._from_store(self.store, manifest)
-        for file, problem in self.store.skipped.items():
-            if _backup_name(file) == _backup_name(name):
-                raise self.store.denied.get(file) or OpsError(
-                    f"{self.store.where}: {problem}", hint="`inv snapshot.list`"
-                )
+        self.store.raise_if_skipped(backup_name(name))
         backup = name.removesuffix(".db")
         is_backup = FILE_NAME.fullmatch(f"{backup}.json")
         if is_backup and (on_host := self._from_host(backup)):
@@ -194,9 +187,3 @@ def open_backups(
     repository = Repository(run, id_, is_optional=True, takes_over=takes_over)
     with workspace_with_fallback(run.config) as work:
         yield Backups(repository, work, trusts_wal)
-
-
-def _backup_name(name: str) -> str:
-    """Return ``name`` without the suffix of a backup's manifest or snapshot."""
-    parts = FILE_NAME.fullmatch(name)
-    return parts["name"] if parts else name

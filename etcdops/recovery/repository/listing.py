@@ -68,6 +68,7 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         _missing_backup_reason(config, store, backups),
         is_missing=not backups and _is_missing(config, store),
         denial=next(iter(denials), None),
+        protected=store.protected,
     )
 
 

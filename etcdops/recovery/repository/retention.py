@@ -78,25 +78,13 @@ def plan_retention(
     except PlanRefused as refusal:
         return Retention(blocker=refusal.message if catalog.history.has_data else "")
     backups = [backup for timeline in catalog.followed for backup in timeline.bases]
-    kept = kept_by_rule(backups, keep, now)
-    successors = [*filter(None, [latest.base, latest.later])]
-    for backup in successors:
-        kept.setdefault(backup.name, "restore latest needs it")
-    ranges = [
-        wal
-        for timeline in catalog.followed
-        for wal in Coverage(timeline, damage).ranges
-    ]
-    # Measure the window from the end of the archive. After a disaster the archive stops
-    # growing, and it must not expire while it awaits a restore.
-    end = max((wal.end.time for wal in ranges), default=now)
-    since = min(now, end) - window if window else None
+    ranges, since = _retained_wal(catalog, damage, window, now)
+    kept = _needed(latest, ranges, since) | kept_by_rule(backups, keep, now)
+    successors = latest_backups(latest)
     segments: list[ArchiveFile] = []
     needed_by_latest = set(latest.segments)
     for wal in ranges:
         bases = list(_needed_bases(wal, since))
-        for backup in bases:
-            kept.setdefault(backup.name, "WAL replay starts from it")
         expired = _expired(wal, bases, since) if since else []
         segments += [file for file in expired if file not in needed_by_latest]
         successors += bases[:1] if expired else []
@@ -107,6 +95,47 @@ def plan_retention(
         segments += remaining if all(file.kind == STOP for file in remaining) else []
     old = [backup for backup in backups if backup.name not in kept]
     return Retention(kept, sorted(old, key=by_age), segments, successors)
+
+
+def needed_backups(
+    catalog: Catalog, damage: Damage, window: timedelta | None, now: datetime
+) -> dict[str, str]:
+    """Return why each backup is needed whatever ``backup.keep`` says, by name.
+
+    Raise ``PlanRefused`` if `restore latest` would be refused.
+    """
+    latest = plan(catalog, Latest(), damage)
+    return _needed(latest, *_retained_wal(catalog, damage, window, now))
+
+
+def latest_backups(latest: Plan) -> list[Manifest]:
+    """Return the backups that the plan for `restore latest` reads."""
+    return [*filter(None, [latest.base, latest.later])]
+
+
+def _needed(
+    latest: Plan, ranges: Iterable[WalRange], since: datetime | None
+) -> dict[str, str]:
+    bases = (backup for wal in ranges for backup in _needed_bases(wal, since))
+    needed = {backup.name: "WAL replay starts from it" for backup in bases}
+    for backup in latest_backups(latest):
+        needed[backup.name] = "restore latest needs it"
+    return needed
+
+
+def _retained_wal(
+    catalog: Catalog, damage: Damage, window: timedelta | None, now: datetime
+) -> tuple[list[WalRange], datetime | None]:
+    """Return the ranges of the WAL archive, and the time from which it is kept."""
+    ranges = [
+        wal
+        for timeline in catalog.followed
+        for wal in Coverage(timeline, damage).ranges
+    ]
+    # Measure the window from the end of the archive. After a disaster the archive stops
+    # growing, and it must not expire while it awaits a restore.
+    end = max((wal.end.time for wal in ranges), default=now)
+    return ranges, min(now, end) - window if window else None
 
 
 def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:

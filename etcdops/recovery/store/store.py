@@ -21,7 +21,14 @@ from typing import TypeVar
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import DamagedData, HostError, OpsError, UsageError
 from etcdops.output import MIB, Progress
-from etcdops.recovery.store.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
+from etcdops.recovery.store.manifest import (
+    FILE_NAME,
+    MAX_SIZE,
+    Manifest,
+    backup_name,
+    by_age,
+)
+from etcdops.recovery.store.protection import protected_backups
 from etcdops.remote.ssh.background import Activity
 from etcdops.tolerated import report_tolerated
 
@@ -66,6 +73,7 @@ class Store(ABC):
             or of its snapshot if it has no manifest.
         denied: The errors for the manifests among those that could not be read because
             access was denied, by file name.
+        protected: The names of the backups that were protected at that call.
         archived: For each path that ``files`` found in cold storage, the command that
             makes it readable.
         cache: The contents of the manifests and records that have been read, by path.
@@ -80,6 +88,7 @@ class Store(ABC):
         self.where = where
         self.skipped: dict[str, str] = {}
         self.denied: dict[str, AccessDenied] = {}
+        self.protected: set[str] = set()
         self.archived: dict[str, str] = {}
         self.cache: dict[str, bytes] = {}
         self.activity = Activity()
@@ -88,6 +97,14 @@ class Store(ABC):
     def damaged(self) -> list[str]:
         """The messages in ``skipped``, for display."""
         return sorted(self.skipped.values())
+
+    def raise_if_skipped(self, name: str) -> None:
+        """Raise the reason, if any, why ``manifests`` skipped the backup ``name``."""
+        for file, problem in self.skipped.items():
+            if backup_name(file) == name:
+                raise self.denied.get(file) or OpsError(
+                    f"{self.where}: {problem}", hint="`inv snapshot.list`"
+                )
 
     @abstractmethod
     def files(self, directory: str = "") -> dict[str, int]:
@@ -114,7 +131,7 @@ class Store(ABC):
 
     @abstractmethod
     def put(self, name: str, content: bytes) -> None:
-        """Write a small file atomically to a subdirectory of the store.
+        """Write a small file atomically to the store or a subdirectory.
 
         If the store forbids overwriting, an existing file with the same name and size
         counts as success, since the response to an earlier attempt may have been lost.
@@ -209,6 +226,7 @@ class Store(ABC):
         manifests: list[Manifest] = []
         self.skipped = {}
         self.denied = {}
+        self.protected = protected_backups(files)
         manifest_names = []
         for name in sorted(files):
             parts = FILE_NAME.fullmatch(name)

@@ -73,6 +73,7 @@ def list_(run: Run) -> None:
             **manifest.fields(),
             "age_s": int((now - manifest.taken).total_seconds()),
             "own": manifest.name in own_names,
+            "protected": manifest.name in catalog.listing.protected,
         }
         for manifest in manifests
     ]
@@ -209,6 +210,10 @@ def _show(
         columns.append("own")
         for row, manifest in zip(rows, manifests, strict=True):
             row.append("yes" if manifest.name in own_names else "no")
+    if catalog.listing.protected:
+        columns.append("protected")
+        for row, manifest in zip(rows, manifests, strict=True):
+            row.append("yes" if manifest.name in catalog.listing.protected else "no")
     run.ui.table(columns, rows)
 
 
