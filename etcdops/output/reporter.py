@@ -46,6 +46,7 @@ class Reporter:
         self._lock = threading.Lock()
         self._position = ""  # see ``position``
         self.details = False  # list every change, even above MANY_CHANGES
+        self._is_nested = False  # see ``nested``
         self._warned_once: set[str] = set()
         # Called with each printed line, except for tables, JSON, prompts and --echo.
         self.on_line: Callable[[str], None] = lambda text: None
@@ -68,6 +69,15 @@ class Reporter:
         finally:
             self._position = ""
 
+    @contextmanager
+    def nested(self) -> Iterator[None]:
+        """Omit the list of changes and the result of a task that runs as a step."""
+        self._is_nested = True
+        try:
+            yield
+        finally:
+            self._is_nested = False
+
     def line(self, text: str) -> None:
         self._print_message(f"    {text}")
 
@@ -86,6 +96,8 @@ class Reporter:
         hosts = [host for host in by_host if by_host[host]]
         if hosts:
             self.step(f"{title} {', '.join(hosts)}")
+        if self._is_nested:
+            return
         lines = group_by_line(by_host)
         if len(lines) > MANY_CHANGES and not self.details:
             counts = {host: [count(len(by_host[host]), "change")] for host in hosts}
@@ -123,6 +135,8 @@ class Reporter:
 
         Commands in ``text`` are rewritten to use the program name that the user typed.
         """
+        if self._is_nested:
+            return
         self.on_line(for_display(text))
         self._print(_render(text, TerminalInfo.of(sys.stdout), style), sys.stdout)
 

@@ -248,7 +248,8 @@ class Join:
 
     def _schedule_backups(self) -> None:
         try:
-            schedule(self.run, {})
+            with self.run.ui.nested():
+                schedule(self.run, {})
         except OpsError as error:
             self.run.ui.warn(f"could not schedule backups on {self.name}: {error}")
 

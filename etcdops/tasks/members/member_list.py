@@ -252,7 +252,8 @@ def change(
     message = ""
     rejections = 0
     deadline = time.monotonic() + RETRY_TIMEOUT
-    with run.ui.line_after(health_gate.MESSAGE_DELAY, f"waiting: {via} {error} yet"):
+    waiting = "waiting until etcd is ready for this change"
+    with run.ui.line_after(health_gate.MESSAGE_DELAY, waiting):
         while True:
             views = query_members(run, names)
             lists = {

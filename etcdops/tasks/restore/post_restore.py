@@ -7,6 +7,7 @@ Point-in-time recovery is therefore impossible until it has a backup of its own.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 
 from etcdops import paths
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons, reason_lines
@@ -95,6 +96,10 @@ def steps(
         except OpsError as error:
             run.warn_and_continue(error.summary, missing)
 
+    def reinstall(install: Callable[[Run], None], missing: Reason) -> None:
+        with run.ui.nested():
+            attempt(lambda: install(run.without_password()), missing)
+
     def check_applications() -> None:
         run.left_to_do[:0] = finish_cutover()  # these are the most urgent
 
@@ -107,17 +112,12 @@ def steps(
         Step.on(
             without_timer if had_schedule else [],
             "reinstall the backup schedule",
-            lambda: attempt(
-                lambda: schedule.schedule(run.without_password(), {}),
-                NO_SCHEDULE,
-            ),
+            lambda: reinstall(partial(schedule.schedule, given={}), NO_SCHEDULE),
         ),
         Step.on(
             facts if had_metrics else [],
             "reinstall the metrics export",
-            lambda: attempt(
-                lambda: export_metrics.install(run.without_password()), NO_METRICS
-            ),
+            lambda: reinstall(export_metrics.install, NO_METRICS),
         ),
         Step([], lambda: run.left_to_do.extend(follow_ups)),
     ]
