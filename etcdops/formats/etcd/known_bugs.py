@@ -5,7 +5,7 @@ The sources are etcd's CHANGELOG, README, blog and security advisories.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from etcdops.formats.etcd.releases import parse_version
@@ -115,6 +115,11 @@ def known_bugs(version: str, settings: Collection[str] = ()) -> tuple[KnownBug, 
         for bug in _bugs_in_release(BUGS, version)
         if bug.what != ACCEPTS_REVOKED or HTTP_PORT in settings
     )
+
+
+def first_release_without(bugs: Iterable[KnownBug]) -> str:
+    """Return the oldest release that fixes all of these bugs, or '' for no bugs."""
+    return max((bug.fixed_in for bug in bugs), key=parse_version, default="")
 
 
 def minor_bugs(version: str) -> list[KnownBug]:

@@ -88,7 +88,9 @@ def doctor(run: Run, *, show_all: bool = False) -> None:
     skipped = DEPLOY_ONLY_RULES if cluster.runtime.in_container else set()
     rules = {name: rule for name, rule in DOCTOR_RULES.items() if name not in skipped}
     plan = _repair_plan(run, cluster)
-    report(run, rules, cluster, _member_row, show_all=show_all, plan=plan)
+    report(
+        run, rules, cluster, _member_row, show_all=show_all, in_full=show_all, plan=plan
+    )
 
 
 def _repair_plan(run: Run, cluster: Inspection) -> RepairPlan:

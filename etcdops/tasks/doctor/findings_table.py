@@ -46,6 +46,7 @@ def report(
     row: Callable[..., Row],
     *,
     show_all: bool = True,
+    in_full: bool = False,
     plan: RepairPlan | None = None,
 ) -> None:
     """Apply ``rules`` and print the findings.
@@ -58,6 +59,7 @@ def report(
         row: Builds a member's entry in the JSON output.
         show_all: Whether to list the checks that have nothing to report, instead of
             only counting them, and the findings that ``plan`` makes redundant.
+        in_full: Whether to print the long message of a finding that has a brief one.
         plan: The repair plan to print at the end.
     """
     results = apply(rules, cluster)
@@ -85,6 +87,11 @@ def report(
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
+    if not in_full:
+        results = [
+            replace(result, findings=tuple(map(_briefly, result.findings)))
+            for result in results
+        ]
     verb = "needs" if len(failed_rules) == 1 else "need"
     checks = count(len(failed_rules), "check")
     summary = f"{checks} {verb} attention: {', '.join(failed_rules)}"
@@ -103,6 +110,13 @@ def report(
     cluster.hosts.raise_errors()
     if failed_rules:
         raise (Unhealthy if has_errors else NeedsAttention)(summary)
+
+
+def _briefly(finding: Finding) -> Finding:
+    if not finding.brief:
+        return finding
+    hint = f"for the details: `inv doctor --all`; {finding.hint}"
+    return replace(finding, message=finding.brief, hint=hint)
 
 
 def _show_before_plan(

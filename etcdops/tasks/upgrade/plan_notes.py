@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from etcdops.config.settings import Config
-from etcdops.formats.etcd.known_bugs import known_bugs
+from etcdops.formats.etcd.known_bugs import first_release_without, known_bugs
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.tasks.upgrade.target_release import config_for, translate_settings
@@ -63,6 +63,9 @@ def _notes(config: Config, step: VersionStep) -> Iterator[str]:
     if step.is_downgrade and step.changes_minor:
         yield f"etcdctl downgrade enable {minor(step.end)}"
     yield from translate_settings(config, step.end).lines
-    for bug in known_bugs(step.end, config.cluster.settings):
-        yield bug.describe_with_fix(step.end)
+    if fixed_in := first_release_without(known_bugs(step.end, config.cluster.settings)):
+        yield (
+            f"{step.end} has known problems, which {fixed_in} fixes; see"
+            " docs/etcd.md#known-problems"
+        )
     yield f"rollback once all members run it: {step.rollback_hint}"

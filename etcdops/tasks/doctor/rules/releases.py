@@ -9,6 +9,7 @@ from etcdops.formats.etcd import cluster_health
 from etcdops.formats.etcd.known_bugs import (
     END_OF_LIFE,
     data_loss_bug,
+    first_release_without,
     known_bugs,
     minor_bugs,
 )
@@ -88,19 +89,21 @@ def release(cluster: Inspection) -> FindingsAndSummary:
                     data_loss,
                     hint=f"{advice}: `inv upgrade --to=RELEASE`",
                 )
-        # Recommend a single release that fixes all of these bugs.
-        fixes = [bug.fixed_in for bug in (*bugs, *less_serious)]
-        fixed_in = max(fixes, key=parse_version, default="")
+        all_bugs = [*bugs, *less_serious]
+        fixed_in = first_release_without(all_bugs)
         task = "upgrade" if running else "config cluster.version"
         hint = (
             f"to get the fix, which newer releases also have: `inv {task} {fixed_in}`"
         )
         if manager := cluster.runtime.manager:
             hint = f"upgrade to {fixed_in} or newer with {manager}"
-        if effects := "; it ".join(bug.what for bug in bugs):
-            yield Finding("warning", f"etcd {etcd_version} {effects}", hint=hint)
-        if effects := "; it ".join(bug.what for bug in less_serious):
-            yield Finding("note", f"etcd {etcd_version} {effects}", hint=hint)
+        if effects := "; it ".join(bug.what for bug in all_bugs):
+            yield Finding(
+                "warning" if bugs else "note",
+                f"etcd {etcd_version} {effects}",
+                hint=hint,
+                brief=f"etcd {etcd_version} has known problems; {fixed_in} fixes them",
+            )
         if ended := END_OF_LIFE.get(minor(etcd_version)):
             yield Finding(
                 "note",

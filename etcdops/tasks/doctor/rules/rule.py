@@ -29,12 +29,14 @@ class Finding:
         level: "error" if it causes harm now or soon, "warning" if it needs attention,
             and "note" if it is only informational.
         host: The affected host, or '' for the whole cluster.
+        brief: Replaces a long ``message``, except in `doctor --all` and in JSON.
     """
 
     level: Level
     message: str
     host: str = ""
     hint: str = ""
+    brief: str = ""
 
     @property
     def reason(self) -> Reason:
