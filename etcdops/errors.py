@@ -193,6 +193,13 @@ class Unreachable(HostError):
     """
 
 
+class LoginFailed(HostError):
+    """A failure to log in to a host that responds, or to become root there.
+
+    It reveals nothing about the state of the host's member.
+    """
+
+
 class NoForwarding(HostError):
     HINT = "set AllowTcpForwarding local in its sshd_config, and reload sshd"
 

@@ -28,7 +28,7 @@ from fabric.connection import Connection
 from paramiko.ssh_exception import NoValidConnectionsError
 
 from etcdops.config.settings import Member, SshSection
-from etcdops.errors import HostError, Unreachable, UsageError
+from etcdops.errors import HostError, LoginFailed, Unreachable, UsageError
 from etcdops.remote.ssh.connection import SshConnection, close
 from etcdops.remote.ssh.known_hosts import (
     HostKey,
@@ -350,7 +350,7 @@ class HostKeyCheck(paramiko.MissingHostKeyPolicy):
         self._known_hosts.check(self._name, HostKey(key.get_name(), key.asbytes()))
 
 
-class SshdBusy(HostError):
+class SshdBusy(LoginFailed):
     """Raised when sshd is running but temporarily rejects new logins."""
 
 

@@ -26,7 +26,7 @@ from typing import Any
 
 from etcdops import atomic_file
 from etcdops.config.settings import SshSection
-from etcdops.errors import HostError
+from etcdops.errors import LoginFailed
 
 SYSTEM = Path("/etc/ssh/ssh_known_hosts")
 NO_FILE = Path(os.devnull)
@@ -146,7 +146,7 @@ class KnownHosts:
     def check(self, name: str, key: HostKey) -> None:
         """Verify that ``key`` belongs to ``name``, adding it if new keys are accepted.
 
-        Raise ``HostError`` if the key is revoked, has changed, or is new and not
+        Raise ``LoginFailed`` if the key is revoked, has changed, or is new and not
         accepted.
         """
         name = name.lower()
@@ -154,7 +154,7 @@ class KnownHosts:
             return
         if not self.accept_new:
             server = NAME_WITH_PORT.sub(r"-p \2 \1", name)
-            raise HostError(
+            raise LoginFailed(
                 f"the host key {key.fingerprint} of {name} is not in {self.path}",
                 hint=(
                     "check ssh.known_hosts in config.yaml; if it is correct, display"
@@ -169,7 +169,7 @@ class KnownHosts:
         try:
             self._add(name, key)
         except OSError as error:
-            raise HostError(
+            raise LoginFailed(
                 f"could not add the host key of {name} to {self.path}:"
                 f" {error.strerror}",
                 hint=(
@@ -190,13 +190,13 @@ class KnownHosts:
                 if path in self.system_paths:  # ssh also ignores this error
                     continue
                 hint = "make it readable, or change ssh.known_hosts in config.yaml"
-                raise HostError(f"{path}: {error.strerror}", hint=hint) from None
+                raise LoginFailed(f"{path}: {error.strerror}", hint=hint) from None
         return entries
 
     def _is_known(self, name: str, key: HostKey) -> bool:
         """Return True if the key is known, and False if the host is new.
 
-        Raise ``HostError`` if the key is revoked or has changed.
+        Raise ``LoginFailed`` if the key is revoked or has changed.
         """
         entries = self._read()
         host_entries = [entry for entry in entries if entry.covers(name)]
@@ -209,7 +209,7 @@ class KnownHosts:
         matching = [entry for entry in host_entries if entry.key == key]
         for entry in matching:
             if entry.revoked:
-                raise HostError(
+                raise LoginFailed(
                     f"the host key {key.fingerprint} of {name} is revoked ({entry})",
                     hint=(
                         "the key may have been stolen: generate new host keys on that"
@@ -219,7 +219,7 @@ class KnownHosts:
         conflicting = [entry for entry in host_entries if not entry.revoked]
         if matching or not conflicting:
             return bool(matching)
-        raise HostError(
+        raise LoginFailed(
             f"the host key of {name} has changed: it presents {key.fingerprint}, but"
             f" {', '.join(map(str, conflicting))} has a different key",
             hint=(

@@ -35,7 +35,7 @@ from paramiko.message import Message
 from paramiko.pkey import PublicBlob
 
 from etcdops import local_files
-from etcdops.errors import HostError
+from etcdops.errors import LoginFailed
 from etcdops.remote.ssh.ssh_config import expand_path
 from etcdops.remote.ssh.transport import BannerTransport
 
@@ -84,7 +84,7 @@ class KeyAuthStrategy:
         self._agent = agent
 
     def authenticate(self, transport: BannerTransport) -> None:
-        """Log in, or raise a ``HostError`` that lists the keys that were tried."""
+        """Log in, or raise a ``LoginFailed`` that lists the keys that were tried."""
         tried: list[str] = []
         locked: list[Path] = []
         key_types: list[str] = []
@@ -101,7 +101,7 @@ class KeyAuthStrategy:
                     if "timeout" in str(error):
                         raise self._timeout_error(label, login, agent) from None
                     if not transport.is_active():
-                        raise HostError(
+                        raise LoginFailed(
                             f"login as {self._user} refused, tried {', '.join(tried)}; "
                             "then the host closed the connection",
                             hint=(
@@ -163,9 +163,9 @@ class KeyAuthStrategy:
 
     def _timeout_error(
         self, label: str, login: ProbingAuthHandler, agent: KeyAgent
-    ) -> HostError:
+    ) -> LoginFailed:
         if login.is_signing:
-            return HostError(
+            return LoginFailed(
                 f"login as {self._user} with {label}: the agent at {agent.path} did"
                 f" not sign within {AGENT_SIGN_TIMEOUT:g} s",
                 hint=(
@@ -173,7 +173,7 @@ class KeyAuthStrategy:
                     " fingerprint, or by touching the key)"
                 ),
             )
-        return HostError(
+        return LoginFailed(
             f"login as {self._user} with {label}: no answer within"
             f" {login.transport.auth_timeout:g} s",
             hint=(
@@ -184,7 +184,7 @@ class KeyAuthStrategy:
 
     def _refusal_error(
         self, tried: Sequence[str], locked: Sequence[Path], agent: KeyAgent
-    ) -> HostError:
+    ) -> LoginFailed:
         offers = ", ".join(tried) or "no key, because there is none in ~/.ssh"
         if agent.reason:
             offers += f"; {agent.reason}"
@@ -195,7 +195,7 @@ class KeyAuthStrategy:
         if locked:
             names = shlex.join(map(str, locked))
             hint = f"unlock the key for this session: `ssh-add {names}`"
-        return HostError(f"login as {self._user} refused, tried {offers}", hint=hint)
+        return LoginFailed(f"login as {self._user} refused, tried {offers}", hint=hint)
 
 
 def add_certificate(key: PKey, path: Path) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from etcdops.errors import HostError
+from etcdops.errors import LoginFailed
 from etcdops.remote.ssh.command_result import CommandResult, output_suffix
 from etcdops.remote.ssh.timeouts import WEEK
 
@@ -142,7 +142,7 @@ def become_root(
 ) -> Session:
     """Determine how to run commands as root over ``link``, and return a session.
 
-    Raise ``HostError`` if that is not possible.
+    Raise ``LoginFailed`` if that is not possible.
     """
     if link.user == "root":
         return Session(link)
@@ -161,7 +161,7 @@ def become_root(
     if probe.rc == 0:
         return Session(link, (*SUDO, "-n", "--"), csh=csh)
     if probe.rc == 127:
-        raise HostError(
+        raise LoginFailed(
             f"{link.user} is not root, and sudo is not installed",
             hint=(
                 "install sudo on the host and allow it for this user, or set ssh.user"
@@ -194,9 +194,9 @@ def become_root(
     return session
 
 
-def _cannot_run_error(user: str, output: CommandResult) -> HostError:
+def _cannot_run_error(user: str, output: CommandResult) -> LoginFailed:
     """Return the error for a command that never started, quoting any output."""
-    return HostError(
+    return LoginFailed(
         f"{user} cannot run commands here"
         f"{output_suffix(output.stderr or output.stdout)}",
         hint=(
@@ -213,19 +213,19 @@ def _raise_sudo_error(user: str, stderr: str, *, password_sent: bool) -> None:
     since sudo may only need a password.
     """
     if re.search(SUDO_DENIED_PATTERN, stderr):
-        raise HostError(
+        raise LoginFailed(
             f"{user} may not use sudo for every command"
             f"{output_suffix(stderr, lines=1)}",
             hint="allow it with visudo on the host, or set ssh.user to root",
         )
     if re.search(r"\btty\b", stderr):  # not "tty" inside a host name
-        raise HostError(
+        raise LoginFailed(
             f"sudo requires a terminal{output_suffix(stderr, lines=1)}",
             hint="remove 'requiretty' from /etc/sudoers on the host",
         )
     if password_sent:
         stderr = stderr.replace(NO_MORE_INPUT, "")
-        raise HostError(
+        raise LoginFailed(
             f"sudo rejected the password of {user}{output_suffix(stderr, lines=1)}",
             hint=(
                 "run the same command again with the correct password; if"

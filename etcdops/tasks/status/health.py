@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from etcdops.errors import Reason
+from etcdops.errors import LoginFailed, Reason
 from etcdops.formats.etcd.cluster_health import member_list_differences
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
@@ -16,8 +16,6 @@ from etcdops.host_results import HostResults
 from etcdops.output.markup import plain_document, statement
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.runs.run import Run
-
-YES_NO = {True: "yes", False: "no"}
 
 
 def health(run: Run) -> None:
@@ -40,7 +38,7 @@ def health(run: Run) -> None:
     if run.json:
         problems = _show(run, views)
         error = final_error(views, RepairPlan(), problems)
-        error.hint = STATUS_HINT
+        error.hint = "; ".join(filter(None, [error.hint, STATUS_HINT]))
         raise error
     from etcdops.tasks.status.collect import collect_situation
     from etcdops.tasks.status.verdict import evaluate
@@ -49,6 +47,13 @@ def health(run: Run) -> None:
     plan = evaluate(situation).plan
     _show(run, situation.views, plan.problems)
     raise final_error(views, plan)
+
+
+def health_cell(name: str, views: Views, *, is_healthy: bool) -> str:
+    """Return a member's entry in the column "healthy"."""
+    if isinstance(views.errors.get(name), LoginFailed):
+        return "unknown"
+    return "yes" if is_healthy else "no"
 
 
 def _query_again(run: Run, views: Views) -> Views:
@@ -95,7 +100,7 @@ def _show(run: Run, views: Views, printed_later: Sequence[Reason] = ()) -> list[
             }
         )
         took = f"{view.took:.1f} ms" if healthy else ""
-        verdict = YES_NO[healthy]
+        verdict = health_cell(member.name, views, is_healthy=healthy)
         cells.append((member.name, member.address, verdict, took, statement(error)))
     columns = ("member", "endpoint", "healthy", "took", "reason")
     run.emit(

@@ -4,9 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
+from etcdops.errors import HostsFailed, LoginFailed, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.tasks.repair.plan import RepairPlan
+
+
+def only_logins_failed(views: Views) -> bool:
+    """Return whether hosts failed, but each of them only at the login or at sudo."""
+    errors = views.errors.values()
+    return bool(errors) and all(isinstance(error, LoginFailed) for error in errors)
 
 
 def final_error(
@@ -18,7 +24,8 @@ def final_error(
     """
     error: OpsError = Unhealthy(summary, details=[*others, *plan.problems])
     if not views:  # the fault is probably here, so keep the hints about SSH
-        error = HostsFailed([*views.errors.values()])
+        hint = "the cluster's state is unknown" if only_logins_failed(views) else ""
+        error = HostsFailed([*views.errors.values()], hint=hint)
     elif views.errors:
         error.exit_code = HostsFailed.exit_code
     error.procedures = plan.procedures

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -35,8 +35,8 @@ from etcdops.remote.hosts import tls_stage
 from etcdops.remote.hosts.tls_stage import STAGE
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.status.collect import Situation, collect_situation
-from etcdops.tasks.status.health import YES_NO
-from etcdops.tasks.status.report_problems import final_error
+from etcdops.tasks.status.health import health_cell
+from etcdops.tasks.status.report_problems import final_error, only_logins_failed
 from etcdops.tasks.status.verdict import (
     Verdict,
     damaged_certificates,
@@ -126,43 +126,49 @@ def _show(
         return
     # The plan sums up the failed connections, which would otherwise fill every row.
     blocked = {port.reason.message for port in situation.closed_ports if verdict.plan}
-    store = situation.store
-    scheduled = verdict.scheduled
-    rotation = situation.ca_rotation
+    views = situation.views
     limit = quota_and_defrag.quota_in_config(situation.config.cluster.all_settings)
-    last = "store not read" if situation.store_error else _last_backup(store, scheduled)
-    summary_line = headline(document, situation.views, last)
+    last = "store not read"
+    if not situation.store_error:
+        last = _last_backup(situation.store, verdict.scheduled)
+    summary_line = headline(document, views, last)
     run.ui.result(summary_line, Style.BAD if verdict.reasons else Style.GOOD)
+    notes = [*filter(None, _notes(situation, verdict, document))]
+    # The errors explain the table, so they follow it directly.
+    above, below = (notes, []) if verdict.reasons else ([], notes)
+    for note in above:
+        run.ui.result(str(note))
     run.ui.table(
         COLUMNS,
-        [_status_cells(row, limit, blocked) for row in verdict.rows],
-        printed_later=[
-            *damaged_certificates(situation.views, verdict.rows),
-            *verdict.reasons,
-        ],
+        [_status_cells(row, views, limit, blocked) for row in verdict.rows],
+        printed_later=[*damaged_certificates(views, verdict.rows), *verdict.reasons],
     )
-    backup = situation.config.backup
-    # A local store without a copy of this directory is of no use on another machine.
-    is_store_portable = backup.s3 or backup.sftp or backup.include_folder
-    about_backups = (
-        scheduled and backup_line(scheduled),
-        not store.window
-        and verdict.back_to
-        and describe_earliest_time(verdict.back_to),
-        store.window and describe_window(store.window),
-        verdict.cost,
-        is_store_portable and situation.recovery_hint,
-        situation.upkeep,
-    )
-    for note in (
-        *(() if verdict.plan.is_outage else about_backups),
-        rotation and f"{rotation}; {rotation.hint}",
-        document["transport"] and f"transport: {document['transport']}",
-        document["downgrade"],
-        unfinished_upgrade(situation.views),
-    ):
-        if note:
-            run.ui.result(str(note))
+    for note in below:
+        run.ui.result(str(note))
+
+
+def _notes(
+    situation: Situation, verdict: Verdict, document: Mapping[str, Any]
+) -> Iterator[object]:
+    """Yield the notes on backups and unfinished changes, some of which may be empty."""
+    if not verdict.plan.is_outage:
+        window = situation.store.window
+        yield verdict.scheduled and backup_line(verdict.scheduled)
+        if window:
+            yield describe_window(window)
+        elif verdict.back_to:
+            yield describe_earliest_time(verdict.back_to)
+        yield verdict.cost
+        backup = situation.config.backup
+        # A local store without a copy of this directory is useless on another machine.
+        if backup.s3 or backup.sftp or backup.include_folder:
+            yield situation.recovery_hint
+        yield situation.upkeep
+    if rotation := situation.ca_rotation:
+        yield f"{rotation}; {rotation.hint}"
+    yield document["transport"] and f"transport: {document['transport']}"
+    yield document["downgrade"]
+    yield unfinished_upgrade(situation.views)
 
 
 def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP) -> str:
@@ -170,6 +176,7 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
 
     For example: 'prod is healthy: 3 of 3 members, etcd 3.7.4, last backup 2 h ago'.
     """
+    name = document["cluster"]
     if document["healthy"]:
         state = "is healthy"
     elif split := find_split_brain(views):
@@ -178,7 +185,12 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
         state = "rejects all writes because its quota is full"
     elif has_quorum(views):
         state = "is serving but unhealthy"
+        if only_logins_failed(views) and all(view.healthy for view in views.values()):
+            state = f"is serving, but the state of {', '.join(views.errors)} is unknown"
     elif views.errors and not has_lost_quorum(views):
+        if only_logins_failed(views):
+            hosts = f"{len(views.errors)} of {len(views.names)} hosts"
+            return f"the state of {name} is unknown: login or sudo failed on {hosts}"
         state = "is not responding"
     elif all(view.is_new for view in views.values()):
         state = "is not deployed on these hosts"
@@ -190,7 +202,7 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     parts = [f"{healthy} of {len(rows)} members"]
     if versions:
         parts.append(f"etcd {' and '.join(versions)}")
-    return f"{document['cluster']} {state}: {', '.join([*parts, backup])}"
+    return f"{name} {state}: {', '.join([*parts, backup])}"
 
 
 def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
@@ -231,7 +243,7 @@ def describe_schedule(backup: ScheduleStatus) -> str:
 
 
 def _status_cells(
-    row: dict[str, Any], limit: int, omitted_errors: Collection[str] = ()
+    row: dict[str, Any], views: Views, limit: int, omitted_errors: Collection[str] = ()
 ) -> tuple[str, ...]:
     """Return the table cells for one member, leaving unknown values empty.
 
@@ -246,7 +258,7 @@ def _status_cells(
     return (
         row["member"],
         row["role"],
-        YES_NO[row["healthy"]],
+        health_cell(row["member"], views, is_healthy=row["healthy"]),
         row.get("version", ""),
         size,
         str(row.get("raft_term", "")),

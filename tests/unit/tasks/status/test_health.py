@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from etcdops.errors import HostError, OpsError, Unhealthy, Unreachable
+from etcdops.errors import HostError, LoginFailed, OpsError, Unhealthy, Unreachable
+from etcdops.formats.etcd import known_bugs
 from etcdops.formats.etcd.etcdctl_output import RestoreState, View
 from etcdops.formats.etcd.why_unhealthy import IN_OLD_CLUSTER
 from etcdops.output.terminal import TerminalInfo
@@ -186,6 +187,66 @@ def test_health_json_spends_nothing_on_a_plan(run_with, monkeypatch, capsys, sta
     assert errors.endswith("inv status\n")
 
 
+# The wording is that of a dead host, because only the type may decide.
+DENIED = LoginFailed(AWAY.message)
+UNKNOWN = "the state of etcd-cluster is unknown: login or sudo failed on"
+
+
+@pytest.mark.parametrize(
+    ("answers", "headline", "cells"),
+    [
+        ([DENIED] * 3, f"{UNKNOWN} 3 of 3 hosts", "unknown unknown unknown"),
+        ([silent(), DENIED, DENIED], f"{UNKNOWN} 2 of 3 hosts", "no unknown unknown"),
+        (
+            [OK, OK, DENIED],
+            "etcd-cluster is serving, but the state of etcd03 is unknown:",
+            "yes yes unknown",
+        ),
+        (
+            [OK, silent(), DENIED],
+            "etcd-cluster is serving but unhealthy:",
+            "yes no unknown",
+        ),
+        ([WAITING, DENIED, DENIED], "etcd-cluster is down", "no unknown unknown"),
+        (
+            [DENIED, DENIED, AWAY],
+            "etcd-cluster is not responding:",
+            "unknown unknown no",
+        ),
+        ([AWAY] * 3, "etcd-cluster is not responding:", "no no no"),
+    ],
+)
+def test_failed_login_leaves_the_state_unknown(
+    run_with, capsys, answers, headline, cells
+):
+    for task in (health.health, status.status):
+        assert fail(task, run_with(*answers)).exit_code == HostError.exit_code
+        lines = capsys.readouterr().out.splitlines()
+        rows = [line.split() for line in lines if line.startswith(" etcd0")]
+        assert [row[2] for row in rows] == cells.split()
+    assert lines[0].startswith(headline)
+
+
+@pytest.mark.parametrize("as_json", [True, False], ids=["json", "text"])
+@pytest.mark.parametrize("task", [health.health, status.status])
+@pytest.mark.parametrize("third", [DENIED, AWAY], ids=["denied", "dead"])
+def test_error_calls_the_state_unknown_unless_a_host_is_dead(
+    run_with, capsys, task, third, as_json
+):
+    fail(task, run_with(DENIED, DENIED, third, json=as_json))
+    assert ("state is unknown" in capsys.readouterr().err) is (third is DENIED)
+
+
+@pytest.mark.parametrize("answers", [OUTAGE, [OK, OK, AWAY]], ids=["down", "serving"])
+def test_errors_of_status_follow_its_table_directly(
+    run_with, monkeypatch, capsys, answers
+):
+    monkeypatch.setattr(status, "unfinished_upgrade", lambda views: "a note")
+    fail(status.status, run_with(*answers))
+    shown = capsys.readouterr().out
+    assert shown.index("a note") < shown.index(" member ")
+
+
 @pytest.mark.parametrize("as_json", [True, False], ids=["json", "text"])
 def test_health_outlasts_a_short_pause_in_both_modes(
     run_with, monkeypatch, capsys, as_json
@@ -266,6 +327,25 @@ def test_doctor_omits_findings_that_distract_from_the_plan(
     table = capsys.readouterr().out
     texts = ("skewed", "sluggish", "not running", "inv status")
     assert [text for text in texts if text in table] == expected
+
+
+@pytest.mark.parametrize(
+    ("show_all", "as_json"), [(False, False), (True, False), (False, True)]
+)
+def test_known_problems_take_one_line_unless_all_is_asked_for(
+    run_with, monkeypatch, capsys, show_all, as_json
+):
+    monkeypatch.setattr(doctor, "DOCTOR_RULES", {"release": doctor.releases.release})
+    monkeypatch.setattr(known_bugs, "MINOR_BUGS", {"is slow": {"3.5.0": "3.5.37"}})
+    old = [view(name, status=status_of(name, version="3.5.30")) for name in NAMES]
+    fail(doctor.doctor, run_with(*old, json=as_json), show_all=show_all)
+    shown = capsys.readouterr().out
+    (line,) = [line for line in shown.splitlines() if "etcd 3.5.30" in line]
+    is_brief = not (show_all or as_json)
+    assert ("GHSA-6vch" in line and "is slow" in line) is not is_brief
+    assert ("has known problems; 3.5.37 fixes them" in line) is is_brief
+    assert ("inv doctor --all" in shown) is is_brief
+    assert "inv upgrade 3.5.37" in shown
 
 
 def test_unreachable_host_does_not_hide_the_advice_for_another_member(run_with, capsys):

@@ -79,7 +79,7 @@ def test_database_size_is_shown_with_its_share_of_the_quota(
         "db_size": size,
         "db_in_use": size,
     }
-    assert status._status_cells(row, quota)[4] == shown
+    assert status._status_cells(row, HostResults({}), quota)[4] == shown
 
 
 @pytest.mark.parametrize(
