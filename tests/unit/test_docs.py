@@ -156,14 +156,12 @@ def test_readme_commands_are_part_of_the_tutorial() -> None:
     assert [line for line in lines if line not in typed] == [], (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
-    assert lines[-4].startswith("etcdops init --from="), (
+    assert lines[-2].startswith("etcdops init --from="), (
         "make README.md, docs/tutorial.md and docs/install.md agree"
     )
-    assert lines[-3:] == [
-        "./inv restore latest",
-        'sudo loginctl enable-linger "$USER"',
-        "./inv upkeep.schedule",
-    ], "make README.md, docs/tutorial.md and docs/install.md agree"
+    assert lines[-1] == "./inv restore latest", (
+        "make README.md, docs/tutorial.md and docs/install.md agree"
+    )
 
 
 @pytest.mark.parametrize(

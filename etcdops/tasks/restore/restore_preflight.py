@@ -77,7 +77,7 @@ def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refus
                     " could read and write that cluster's data",
                     hint=(
                         f"move {config.pki.dir} away so that the restore creates new"
-                        " CAs; see docs/restore.md#create-a-staging-copy"
+                        " CAs; see docs/rehearse.md"
                     ),
                     kind="pki-of-other-cluster",
                 )

@@ -1,4 +1,4 @@
-"""Run the README's production setup under load, lose everything, and recover.
+"""Run the tutorial's production setup under load, lose everything, and recover.
 
 ETCDOPS_PRODUCTION_SECONDS sets how long the application writes. Bundling and retention
 depend on the real clock, so only a run of two hours or more checks them. Pass -s to
@@ -22,6 +22,7 @@ import pytest
 
 from etcdops.paths import ROOT
 from etcdops.tasks.lab.machine import Machine
+from tests.support import tutorial
 from tests.support.clients.writer import Background, b64, context, post
 from tests.support.cluster.members import address
 from tests.support.hosts import NAMES, PLACE, Hosts
@@ -104,6 +105,12 @@ def readme_commands(heading: str) -> list[list[str]]:
     return [re.findall(r"(?m)^[^#\n].*", block) for block in blocks]
 
 
+def backup_setup_commands() -> list[str]:
+    """Return the commands of the tutorial's steps 2 and 3."""
+    steps = tutorial.PAGE.partition("\n## 2. ")[2].partition("\n## 4. ")[0]
+    return [command.typed for command in tutorial.commands(steps)]
+
+
 def run(operator: Reader, *commands: str) -> None:
     for command in commands:
         done = operator.types(command)
@@ -162,9 +169,9 @@ def test_two_commands_recover_every_key_after_a_store_outage(
     The same archiver process must survive the outage, and its memory must not grow.
     """
     ((mkdir, init, *deploy),) = readme_commands("Deploy on your own hosts")
-    # test_tutorial.py runs the last commands, which schedule upkeep again.
-    production, (init_from, restore, *_) = readme_commands("Go to production")
-    *settings, schedule_backups, linger, schedule_upkeep, status = production
+    ((init_from, restore),) = readme_commands("Go to production")
+    *settings, schedule_backups, linger, schedule_upkeep = backup_setup_commands()
+    status = "./inv status"
     run(reader, mkdir, init)
     reader.uses_local_archive()
     run(reader, *deploy, *settings)
