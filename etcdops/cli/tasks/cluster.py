@@ -84,7 +84,10 @@ def start(run: Run, member: str = "") -> str:
     from etcdops.tasks.deploy.start_stop_restart import start
 
     has_new_members = start(run, run.config.selected_names(member))
-    return "health" if has_new_members else ""
+    if not has_new_members:
+        return ""
+    _carry_over_access(run)
+    return "health"
 
 
 @task(
@@ -133,6 +136,16 @@ def deploy(
         from etcdops.tasks.deploy.new_cluster import record_timeline
 
         record_timeline(run)
+        _carry_over_access(run)
+
+
+def _carry_over_access(run: Run) -> None:
+    from etcdops.remote.cluster.auth_state import is_owed_to_clients
+
+    if is_owed_to_clients(run):
+        from etcdops.tasks.restore.access_cutover import carry_over_access
+
+        carry_over_access(run)
 
 
 def _update_schedule(run: Run, hosts: Sequence[str]) -> Step:

@@ -93,6 +93,18 @@ def update_record(run: Run, *, is_new: bool) -> None:
             AuthRecord(enabled=True).write(keystore.directory)
 
 
+def is_owed_to_clients(run: Run) -> bool:
+    """Return whether pki.dir has client certificates that authentication has limited.
+
+    They stay valid in a new cluster, which must therefore enable it as well.
+    """
+    return bool(
+        run.config.cluster.tls
+        and run.keystore.glob(CLIENTS, "*")
+        and AuthRecord.read(run.keystore).enabled
+    )
+
+
 def read_states(run: Run) -> dict[str, AuthState]:
     def read(host: Host) -> AuthState:
         values = Report(run_client(host, IS_ON_SCRIPT + STATE_SCRIPT))

@@ -8,16 +8,23 @@ from etcdops.errors import OpsError, Refused
 from etcdops.recovery.plan.planner import MISSING_STORE_HINT
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
+from etcdops.remote.cluster import auth_state
 from etcdops.remote.runs.run import Run
 
 
 def confirm_empty_cluster(run: Run, *, start_over: bool = False) -> None:
-    """Raise ``Refused`` if the store has this cluster's data, unless ``start_over``.
+    """Raise ``Refused`` if the store has the cluster's data, unless ``start_over``."""
+    if not start_over:
+        _require_empty_store(run)
+    if auth_state.is_owed_to_clients(run):
+        run.ui.line(
+            "the new cluster will have authentication on, like the previous one, so"
+            " that the certificates in pki.dir keep their limits"
+        )
 
-    If the store cannot be read, warn, and ask for confirmation in a terminal.
-    """
-    if start_over:
-        return
+
+def _require_empty_store(run: Run) -> None:
+    """If the store cannot be read, warn, and ask for confirmation in a terminal."""
     creates = "this creates a new, empty cluster"
     try:
         catalog = Repository(run).catalog()

@@ -14,7 +14,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Self
 
-from etcdops.errors import OpsError, Reason
+from etcdops.errors import NeedsAttention, OpsError, Reason, join_reasons
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.pki.auth_record import AuthRecord
 from etcdops.recovery.execution.restored_snapshot import edited_snapshot
@@ -312,6 +312,18 @@ class AccessCutover:
         self.run.warn_and_continue(str(error), reason)
         if self.ends_on or reason is STILL_ON:
             self.failures.append(reason)
+
+
+def carry_over_access(run: Run) -> None:
+    """Give a new, empty cluster the access limits of the project's previous one."""
+    cutover = AccessCutover.of_restored_cluster(run)
+    if cutover.restored.all_users:
+        return  # the cluster is not new, and only had members added
+    cutover.finish()
+    if cutover.failures:
+        raise NeedsAttention(
+            f"the cluster is running, but {join_reasons(cutover.failures)}"
+        )
 
 
 def _read(run: Run) -> Access:

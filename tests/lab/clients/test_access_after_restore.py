@@ -181,3 +181,17 @@ def test_interrupted_restore_and_recovery_keep_the_limits(
     hosts.each(BARE, ["etcd02", "etcd03"])
     new.inv("recover", "--yes").ok()
     assert is_limited(new) and may(new, "shop", "get /common/a")
+
+
+@pytest.mark.slow
+def test_new_cluster_keeps_the_limits_of_existing_certificates(
+    project: NewProject,
+) -> None:
+    new = project(members=members(HOST))
+    run_all(new, "deploy", "client.add shop /shop/ --read-only")
+    run_all(new, "destroy --yes", "deploy --start-over")
+    assert is_limited(new) and not may(new, "shop", "put /shop/a 1")
+
+    run_all(new, "auth-disable --yes")
+    run_all(new, "destroy --yes", "deploy --start-over")
+    assert not is_on(new)
