@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.support.hosts import Hosts, Project
 
 
@@ -44,3 +45,27 @@ def test_verify_passes_a_good_cluster_and_finds_misconfiguration(
         assert "ca-missing" in cluster.refusal_kinds()
     finally:
         (cluster.directory / "elsewhere").rename(pki)
+
+
+OWN_TESTS = r"""
+def test_site(host, member):
+    assert host.check_output("hostname") == member.name
+    assert host.check_output("id -u") == "0"
+    assert host.service("etcd").is_running
+    assert host.file("/bin/true").content.startswith(b"\x7fELF")
+    assert host.run(r"printf '\377'").stdout_bytes == b"\xff"
+    with host.sudo("etcd"):
+        assert host.user().name == "etcd"
+"""
+
+
+def test_verify_runs_own_tests_with_a_typed_sudo_password(ready_made: Project) -> None:
+    cluster = ready_made.deployed()
+    tests = cluster.directory / "test_site.py"
+    tests.write_text(OWN_TESTS)
+    answers = {"password for opspw": SUDO_PASSWORD}
+    with cluster.changed("ssh", user="opspw"):
+        done = cluster.terminal("verify", "--", str(tests), answers=answers).ok()
+    assert "3 passed" in done.stdout
+    assert done.stdout.count("password for") == 1
+    assert SUDO_PASSWORD not in done.stdout

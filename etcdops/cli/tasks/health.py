@@ -185,8 +185,8 @@ def verify(run: Run) -> None:
 
     Checks files, modes, owners, the systemd unit and the certificates on each
     host, and that clients without a certificate are rejected. Changes nothing.
-    Uses pytest-testinfra, and passes it any arguments after --. Requires
-    passwordless sudo unless the SSH user is root.
+    Uses pytest-testinfra, and passes it any arguments after --, such as a
+    file with your own tests.
     """
     from etcdops.tasks.doctor.start_verify import verify
 

@@ -242,7 +242,7 @@ class SudoPasswords:
         self.calls = CallQueue()
         self._ask = ask
         self._lock = threading.Lock()
-        self._values: dict[str, str] = {}  # by user
+        self.by_user: dict[str, str] = {}
 
     def of(self, host: str, user: str) -> str:
         """Return the password for ``user``, from the environment or from a prompt.
@@ -250,10 +250,10 @@ class SudoPasswords:
         Raise ``HostError`` if neither provides one.
         """
         with self._lock:
-            if user not in self._values:
+            if user not in self.by_user:
                 prompt = f"[sudo] password for {user} on {host}: "
-                self._values[user] = os.environ.get(PASSWORD) or self._prompt(prompt)
-            if not self._values[user]:
+                self.by_user[user] = os.environ.get(PASSWORD) or self._prompt(prompt)
+            if not self.by_user[user]:
                 raise HostError(
                     f"sudo requires a password for {user}",
                     hint=(
@@ -261,7 +261,7 @@ class SudoPasswords:
                         " without a password (NOPASSWD)"
                     ),
                 )
-            return self._values[user]
+            return self.by_user[user]
 
     def _prompt(self, prompt: str) -> str:
         ask = self._ask

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import importlib.util
+import json
 import os
 import subprocess
 import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from etcdops import local_files, paths
 from etcdops.errors import Refused
@@ -15,6 +18,10 @@ from etcdops.pki.layout import CLIENT_CA
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.hosts.preflight.trusted_cas import NEWEST_PKI_HINT
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.fleet import PASSWORD
+
+# The variable that tells pytest from which file descriptor to read the sudo passwords.
+PASSWORD_PIPE = "ETCDOPS_SUDO_PIPE"  # noqa: S105
 
 
 def verify(run: Run) -> int:
@@ -33,8 +40,8 @@ def verify(run: Run) -> int:
             kind="ca-missing",
         )
     run.ui.step(f"Verify {', '.join(run.names)}")
-    # Fail early with one clear error if no host responds, there is no cluster, or sudo
-    # needs a password. Otherwise, each check would fail separately.
+    # Fail early with one clear error if no host responds or there is no cluster, rather
+    # than once per check. This also prompts for the sudo password, which pytest cannot.
     facts = run.fleet.try_all(read_facts)
     if not facts:
         facts.raise_errors()
@@ -44,42 +51,43 @@ def verify(run: Run) -> int:
             hint="to create one: `inv deploy`",
             kind="no-cluster",
         )
-    if needs_password := [name for name in facts if run.fleet[name].open().password]:
-        raise Refused(
-            f"{', '.join(needs_password)}: sudo requires a password, which the checks"
-            " cannot provide",
-            hint=(
-                "allow passwordless sudo, or set ssh.user in config.yaml to an account"
-                " that has it"
-            ),
-            kind="sudo-needs-password",
-        )
+    passwords = run.fleet.password.by_user
     run.close()
     sys.stdout.flush()
-    checks = str(paths.PACKAGE / "verify")
-    # Ignore pytest configuration files, because the working directory may belong to
-    # another project.
-    arguments = [
-        "-c",
-        os.devnull,
-        "--rootdir",
-        checks,
-        # Keep pytest from loading a conftest.py from a parent directory, such as /tmp.
-        f"--confcutdir={checks}",
-        "--import-mode=importlib",
-        "-p",
-        "no:cacheprovider",
-        "-W",
-        "ignore",
-        "-q",
-        checks,
-    ]
+    with spinner.paused():
+        return run_pytest(run.config.path, run.words, passwords)
+
+
+def run_pytest(config: Path, words: Sequence[str], passwords: Mapping[str, str]) -> int:
+    """Run pytest with our plugin and the user's ``words``, and return its exit code.
+
+    It runs as a child process, since more tasks may follow this one. The sudo
+    ``passwords`` go through a pipe, because a failure report can show the environment.
+    """
     # The single-file build must not import from the working directory or PYTHONPATH.
     python = [sys.executable, "-I"] if paths.IS_BUNDLED else [sys.executable]
-    # Use a child process instead of exec(), since more tasks may follow this one.
-    with spinner.paused():
+    arguments = [
+        # Ignore pytest configuration files, because the working directory may belong to
+        # another project.
+        *("-c", os.devnull),
+        "--rootdir=.",
+        *("-p", "etcdops.verify.task_plugin"),
+        *("-p", "no:cacheprovider"),
+        *("-W", "ignore"),
+        "-q",
+    ]
+    environment = {**os.environ, "ETCDOPS_CONFIG": str(config)}
+    environment.pop(PASSWORD, None)
+    if not paths.IS_INSTALLED:  # a clone is not on the path of its own .venv
+        search_path = [str(paths.ROOT), os.environ.get("PYTHONPATH")]
+        environment["PYTHONPATH"] = os.pathsep.join(filter(None, search_path))
+    reader, writer = os.pipe()
+    with os.fdopen(writer, "w") as pipe:
+        json.dump(passwords, pipe)
+    with os.fdopen(reader):
         code = subprocess.call(
-            [*python, "-m", "pytest", *arguments, *run.words],
-            env={**os.environ, "ETCDOPS_VERIFY": str(run.config.path)},
+            [*python, "-m", "pytest", *arguments, *words],
+            env={**environment, PASSWORD_PIPE: str(reader)},
+            pass_fds=[reader],
         )
     return code if code >= 0 else 128 - code
