@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from etcdops.config.settings import Member, SshSection
-from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
+from etcdops.errors import HostError, LockLost, LoginFailed, OpsError, WrongRuntime
 from etcdops.formats.etcd.credentials import Credentials, Denied
 from etcdops.host_results import HostResults
 from etcdops.remote.ssh.clock import Clock
@@ -247,14 +247,14 @@ class SudoPasswords:
     def of(self, host: str, user: str) -> str:
         """Return the password for ``user``, from the environment or from a prompt.
 
-        Raise ``HostError`` if neither provides one.
+        Raise ``LoginFailed`` if neither provides one.
         """
         with self._lock:
             if user not in self.by_user:
                 prompt = f"[sudo] password for {user} on {host}: "
                 self.by_user[user] = os.environ.get(PASSWORD) or self._prompt(prompt)
             if not self.by_user[user]:
-                raise HostError(
+                raise LoginFailed(
                     f"sudo requires a password for {user}",
                     hint=(
                         f"run this in a terminal, or set {PASSWORD}, or allow sudo"
