@@ -16,7 +16,7 @@ from etcdops.errors import Reason
 from etcdops.formats.etcd import flag_values, flags
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.releases import minor
-from etcdops.remote.hosts import desired
+from etcdops.remote.hosts import desired, redact
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.unit_file import unit_lines
 
@@ -61,16 +61,16 @@ def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
         flag = flags.flag_for_variable(name)
         if name in MANAGED_VARIABLES or value in {"", wanted.get(flag), paths.REVOKED}:
             continue
+        shown = redact.variable_value(name, value)
         if not name.startswith("ETCD_"):
-            # Go runtime variables are safe to show, but others may hold secrets.
-            shown = f"{name}={value}" if name.startswith("GO") else name
+            variable = f"{name}={value}" if shown == value else name
             yield (
-                f"etcd.conf has {shown}, {REMOVAL_NOTICE}",
+                f"etcd.conf has {variable}, {REMOVAL_NOTICE}",
                 "to keep it, add it to cluster.unit.Service.Environment",
             )
         elif flag == "trusted-ca-file" and value != paths.CLIENT_CA:
             yield (
-                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}, locking out the"
+                f"etcd.conf has {flag}={shown}, {REMOVAL_NOTICE}, locking out the"
                 " clients of any other CAs in that file",
                 (
                     "to keep them, copy the file to the control machine, then"
@@ -82,17 +82,21 @@ def _conf_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
         # A configured flag with an unedited value is just an older config.yaml value.
         elif flag not in config.cluster.settings or name in edited:
             yield (
-                f"etcd.conf has {flag}={value}, {REMOVAL_NOTICE}",
-                _keep_setting_hint(config, flag, value),
+                f"etcd.conf has {flag}={shown}, {REMOVAL_NOTICE}",
+                _keep_setting_hint(config, flag, value, is_hidden=shown != value),
             )
 
 
-def _keep_setting_hint(config: Config, flag: str, value: str) -> str:
+def _keep_setting_hint(
+    config: Config, flag: str, value: str, *, is_hidden: bool
+) -> str:
     known = flags.known(config.cluster.version)
     if known and flag not in known:
         return f"etcd {config.cluster.version} has no such setting"
     if flag_values.invalid_value_hint(flag, value):
         return "etcd does not accept that value"
+    if is_hidden:
+        return "to keep it, add it to cluster.settings"
     return f"to keep it: `inv config cluster.settings.{flag} {shlex.quote(value)}`"
 
 
@@ -110,15 +114,18 @@ def _unit_drift(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             or is_configured
         ):
             continue
+        shown = redact.unit_value(key, value)
         hint = _keep_unit_key_hint(config, section, key, value)
         if re.search(r"\bETCD_|/etcd +-", value):
             hint = "to keep it, add its settings to cluster.settings"
-        yield f"etcd.service has {key}={value}, {REMOVAL_NOTICE}", hint
+        yield f"etcd.service has {key}={shown}, {REMOVAL_NOTICE}", hint
 
 
 def _keep_unit_key_hint(config: Config, section: str, key: str, value: str) -> str:
     setting = f"cluster.unit.{section}.{key}"
     # A key can occur several times, and `inv config` would replace the other values.
-    if key in config.cluster.unit.get(section, {}) or key.startswith(("Exec", "Env")):
+    may_repeat = key in config.cluster.unit.get(section, {})
+    may_repeat |= key.startswith(("Exec", "Env"))
+    if may_repeat or redact.unit_value(key, value) != value:
         return f"to keep it, add it to {setting}"
     return f"to keep it: `inv config {shlex.join([setting, value])}`"

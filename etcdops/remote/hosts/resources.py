@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 
 from etcdops import paths
 from etcdops.formats.etcd.flags import flag_for_variable
+from etcdops.remote.hosts import redact
 from etcdops.remote.hosts.facts import HostFacts, PathFact, differing_keys
 from etcdops.remote.hosts.script_report import parse_conf
 
@@ -338,6 +339,8 @@ def _metadata_difference(fact: PathFact, kind: str, wanted: Directory | File) ->
 
 def _setting_difference(name: str, old: str | None, new: str | None) -> str:
     flag = flag_for_variable(name)
+    old = old and redact.variable_value(name, old)
+    new = new and redact.variable_value(name, new)
     if new is None:
         return f"removes {flag} {old}"
     if old is None:
