@@ -51,7 +51,7 @@ def distribute(run: Run) -> str:
     return guide_steps.change_files(run, desired.distribute)
 
 
-@task("dry_run", "without", "yes")
+@task("dry_run", "diff", "json", "without", "yes")
 def configure(run: Run) -> str:
     """Step 5 of 7: Write etcd.conf and etcd.service.
 
@@ -92,6 +92,7 @@ def start(run: Run, member: str = "") -> str:
 
 @task(
     "dry_run",
+    "diff",
     "json",
     "without",
     "yes",
@@ -111,7 +112,7 @@ def deploy(
 ) -> None:
     """Set up the cluster, or apply changes made to config.yaml.
 
-        inv deploy --dry-run
+        inv deploy --dry-run --diff
         inv deploy
 
     Combines gen-ca, gen-server-cert, install, distribute, configure and start.

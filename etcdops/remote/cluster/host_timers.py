@@ -73,4 +73,4 @@ def install(
             run.sync.checkpoint()
         step.do()
 
-    return replace(step, do=do)
+    return replace(step, do=do, changes=changes)

@@ -57,6 +57,13 @@ REVOCATION_SETTINGS = {
 }
 CLIENT_CRL_VARIABLE, PEER_CRL_VARIABLE = REVOCATION_SETTINGS
 GUARDED_KEYS = {"Type", "User", "Group", "Environment", "EnvironmentFile", "ExecStart"}
+CUSTOM_LINES_COMMENT = "# From config.yaml\n"
+# How a restart reason names the variables that are not settings of etcd.
+RESTART_CAUSES = {
+    "ETCDOPS_STARTED_WITH": "unit",
+    CA_VARIABLES[paths.CLIENT_CA]: "client CA",
+    CA_VARIABLES[paths.PEER_CA]: "peer CA",
+}
 
 
 @dataclass(frozen=True)
@@ -423,27 +430,33 @@ def restart_reason(
         if not name.startswith(ignored)
     ]
     uses_cas = target.target_stage is not TlsStage.PLAIN
-    if uses_cas and target.pki and _loses_ca(facts, target.pki, sends_cas):
-        names.append(CA_VARIABLES[paths.CLIENT_CA])
+    if uses_cas and target.pki:
+        names += _losing_cas(facts, target.pki, sends_cas)
     flags = [flag_for_variable(name) for name in names if name.startswith("ETCD_")]
-    return ", ".join(flags) or ("unit or CA changed" if names else "")
+    others = [
+        f"{RESTART_CAUSES.get(name, name)} changed"
+        for name in dict.fromkeys(names)
+        if not name.startswith("ETCD_")
+    ]
+    return ", ".join([*flags, *others])
 
 
-def _loses_ca(facts: HostFacts, pki: MemberPki, sends_cas: bool) -> bool:
-    """Return whether etcd may have loaded a CA that it will lose at its next start.
+def _losing_cas(facts: HostFacts, pki: MemberPki, sends_cas: bool) -> list[str]:
+    """Return the variable of each CA file from which etcd may lose a CA at a restart.
 
     This happens with a CA that was added by hand. Restarting now makes the loss
     visible; otherwise the CA's clients might be locked out months later.
     """
     sent = {paths.CLIENT_CA: pki.client_ca, paths.PEER_CA: pki.peer_ca}
     remaining = {} if sends_cas else facts.ca_files
-    return any(
-        fingerprints(facts.trusted_pem(path))
-        - fingerprints(pem.decode())
-        - fingerprints(remaining.get(path, ""))
+    return [
+        CA_VARIABLES[path]
         for path, pem in sent.items()
         if pem
-    )
+        and fingerprints(facts.trusted_pem(path))
+        - fingerprints(pem.decode())
+        - fingerprints(remaining.get(path, ""))
+    ]
 
 
 def _unit(target: DesiredHost) -> bytes:
@@ -497,7 +510,7 @@ def _trust_env(pki: MemberPki) -> bytes | None:
 
 def _unit_lines(sections: Mapping[str, Mapping[str, Any]], section: str) -> str:
     lines = _key_lines(sections.get(section, {}))
-    return lines and f"# From config.yaml\n{lines}"
+    return lines and CUSTOM_LINES_COMMENT + lines
 
 
 def _key_lines(keys: Mapping[str, Any]) -> str:

@@ -76,6 +76,7 @@ class Run:
     path: Path  # the path of config.yaml
     ui: Reporter = field(default_factory=Reporter)
     dry_run: bool = False
+    diff: bool = False  # whether a dry run shows the changed lines of files
     yes: bool = False
     json: bool = False
     is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder

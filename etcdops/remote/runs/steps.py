@@ -9,8 +9,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.client_impact import Effect
 from etcdops.remote.runs.run import Run
 
@@ -23,10 +24,12 @@ class Step:
         lines: The changes, each prefixed with its host, such as "etcd03  systemctl stop
             etcd". Empty if the step only inspects or waits.
         do: Makes the changes and reports progress.
+        changes: The changes behind ``lines`` by host, if --diff should show them.
     """
 
     lines: Sequence[str]
     do: Callable[[], object]
+    changes: Mapping[str, Sequence[Change]] = field(default_factory=dict)
 
     @classmethod
     def on(cls, hosts: Iterable[str], change: str, do: Callable[[], object]) -> Step:

@@ -67,6 +67,8 @@ def change_files(
     record_plan(run, plan)
     if run.dry_run:
         check_config_and_release(run, plan)
+        if group is desired.configure:
+            _warn_of_old_configuration(run, plan)
         return ""
     change_hosts(run, plan, files_by_directory(plan.changes))
     if withheld:
@@ -99,6 +101,8 @@ def _warn_of_old_configuration(run: Run, plan: DeployPlan) -> None:
                 "`inv restart`" if is_installed else "`inv install`; then `inv restart`"
             )
             message = f"etcd still runs with its old configuration ({why})"
+            if run.dry_run:
+                message, hint = f"etcd would need a restart afterward ({why})", ""
             reasons.append(Reason(message, hint, host=name))
     for line in reason_lines(reasons):
         run.ui.warn(line)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 from etcdops import paths
 from etcdops.config.settings import Config
@@ -35,7 +35,7 @@ from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.rolling_restart import Rollback
 from etcdops.remote.cluster.start import restart_unresponsive, start_members
 from etcdops.remote.firewall import ports
-from etcdops.remote.hosts import desired, preflight, tls_stage
+from etcdops.remote.hosts import desired, file_diffs, preflight, tls_stage
 from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -69,7 +69,8 @@ def inspect_and_check(
             form a quorum.
     """
     run.announce_inspection()
-    facts = run.fleet.try_all(read_facts)
+    probes = [file_diffs.CONTENTS] if run.diff else []
+    facts = run.fleet.try_all(lambda host: read_facts(host, also=probes))
     if not (skip_unreachable and facts):
         excluded_hosts.require_others(run, facts)
     if skip_empty and (empty := preflight.data.empty_hosts(run.config, facts)):
@@ -182,7 +183,16 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
         )
     for what in plan.not_compared:
         run.ui.warn(f"not compared with the hosts: {what}")
-    document = {"not_compared": plan.not_compared} if plan.not_compared else {}
+    document: dict[str, object] = {}
+    if plan.not_compared:
+        document["not_compared"] = plan.not_compared
+    if run.diff:
+        diffs = file_diffs.find(run.config, plan.facts, plan.changes_with_timers)
+        document["diffs"] = [asdict(diff) for diff in diffs]
+        if not run.json:
+            for diff in diffs:
+                text = f"{', '.join(diff.hosts)}:\n{diff.diff}"
+                run.ui.data(text, keep_line_breaks=True)
     run.record_plan(plan.lines(), document)
 
 

@@ -78,6 +78,20 @@ class DeployPlan:
         }
 
     @property
+    def changes_with_timers(self) -> Changes:
+        return {
+            name: [
+                *changes,
+                *(
+                    change
+                    for step in self.timers
+                    for change in step.changes.get(name, ())
+                ),
+            ]
+            for name, changes in self.changes.items()
+        }
+
+    @property
     def deferred_changes(self) -> dict[str, list[Change]]:
         """The changes that each member receives immediately before its restart.
 

@@ -82,9 +82,12 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
         held.reached()
         five.sh(led, "systemctl kill -s KILL etcd")
         held.release()
-        run.end().ok()
+        done = run.end().ok()
     assert writer.lost() == {}
     assert five.sh("etcd02", "systemctl is-active etcdops-backup.timer") == "active"
+    assert "etcdops-backup" not in done.stderr
+    assert done.stdout.count(phrase("done")) == 1
+    assert phrase("could not promote") not in done.stderr
     ours.inv("snapshot.unschedule").ok()
     is_whole(ours, five, *NAMES)
 

@@ -660,7 +660,12 @@ def test_no_restart_for_a_value_with_quotes() -> None:
             {},
             "auto-compaction-retention, log-level",
         ),
-        (config(unit={"Service": {"Nice": 5}}), {}, "unit or CA changed"),
+        (config(unit={"Service": {"Nice": 5}}), {}, "unit changed"),
+        (
+            config(unit={"Service": {"Nice": 5}}, settings={"log-level": "debug"}),
+            {},
+            "log-level, unit changed",
+        ),
         (config(members=("etcd01", "etcd02", "etcd03", "etcd04")), {}, ""),
         (
             config(members=({"name": "etcd01", "address": "192.0.2.99"}, *NAMES[1:])),
@@ -679,6 +684,7 @@ def test_no_restart_for_a_value_with_quotes() -> None:
         "an initial setting of each start",
         "two settings",
         "unit",
+        "setting and unit",
         "one more member",
         "another address",
     ],
@@ -705,8 +711,8 @@ def test_removed_setting_requires_a_restart() -> None:
 @pytest.mark.parametrize(
     ("pki", "why"),
     [
-        (replace(PKI, client_ca=ca("another")), "unit or CA changed"),
-        (replace(PKI, peer_ca=ca("peer") + ca("another")), "unit or CA changed"),
+        (replace(PKI, client_ca=ca("another")), "client CA changed"),
+        (replace(PKI, peer_ca=ca("peer") + ca("another")), "peer CA changed"),
         (replace(PKI, peer_ca=b"# since 2026\n" + ca("peer")), ""),
         (
             replace(
