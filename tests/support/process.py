@@ -143,9 +143,10 @@ class Process:
 def assert_no_markup(words: Sequence[str], output: str) -> None:
     """Fail if a command in ``output`` still has its backticks (see output/markup.py).
 
-    Help texts and the pages of the manual are exempt, also inside a shell script.
+    Help texts, the manual's pages and diffs are exempt, also inside a shell script.
     """
-    if {"help", "--help", "-h", "--list"}.isdisjoint(" ".join(words).split()):
+    exempt = {"help", "--help", "-h", "--list", "--diff"}
+    if exempt.isdisjoint(" ".join(words).split()):
         assert MARKUP.findall(output) == [], words
 
 
