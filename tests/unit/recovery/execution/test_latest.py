@@ -87,6 +87,7 @@ def test_future_dates_are_judged_by_the_host_clocks(
         damaged=[],
         skipped={},
         denied={},
+        protected=set(),
         archived={},
         batch_size=32,
         manifests=lambda: [backup],

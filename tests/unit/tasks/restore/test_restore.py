@@ -508,6 +508,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             damaged=[],
             skipped={},
             denied={},
+            protected=set(),
             archived={},
             batch_size=32,
         )
