@@ -91,6 +91,17 @@ class Backups:
             case Backup(name):
                 return self._by_name(name)
 
+    def identify(self, snapshot: Snapshot) -> Snapshot:
+        """Give a file the manifest of this cluster's backup with the same SHA-256.
+
+        A file from `backup FILE` has no manifest of its own.
+        """
+        if not snapshot.manifest:
+            for manifest in self.repository.catalog().own_backups:
+                if manifest.sha256 == snapshot.info.sha256:
+                    return replace(snapshot, manifest=manifest)
+        return snapshot
+
     def _by_name(self, name: str) -> Snapshot:
         for manifest in self.repository.manifests():
             if name in (manifest.name, manifest.file):

@@ -73,7 +73,8 @@ class RestoreRequest:
         with open_source_backups(self.of_cluster, own) as backups:
             match source:
                 case LocalFile() | Backup():
-                    return without_wal(backups, backups.find(source))
+                    snapshot = backups.identify(backups.find(source))
+                    return without_wal(backups, snapshot)
                 case Latest():
                     return latest_in_store(backups, source)
                 case AtTime() | AtRevision():

@@ -139,6 +139,7 @@ def restore_again(
             on_hosts={},
             work=Path(),
             find=lambda stored: source,
+            identify=lambda snapshot: snapshot,
         )
         monkeypatch.setattr(request, "latest_in_store", lambda *_: source)
         monkeypatch.setattr(request, "without_wal", lambda *_: source)
