@@ -15,6 +15,7 @@ from typing import BinaryIO
 from etcdops import local_files
 from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.canary_writes import CanaryTail
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.recovery.data_dir.files import BROKEN
@@ -39,6 +40,7 @@ class ScannedWal:
         last_member_change: The last entry that changes the cluster's members, or 0. The
             entry that adds the first member of a new cluster does not count.
         last_write: The last readable entry that may change keys, users or roles.
+        canary_tail: The last entries, in which only the canary has written.
         tail_problem: Why entries may be missing after the last one, or ''.
         is_torn: Whether the WAL ends with a partially written record.
         damaged_files: The names of the files that contain a damaged region.
@@ -58,6 +60,7 @@ class ScannedWal:
     terms: dict[int, int] = field(default_factory=dict)
     last_member_change: int = 0
     last_write: wal.Position = field(default_factory=wal.Position)
+    canary_tail: CanaryTail = field(default_factory=CanaryTail)
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> ScannedWal:
@@ -207,6 +210,7 @@ class ScannedWal:
             ranges[-1] = range(ranges[-1].start, entry.index + 1)
         elif entry.index > self.last:
             ranges.append(range(entry.index, entry.index + 1))
+            self.canary_tail.restart(wal.Position(entry.term, entry.index - 1))
         if entry.term not in self.terms:
             self.terms[entry.term] = entry.index
         elif not entry.data:  # a leader's own empty entry is the first of its term
@@ -214,8 +218,10 @@ class ScannedWal:
         if not (request := parse_request(entry)):
             return
         self.members.add(request.member)
+        position = wal.Position(entry.term, entry.index)
         if request.is_write:
-            self.last_write = wal.Position(entry.term, entry.index)
+            self.last_write = position
+        self.canary_tail.add(position, request)
         if request.kind == "compact":
             self.compactions.append(entry.index)
         if version := new_cluster_version(LoggedRequest(entry.data, request)):

@@ -29,6 +29,8 @@ from etcdops.recovery.execution.latest import (
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.member_wal import FOREVER
 from etcdops.recovery.plan.omitted_writes import (
+    CanaryLookup,
+    no_canary,
     omitted_write_reasons,
 )
 from etcdops.recovery.plan.planner import Plan, plan_fork
@@ -53,24 +55,32 @@ MAX_REVISION_TIMES = 5000  # keeps the manifest within its size limit
 NEARLY_FULL = 0.8  # as a fraction of the quota
 
 
-def snapshot_at(backups: Backups, target: PointTarget) -> Snapshot:
+def snapshot_at(
+    backups: Backups, target: PointTarget, canary: CanaryLookup = no_canary
+) -> Snapshot:
     """Return the cluster's entire state at a time or right after a revision."""
     executor = Executor.with_hosts(backups, target.timeline)
     while True:
         with executor.attempt():
             snapshot = _at_point(executor, executor.plan(target))
             break
-    _show_omitted_writes(executor, snapshot, backups.run.ui.line)
+    _show_omitted_writes(executor, snapshot, canary, backups.run.ui.line)
     return snapshot
 
 
-def without_wal(backups: Backups, snapshot: Snapshot) -> Snapshot:
+def without_wal(
+    backups: Backups, snapshot: Snapshot, canary: CanaryLookup = no_canary
+) -> Snapshot:
     """Return ``snapshot`` as is, after warning about the stored writes it omits."""
-    _show_omitted_writes(Executor.of_store(backups), snapshot, backups.run.ui.warn)
+    _show_omitted_writes(
+        Executor.of_store(backups), snapshot, canary, backups.run.ui.warn
+    )
     return snapshot
 
 
-def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
+def latest_in_store(
+    backups: Backups, target: Latest, canary: CanaryLookup = no_canary
+) -> Snapshot:
     """Return the cluster's state after the last write in the store."""
     run = backups.run
     backups.repository.require_store()
@@ -82,18 +92,21 @@ def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
                 break
     assert snapshot.manifest  # it came from the store
     warn_about_latest(executor, snapshot.name, snapshot.manifest, target.timeline)
-    _show_omitted_writes(executor, snapshot, run.ui.warn)
+    _show_omitted_writes(executor, snapshot, canary, run.ui.warn)
     return snapshot
 
 
 def _show_omitted_writes(
-    executor: Executor, snapshot: Snapshot, show: Callable[[str], None]
+    executor: Executor,
+    snapshot: Snapshot,
+    canary: CanaryLookup,
+    show: Callable[[str], None],
 ) -> None:
     catalog = executor.stored
     manifest = snapshot.manifest
     id_ = manifest.cluster_id if manifest else "unknown"
     for reason in omitted_write_reasons(
-        catalog, id_, snapshot.info.revision, executor.damage
+        catalog, id_, snapshot.info.revision, executor.damage, canary
     ):
         show(reason.text)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import pairwise
 
 from etcdops.errors import Reason
@@ -30,26 +30,36 @@ from etcdops.recovery.store.manifest import Manifest, describe_other_cluster
 UNDO = (
     "to return to the data from before the last restore, losing all writes since then"
 )
+# Returns the revisions of a timeline, after a given one, that the canary has written.
+CanaryLookup = Callable[[str, int], Collection[int]]
+
+
+def no_canary(timeline: str, revision: int) -> Collection[int]:
+    return ()
 
 
 def omitted_write_reasons(
-    catalog: Catalog, id_: str, revision: int, damage: Damage
+    catalog: Catalog,
+    id_: str,
+    revision: int,
+    damage: Damage,
+    canary: CanaryLookup = no_canary,
 ) -> Iterator[Reason]:
     """Yield the stored writes omitted by restoring timeline ``id_`` to ``revision``.
 
     These are the later writes of that timeline, and the writes of other timelines that
-    were stored after it started. Each revision counts as one write. ``catalog`` must
-    cover the store alone.
+    were stored after it started. Each revision that is not the canary's counts as one
+    write. ``catalog`` must cover the store alone.
     """
     if all(record.cluster_id != id_ for record in catalog.history.records):
         yield from _possibly_omitted_writes(catalog, damage)
         return
     for timeline in catalog.timelines.values():
         if timeline.id == id_:
-            writes = _writes_after(timeline, revision)
+            writes = _writes_after(timeline, revision, canary)
             where = f"after revision {revision}"
         else:
-            writes = _writes_on_other_timeline(catalog, timeline, id_)
+            writes = _writes_on_other_timeline(catalog, timeline, id_, canary)
             where = f"from timeline {timeline.id}"
         if writes:
             hint = _restore_hint(catalog, timeline, damage)
@@ -68,12 +78,17 @@ def _possibly_omitted_writes(catalog: Catalog, damage: Damage) -> Iterator[Reaso
             )
 
 
-def _writes_after(timeline: Timeline, revision: int) -> str:
-    writes = timeline.stored_revision - revision
+def _writes_after(timeline: Timeline, revision: int, canary: CanaryLookup) -> str:
+    last = timeline.stored_revision
+    writes = last - revision
+    if writes > 0:
+        writes -= sum(number <= last for number in canary(timeline.id, revision))
     return count(writes, "stored write") if writes > 0 else ""
 
 
-def _writes_on_other_timeline(catalog: Catalog, other: Timeline, id_: str) -> str:
+def _writes_on_other_timeline(
+    catalog: Catalog, other: Timeline, id_: str, canary: CanaryLookup
+) -> str:
     """Describe the writes of ``other`` that are not in timeline ``id_``, if any."""
     history = catalog.history
     before = other.until(catalog.timeline(id_).began).stored_revision
@@ -84,14 +99,14 @@ def _writes_on_other_timeline(catalog: Catalog, other: Timeline, id_: str) -> st
     # A timeline that was never chosen did not start from the chosen timeline's data.
     was_never_chosen = all(record.cluster_id != id_ for record in history.switches)
     if before and not (was_never_chosen and other.id in history.chosen):
-        return _writes_after(other, before)
+        return _writes_after(other, before, canary)
     first, _ = other.known_revisions()
     began = min(
         record.order for record in history.records if record.cluster_id == other.id
     )
     if other.bases and first > 1 and other.began - began > MAX_RESTORE_DURATION:
         return "all stored writes"  # retention deleted the record of its first revision
-    return _writes_after(other, first)
+    return _writes_after(other, first, canary)
 
 
 def _restore_hint(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:

@@ -19,10 +19,10 @@ from typing import Any, Self
 
 from etcdops import host_scripts
 from etcdops.errors import OpsError, Refused, Unhealthy
+from etcdops.formats.etcd_files.canary_writes import PREFIX
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import line_splitter
 
-PREFIX = "/etcdops/canary/"
 # Seconds between writes. Together with etcdctl's startup time, this gives about ten
 # writes per second.
 PAUSE = 0.05

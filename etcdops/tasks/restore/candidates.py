@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from operator import attrgetter
 
+from etcdops.formats.etcd_files.canary_writes import CanaryTail
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -88,6 +89,7 @@ class Trace:
     Attributes:
         origin: The member or backup that has the writes, or ``ARCHIVE``.
         problem: Why nothing can keep them, or '' if they are readable.
+        canary_tail: For a WAL, the last entries, in which only the canary has written.
     """
 
     source: str
@@ -95,6 +97,7 @@ class Trace:
     last_write: Position = field(default_factory=Position)
     revision: int = 0
     problem: str = ""
+    canary_tail: CanaryTail | None = field(default=None, compare=False)
 
 
 class Kind(IntEnum):

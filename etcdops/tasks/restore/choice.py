@@ -7,7 +7,7 @@ A database has no checksums, so it can be wrong without any error. The rules are
 2. Of the remaining candidates, the newest is chosen. If another one still differs from
    it, only the operator can decide.
 3. Every write of which there is a trace must be in the chosen candidate, unless it is
-   unreadable.
+   unreadable or the canary's.
 
 ``next_lead`` says what else is worth reading before the choice is final. See
 candidates.py for the terms, and search.py for the reading itself.
@@ -326,7 +326,34 @@ def _omitted(
         if candidate not in accepted
     }
     for origin in dict.fromkeys(trace.origin for trace in traces):
+        if _adds_only_canary_writes(evidence, origin, chosen):
+            continue
         trace = next(trace for trace in traces if trace.origin == origin)
         if evidence.trusted and origin in wrong and not trace.problem:
             trace = replace(trace, problem=f"it differs from {evidence.trusted}")
         yield trace
+
+
+def _adds_only_canary_writes(
+    evidence: DataEvidence, origin: str, chosen: Candidate
+) -> bool:
+    """Return whether the WAL of ``origin`` shows that ``chosen`` has its real writes.
+
+    The canary must also account for every later revision, because a database can be
+    ahead of its WAL.
+    """
+    traces = [trace for trace in evidence.traces if trace.origin == origin]
+    copies = [other for other in evidence.candidates if other.origin == origin]
+    tails = [trace.canary_tail for trace in traces if trace.last_write.index]
+    if not tails or any(_conflict(evidence, chosen, copy) for copy in copies):
+        return False
+    revision = max(
+        [*(trace.revision for trace in traces), *(copy.revision for copy in copies)]
+    )
+    for tail in tails:
+        if not (tail and chosen.reaches(tail.after)):
+            return False
+        omitted = sum(entry > chosen.position.index for entry in tail.entries)
+        if not omitted or revision > chosen.revision + omitted:
+            return False
+    return True

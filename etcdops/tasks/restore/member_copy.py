@@ -123,10 +123,11 @@ class MemberCopy:
         source = f"the data of {self.name}"
         if self.is_unknown:
             return [Trace(source, self.name, UNKNOWN_END)]
-        traces = [Trace(source, self.name, self.wal.last_write)]
-        if problem := self.wal.tail_problem:
+        wal = self.wal
+        traces = [Trace(source, self.name, wal.last_write, canary_tail=wal.canary_tail)]
+        if problem := wal.tail_problem:
             # Only its database can show how far the member had got.
-            end = self.wal.end
+            end = wal.end
             damaged = replace(end, index=end.index + 1) if self.rebuilt else UNKNOWN_END
             traces.append(Trace(source, self.name, damaged, problem=problem))
         return traces

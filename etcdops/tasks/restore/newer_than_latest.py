@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from etcdops.formats.etcd_files.canary_writes import MAX_REVISIONS
 from etcdops.formats.etcd_files.wal import Position
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.lost_writes import rollback
@@ -43,8 +44,11 @@ def check(
     if not is_parent:
         _add_revisions(search, old)
     choice = search.choice_so_far()
-    if not choice.losses:  # a damaged database has no revision, and any can lag
+    # A damaged database has no revision, any can lag, and none says who has written.
+    if all(trace.revision - revision <= MAX_REVISIONS for trace in choice.losses):
         _add_wals(search, entry)
+        choice = search.choice_so_far()
+    if not any(trace.revision for trace in choice.losses):
         choice = search.choose()
     # The other copies only show what is omitted, since none can take its place.
     choice = replace(choice, rivals=(), refuted=(), witnesses=())

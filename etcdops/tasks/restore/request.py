@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cached_property
 
 from etcdops.recovery.execution.restored_snapshot import (
     latest_in_store,
@@ -17,6 +18,7 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_ref import Backup, Latest, LocalFile
 from etcdops.tasks.restore import newer_than_latest
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.canary_revisions import CanaryRevisions
 from etcdops.tasks.restore.from_member import snapshot_member
 from etcdops.tasks.restore.from_set_aside import read_set_aside
 from etcdops.tasks.restore.old_cluster import OldCluster
@@ -47,6 +49,10 @@ class RestoreRequest:
         """Whether the source belongs to a different cluster."""
         return self.of_cluster not in ("", self.backups.run.config.cluster.name)
 
+    @cached_property
+    def canary(self) -> CanaryRevisions:
+        return CanaryRevisions(self.backups.repository, self.old)
+
     def inspect_store(self, *, is_restored: bool) -> StaleDirectory:
         """List the store, and return what the project directory is missing from it.
 
@@ -63,22 +69,22 @@ class RestoreRequest:
         own = self.backups
         source = self.source
         old = self.old
+        canary = self.canary.in_store
         if isinstance(source, MemberSource):
             snapshot = snapshot_member(own, old, source.name, self.overrides)
-            return without_wal(own, snapshot)
+            return without_wal(own, snapshot, canary)
         if isinstance(source, SetAsideSource):
-            return without_wal(
-                own, read_set_aside(own, old, source.name, self.overrides)
-            )
+            snapshot = read_set_aside(own, old, source.name, self.overrides)
+            return without_wal(own, snapshot, canary)
         with open_source_backups(self.of_cluster, own) as backups:
             match source:
                 case LocalFile() | Backup():
                     snapshot = backups.identify(backups.find(source))
-                    return without_wal(backups, snapshot)
+                    return without_wal(backups, snapshot, canary)
                 case Latest():
-                    return latest_in_store(backups, source)
+                    return latest_in_store(backups, source, canary)
                 case AtTime() | AtRevision():
-                    return snapshot_at(backups, source)
+                    return snapshot_at(backups, source, canary)
 
     def check_omitted_writes(self, snapshot: Snapshot) -> None:
         """Refuse or warn if no member serves, and the hosts may have later writes."""

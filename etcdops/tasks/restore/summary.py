@@ -7,13 +7,10 @@ from itertools import filterfalse
 from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count, format_size
-from etcdops.recovery.lost_writes import rollback
-from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.take_over import check_take_over
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import describe_age
-from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts import connected_clients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import host_lines
@@ -34,9 +31,8 @@ def show_summary(request: RestoreRequest, cutover: ApplicationCutover) -> None:
     """
     repository = request.backups.repository
     run = repository.run
-    old = request.old
     snapshot = cutover.snapshot
-    _show_data(repository, old, snapshot)
+    _show_data(request, snapshot)
     # Only the snapshot of a running member records its entry. The undo has already
     # looked for later writes.
     manifest = snapshot.manifest
@@ -57,9 +53,9 @@ def show_summary(request: RestoreRequest, cutover: ApplicationCutover) -> None:
         run.ui.line(snapshot.coverage)
 
 
-def _show_data(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
+def _show_data(request: RestoreRequest, snapshot: Snapshot) -> None:
     """Describe the snapshot, and compare it with the running cluster."""
-    run = repository.run
+    run = request.backups.run
     info = snapshot.info
     manifest = snapshot.manifest
     summary_line = (
@@ -84,21 +80,20 @@ def _show_data(repository: Repository, old: OldCluster, snapshot: Snapshot) -> N
         )
     run.ui.line(summary_line)
     create.warn_about_v2_keys(run)
-    restore_preflight.warn_of_new_settings(run, old)
+    restore_preflight.warn_of_new_settings(run, request.old)
     if info.auth_enabled:
         users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(
             f"authentication is enabled in this snapshot, whose users are {users};"
             " any that client.add did not create get their old passwords back"
         )
-    _show_running_cluster(repository, old, snapshot)
+    _show_running_cluster(request, snapshot)
 
 
-def _show_running_cluster(
-    repository: Repository, old: OldCluster, snapshot: Snapshot
-) -> None:
+def _show_running_cluster(request: RestoreRequest, snapshot: Snapshot) -> None:
     """Show the current cluster's clients, and what it will lose."""
-    run = repository.run
+    run = request.backups.run
+    old = request.old
     manifest = snapshot.manifest
     if not old.statuses:
         run.ui.line("no member is responding")
@@ -117,8 +112,6 @@ def _show_running_cluster(
         connected = f"{count(len(clients), 'client host')} connected"
     newer = old.revision - snapshot.info.revision
     lost = ""
-    if newer > 0:
-        lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"
     is_other_cluster = (
         manifest
         and manifest.cluster_id
@@ -126,18 +119,14 @@ def _show_running_cluster(
     )
     # After a revision bump or a rollback, or across clusters, the difference in
     # revisions is not the number of lost writes.
-    if is_other_cluster or newer >= BUMP or _has_rolled_back(repository):
+    if is_other_cluster or newer >= BUMP or request.canary.has_rolled_back:
         lost = "; everything that is not in this snapshot will be lost"
+    elif newer > 0:
+        newer -= len(request.canary.after(snapshot.info.revision))
+        lost = "; only the canary has written since the snapshot"
+        if newer:
+            lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"
     run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
-
-
-def _has_rolled_back(repository: Repository) -> bool:
-    """Return whether the cluster has reverted to older data.
-
-    If so, it has reused revisions that refer to different writes in the backups.
-    """
-    views = query_members(repository.run, also=rollback.PROBES)
-    return rollback.find(repository, views) is not None
 
 
 def swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:

@@ -1,0 +1,130 @@
+"""The canary's writes do not count as lost, and every other write does."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.formats.etcd_files.wal import Position
+from etcdops.recovery.data_dir.key_comparison import KeyComparison
+from etcdops.recovery.data_dir.wal_scan import ScannedWal
+from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.omitted_writes import omitted_write_reasons
+from etcdops.tasks.restore.canary_revisions import CanaryRevisions, History
+from etcdops.tasks.restore.candidates import Candidate, Trace
+from etcdops.tasks.restore.choice import DataEvidence, choose
+from etcdops.tasks.restore.member_copy import MemberCopy
+from tests.support.builders import host_wals
+from tests.support.builders.wal_archives import ID, catalog
+from tests.unit.recovery.plan.situations import ARCHIVE, BACKUPS
+
+KEY = b"/etcdops/canary/0123456789abcdef"
+LEASE = 7
+
+
+def put(key: bytes, lease: int = LEASE) -> bytes:
+    return message((4, message((1, key), (2, b"1"), (3, lease))))
+
+
+def delete(key: bytes, end: bytes = b"") -> bytes:
+    return message((5, message((1, key), (2, end))))
+
+
+def revoke(lease: int) -> bytes:
+    return message((9, message((1, lease))))
+
+
+REAL = put(b"/orders/1")
+CANARY = [put(KEY), put(KEY), delete(KEY), revoke(LEASE)]
+MISSING = None
+# The entries that follow the backup, the revisions that they add, and whether they
+# count as lost.
+CASES = {
+    "canary": (CANARY, 3, False),
+    "canary whose lease expired": ([put(KEY), revoke(LEASE)], 2, False),
+    "write before": ([REAL, *CANARY], 4, True),
+    "write between": ([put(KEY), REAL, put(KEY)], 3, True),
+    "write after, not yet in the database": ([*CANARY, REAL], 3, True),
+    "another lease expired": ([*CANARY, revoke(LEASE + 1)], 4, True),
+    "similar key": ([put(KEY + b"/mine")], 1, True),
+    "no lease": ([put(KEY, 0)], 1, True),
+    "range deletion": ([put(KEY), delete(KEY, b"\0")], 2, True),
+    "transaction": ([put(KEY), message((6, message((1, KEY))))], 2, True),
+    "gap before": ([MISSING, *CANARY], 4, True),
+    "database ahead of its WAL": (CANARY, 5, True),
+}
+
+
+def is_loss(
+    directory: Path, requests: list[bytes | None], revisions: int, first: int = 10
+) -> bool:
+    """Return whether a member has more than a backup at entry 10 and revision 5."""
+    records = [
+        (wal.ENTRY, message((1, 0), (2, 1), (3, index), (4, request)))
+        for index, request in enumerate([REAL, *requests], 10)
+        if request and index >= first
+    ]
+    file = directory / f"{0:016x}-{0:016x}.wal"
+    commit = host_wals.commit(10 + len(requests))
+    file.write_bytes(host_wals.encode([*records, commit]) + bytes(1 << 20))
+    copy = MemberCopy(Mock(), "etcd01", directory, wal=ScannedWal.read([file]))
+    assert not copy.wal.tail_problem
+    snapshot = SimpleNamespace(info=SimpleNamespace(revision=5))
+    backup = Candidate("backup", snapshot, Position(0, 10), "backup", "", 5)
+    traces = [Trace("database", "etcd01", revision=5 + revisions), *copy.traces]
+    evidence = DataEvidence([backup], traces, lambda *_: KeyComparison(), backup)
+    return bool(choose(evidence).losses)
+
+
+@pytest.mark.parametrize(("requests", "revisions", "counts"), CASES.values(), ids=CASES)
+def test_only_the_canary_is_discounted_in_a_wal(
+    tmp_path: Path, requests: list[bytes | None], revisions: int, counts: bool
+) -> None:
+    assert is_loss(tmp_path, requests, revisions) == counts
+
+
+@pytest.mark.parametrize(("first", "counts"), [(11, False), (12, True)])
+def test_wal_must_go_back_to_the_backup(
+    tmp_path: Path, first: int, counts: bool
+) -> None:
+    assert is_loss(tmp_path, [put(KEY), *CANARY], 4, first) == counts
+
+
+def response(*changes: tuple[int, bytes]) -> str:
+    events = [
+        {"kv": {"key": base64.b64encode(key).decode(), "mod_revision": revision}}
+        for revision, key in changes
+    ]
+    return json.dumps({"Events": events})
+
+
+def test_watched_revision_is_discounted_only_if_it_changes_nothing_else() -> None:
+    history = History(last=6)
+    history.read(response((2, KEY), (3, b"/a"), (4, KEY), (4, b"/a")))
+    history.read(response((5, KEY))[:-5])
+    history.read(response((6, KEY), (7, KEY)))
+    assert history.canary_revisions == {2, 6}
+    assert not [*history.wait()]
+
+
+@pytest.mark.parametrize(
+    ("timeline", "has_rolled_back", "omitted"),
+    [(0xC1, False, 1), (0xC1, True, 3), (0xC2, False, 3)],
+)
+def test_stored_writes_are_discounted_only_with_the_same_history(
+    timeline: int, has_rolled_back: bool, omitted: int
+) -> None:
+    """The store ends at revision 40."""
+    canary = CanaryRevisions(Mock(), SimpleNamespace(cluster_ids={timeline}))
+    canary.after = lambda revision: {38, 40, 41}
+    canary.has_rolled_back = has_rolled_back
+    store = catalog(ARCHIVE, BACKUPS)
+    (reason,) = omitted_write_reasons(store, ID, 37, NO_DAMAGE, canary.in_store)
+    assert reason.message.startswith(f"this omits {omitted} stored write")
