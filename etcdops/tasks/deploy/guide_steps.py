@@ -17,7 +17,7 @@ from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.hosts.resources import File, Symlink
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.deploy import client_access, trust_changes
+from etcdops.tasks.deploy import client_access, trust_changes, unused_settings
 from etcdops.tasks.deploy.phases import (
     change_hosts,
     check_config_and_release,
@@ -64,6 +64,10 @@ def change_files(
         client_access.warn_of_lockouts(run, [item for item in lockouts if item.host])
         lockouts = [item for item in lockouts if not item.host]
     client_access.confirm_lockouts(run, lockouts)
+    if group is desired.configure:
+        unused = unused_settings.unused_templates(run.config)
+        for line in reason_lines(setting.reason for setting in unused):
+            run.ui.warn(line)
     record_plan(run, plan)
     if run.dry_run:
         check_config_and_release(run, plan)
@@ -102,7 +106,8 @@ def _warn_of_old_configuration(run: Run, plan: DeployPlan) -> None:
             )
             message = f"etcd still runs with its old configuration ({why})"
             if run.dry_run:
-                message, hint = f"etcd would need a restart afterward ({why})", ""
+                message = f"etcd would need a restart afterward ({why})"
+                hint = ""
             reasons.append(Reason(message, hint, host=name))
     for line in reason_lines(reasons):
         run.ui.warn(line)

@@ -62,6 +62,7 @@ def find(run: Run, facts: Facts) -> list[UnusedSetting]:
         *unused_in_config(config),
         *unused_on_hosts(config, facts),
         *unused_on_control_machine(config),
+        *unused_templates(config),
     ]
     if config.firewall:
         for name, host in ports.read_firewalls(run, facts).items():
@@ -78,6 +79,22 @@ def find(run: Run, facts: Facts) -> list[UnusedSetting]:
                 why = "authentication is off"
                 unused.append(UnusedSetting("auth.user", why, "`inv auth-enable`"))
     return unused
+
+
+def unused_templates(config: Config) -> Iterator[UnusedSetting]:
+    """Yield the project's templates/ directory, unless the project is a clone.
+
+    There are no overrides, because the unit contains guards that protect the data.
+    """
+    directory = config.path.parent
+    is_clone = os.path.isdir(directory / "etcdops/cli")  # noqa: PTH112 - never raises
+    if os.path.isdir(directory / "templates") and not is_clone:  # noqa: PTH112
+        yield UnusedSetting(
+            "templates/",
+            "etcdops uses only its own templates",
+            "in config.yaml, set cluster.unit for etcd.service, or cluster.settings"
+            " for etcd.conf",
+        )
 
 
 def unused_in_config(config: Config) -> Iterator[UnusedSetting]:

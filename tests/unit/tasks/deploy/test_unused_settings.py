@@ -9,6 +9,7 @@ import pytest
 from etcdops import atomic_file
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
+from etcdops.paths import ROOT
 from etcdops.remote.firewall.rules import Firewall
 from etcdops.remote.firewall.ufw import Ufw
 from etcdops.remote.runs.local_units import LocalUnits
@@ -122,3 +123,13 @@ def test_ineffective_firewall_clients_are_reported(
     settings = keeping(config(), "10.0.0.0/24", "fd00::/64")
     unused = unused_settings.unused_in_firewall(settings, "etcd01", firewall)
     assert "".join(one.why for one in unused) == why
+
+
+def test_templates_directory_is_reported_except_in_a_clone(tmp_path: Path) -> None:
+    settings = parsed(tmp_path, "", "")
+    assert not list(unused_settings.unused_templates(settings))
+    (tmp_path / "templates").mkdir()
+    (unused,) = unused_settings.unused_templates(settings)
+    assert "cluster.unit" in unused.hint
+    assert "cluster.settings" in unused.hint
+    assert not list(unused_settings.unused_templates(parsed(ROOT, "", "")))
