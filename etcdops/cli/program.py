@@ -7,6 +7,7 @@ completes argument values. Both parse and run tasks the same way; see invoke_hoo
 from __future__ import annotations
 
 import atexit
+import copy
 import gc
 import inspect
 import os
@@ -14,24 +15,27 @@ import signal
 import sys
 import threading
 from contextlib import suppress
+from pathlib import Path
 
 from invoke.exceptions import Exit, UnexpectedExit
 from invoke.parser import Argument
 from invoke.program import Program
 from invoke.util import helpline
 
-from etcdops import __version__, paths, program_name
+from etcdops import __version__, program_name
 from etcdops.cli import (
     completion,
     help_text,
     invoke_hooks,
     parser,
+    project_tasks,
     restore_bytecode_caching,
     usage,
 )
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask
-from etcdops.output import discard, printable
+from etcdops.errors import OpsError, UsageError
+from etcdops.output import Reporter, discard, printable
 from etcdops.output.terminal import TerminalInfo
 
 
@@ -60,6 +64,9 @@ class Inv(Program):
             if failure.result.hide:
                 print(failure, file=sys.stderr, end="")  # noqa: T201
             sys.exit(failure.result.exited)
+        except OpsError as error:  # from connections() in a user's own task
+            Reporter().error(error)
+            sys.exit(error.exit_code)
         except KeyboardInterrupt:
             sys.exit(130)
 
@@ -78,7 +85,7 @@ class Inv(Program):
 
     def _complete(self) -> None:
         """Handle ``--complete -- inv WORDS``, which the completion scripts run."""
-        typed = self.argv[self.argv.index("--") + 2 :] if "--" in self.argv else []
+        typed = self._words_to_complete()
         candidates = completion.candidates(
             typed,
             self.initial_context,
@@ -89,24 +96,59 @@ class Inv(Program):
         print("\n".join(candidates))  # noqa: T201
         raise Exit
 
+    def _words_to_complete(self) -> list[str]:
+        return self.argv[self.argv.index("--") + 2 :] if "--" in self.argv else []
+
     def task_args(self) -> list[Argument]:
         """Omit Invoke's flags for loading other task collections."""
         return []
 
     def load_collection(self) -> None:
-        """Load the built-in tasks, or in a checkout, the tasks from its tasks.py.
-
-        tasks.py adds the developer tasks.
-        """
+        """Load the built-in tasks, and the project's if the command line needs them."""
         restore_bytecode_caching()
-        if paths.IS_INSTALLED or program_name.NAME == program_name.INSTALLED:
-            from etcdops.cli.tasks import ns
-        else:
-            from tasks import ns
+        from etcdops.cli.tasks import ns
 
         for name in ns.task_names:
             ns[name].__doc__ = program_name.with_typed_name(ns[name].__doc__ or "")
         self.collection = ns
+        config = config_path(self.args.config.value)
+        files = project_tasks.find_files(config)
+        if self.core.unparsed and self.core.unparsed[0] not in ns.task_names:
+            project_tasks.explain_skipped_file(config, files, self.core.unparsed[0])
+        if files and self._needs_project_tasks(files):
+            self._load_project_tasks(files)
+
+    def _needs_project_tasks(self, files: list[Path]) -> bool:
+        built_in = self.collection.task_names
+        if self.args.complete.value:
+            return built_in.keys().isdisjoint(self._words_to_complete())
+        if topic := self.args.help.value:
+            return topic not in built_in
+        return not self.core.unparsed or project_tasks.are_needed(
+            self.core.unparsed,
+            self.initial_context,
+            self.collection,
+            project_tasks.declared_names(files),
+        )
+
+    def _load_project_tasks(self, files: list[Path]) -> None:
+        """Add the tasks in ``files``. A broken file stops only its own tasks."""
+        gc.enable()
+        # A copy, because a tasks.py may import the built-in collection and change it.
+        self.collection = copy.deepcopy(self.collection)
+        # Messages would garble the line that the shell is completing.
+        warn = (lambda text: None) if self.args.complete.value else Reporter().warn
+        for file in files:
+            try:
+                own = project_tasks.load(file)
+            except UsageError as error:
+                names = project_tasks.declared_names([file])
+                if (names - self.collection.task_names.keys()) & {*self.core.unparsed}:
+                    raise
+                warn(f"{error.message}; {error.hint}")
+                continue
+            for name in project_tasks.merge(own, self.collection):
+                warn(f"{file}: ignoring '{name}', which is a built-in name; rename it")
 
     def no_tasks_given(self) -> None:
         """List the tasks, which is more useful than Invoke's list of global flags."""
