@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import complete_environment, error_boundary
+from etcdops.errors import HostError
 
 if TYPE_CHECKING:
     from fabric import Connection
     from invoke.context import Context
+
+    from etcdops.remote.ssh import Host
 
 __all__ = ["connections"]
 
@@ -21,13 +25,17 @@ def connections(context: Context) -> dict[str, Connection]:
     built-in tasks. Like any Fabric connection, each opens on first use. Invoke's
     flags, such as ``--echo`` and ``--dry``, apply to its ``run()`` and ``sudo()``.
 
+    If ``sudo()`` needs a password that Invoke does not have, it is read from
+    ETCDOPS_SUDO_PASSWORD or prompted for, once for all connections.
+
     An error in config.yaml is printed, and the program exits with code 2.
 
     Args:
         context: The first argument of your task.
     """
     # Imported here so that `inv --list` does not wait for Fabric.
-    from etcdops.remote.runs.run import Run
+    from etcdops.remote.runs.run import Run, password_prompt
+    from etcdops.remote.ssh import Fleet
     from etcdops.remote.ssh.connect import Connector
 
     complete_environment()
@@ -40,9 +48,27 @@ def connections(context: Context) -> dict[str, Connection]:
             member.name: Connector(config.ssh, config.resolve).connection_to(member)
             for member in config.members
         }
-    for connection in by_name.values():
+    fleet = Fleet(config.members, config.ssh, config.resolve, ask=password_prompt())
+    for name, connection in by_name.items():
         for option in ("dry", "echo", "hide", "pty", "warn"):
             connection.config.run[option] = context.config.run[option]
         connection.config.sudo.password = context.config.sudo.password
         connection.config.timeouts.command = context.config.timeouts.command
+        connection.sudo = partial(_sudo, connection, fleet[name])
     return by_name
+
+
+def _sudo(connection: Connection, host: Host, command: str, **options: Any) -> Any:
+    """Call Fabric's ``sudo()``, after getting the password as the built-in tasks do."""
+    config = connection.config
+    is_dry = options.get("dry", config.run.dry)
+    if config.sudo.password is None and not (is_dry or "password" in options):
+        try:
+            # This also tests the password, and explains why sudo refuses it.
+            config.sudo.password = host.open().password.decode().removesuffix("\n")
+        except HostError as error:
+            error.host = host.name
+            raise
+        finally:
+            host.disconnect()
+    return type(connection).sudo(connection, command, **options)
