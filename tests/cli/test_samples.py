@@ -18,8 +18,12 @@ from typing import Any
 
 import pytest
 
-from etcdops.recovery.project_dir.directory import Origin
+from etcdops.config.load import load_config
+from etcdops.recovery.project_dir import records
+from etcdops.recovery.project_dir.directory import Origin, ProjectDir
 from etcdops.recovery.project_dir.git import FileHistory
+from etcdops.recovery.project_dir.history import History
+from etcdops.recovery.store.factory import open_store
 from tests.compatibility.stored import each_sample, moments_of, put_project
 
 Inv = Callable[..., subprocess.CompletedProcess[str]]
@@ -98,6 +102,36 @@ def test_init_restores_the_project_directory_from_the_store(
     new.mkdir()
     flags = f"--from={desk.directory}/backups", f"--identity={desk.directory}/age.txt"
     assert desk.run("init", *flags, cwd=new, config=new / "config.yaml").returncode == 0
+    assert files_in(new / "pki") == files_in(desk.directory / "pki")
+
+
+@each_sample("folder")
+def test_stored_config_with_an_invisible_character_is_restored(
+    desk: Desk, tmp_path: Path
+) -> None:
+    """Earlier releases ignored these characters, and so stored such files."""
+    directory = ProjectDir(load_config(desk.directory / "config.yaml"))
+    with open_store(directory.config) as store:
+        history = History.read(directory, store)
+        files = dict(records.decrypt(history.copies[0], directory.keys))
+        clean = files["config.yaml"]
+        files["config.yaml"] = clean.replace(
+            b"name: prod", "name:\xa0pr\xadod".encode()
+        )
+        pasted = {
+            "number": history.number + 1,
+            "digest": records.digest_of(files),
+            "encrypted": records.encrypt(files, directory.keys),
+        }
+        record = history.copies[0].record.model_copy(update=pasted)
+        records.add_record(store, record, directory.keys)
+    new = tmp_path / "laptop"
+    new.mkdir()
+    flags = f"--from={desk.directory}/backups", f"--identity={desk.directory}/age.txt"
+    done = desk.run("init", *flags, cwd=new, config=new / "config.yaml")
+    assert done.returncode == 0
+    assert "NO-BREAK SPACE" in done.stderr
+    assert load_config(new / "config.yaml").cluster.name == "prod"
     assert files_in(new / "pki") == files_in(desk.directory / "pki")
 
 

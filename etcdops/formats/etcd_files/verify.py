@@ -152,7 +152,7 @@ def refuse_other_files(path: Path) -> None:
             )
     first_line = file_encoding.decode(start).strip().partition("\n")[0]
     # The text is not shown, because it may be a key or a password.
-    if first_line and first_line.isprintable():
+    if first_line and first_line.isprintable() and "\ufffd" not in first_line:
         raise NotADatabase(
             "is a text file, not a snapshot",
             path=path,

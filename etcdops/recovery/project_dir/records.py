@@ -13,10 +13,13 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import filterfalse
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
+from etcdops import file_encoding
+from etcdops.config import invisible
 from etcdops.errors import DamagedData, OpsError
 from etcdops.recovery.project_dir import seals
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata
@@ -189,7 +192,28 @@ def encrypt(files: Files, keys: AgeKeys) -> str:
 
 
 def decrypt(copy: StoredRecord, keys: AgeKeys) -> Files:
-    """Return the files in a copy.
+    """Return the files in a copy, with a config.yaml that this release can read."""
+    files = decrypt_unchanged(copy, keys)
+    return {**files, CONFIG: _without_invisible_characters(files[CONFIG])}
+
+
+def _without_invisible_characters(config: bytes) -> bytes:
+    """Return config.yaml as the release that stored it understood it.
+
+    Releases up to 0.7.0 read any kind of space as a plain one, and dropped the other
+    invisible characters. Later ones refuse such a file, and so never store one.
+    """
+    text = file_encoding.decode(config)
+    found = invisible.find(text)
+    lines = text.split("\n")
+    for number in found:
+        line = re.sub(r"[^\S\t]", " ", lines[number - 1])
+        lines[number - 1] = "".join(filterfalse(invisible.is_invisible, line))
+    return file_encoding.encode("\n".join(lines), config) if found else config
+
+
+def decrypt_unchanged(copy: StoredRecord, keys: AgeKeys) -> Files:
+    """Return the files in a copy, byte for byte.
 
     Raise ``DamagedData`` if the contents are malformed, a file name is unsafe, or
     config.yaml is missing.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import sys
+import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -17,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from etcdops import file_encoding, local_files
+from etcdops.config import invisible
 from etcdops.config.load import (
     ConfigError,
     check_backup_section,
@@ -264,6 +266,13 @@ def _decrypt_files(
     except OpsError as error:
         run.ui.warn(f"{error}; skipping it")
     else:
+        original = records.decrypt_unchanged(stored, source.keys)[CONFIG]
+        for line, character in invisible.find(file_encoding.decode(original)).items():
+            run.ui.warn(
+                f"{stored.path}: line {line} of its {CONFIG} had an invisible character"
+                f" ({unicodedata.name(character, 'unnamed')}); the line now has the"
+                " value that was in effect"
+            )
         return files
     return None
 
