@@ -10,6 +10,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
 
 
 @task(
+    lock=False,
     words=True,
     help={
         "tier": (
@@ -59,7 +60,9 @@ def test(
     exit_on_failure(code)
 
 
-@task(help={"upgrade": "Use the newest versions that pyproject.toml allows."})
+@task(
+    lock=False, help={"upgrade": "Use the newest versions that pyproject.toml allows."}
+)
 def lock(run: Run, upgrade: bool = False) -> None:
     """Write the lock files from pyproject.toml (needs uv).
 
@@ -74,7 +77,7 @@ def lock(run: Run, upgrade: bool = False) -> None:
     lock(run, upgrade)
 
 
-@task(help={"arch": "x86_64 or aarch64 (default: this machine's)"})
+@task(lock=False, help={"arch": "x86_64 or aarch64 (default: this machine's)"})
 def bundle_(run: Run, arch: str = "") -> None:
     """Build the single-file executable (needs binutils).
 
@@ -89,11 +92,12 @@ def bundle_(run: Run, arch: str = "") -> None:
 
 
 @task(
+    lock=False,
     help={
         "what": "deploy (default), backup, file, past, plan, follow, latency or pauses",
         "rounds": "Number of times to repeat each measurement (default: 5)",
         "size": "Database size in MiB, for --what=backup (default: 300)",
-    }
+    },
 )
 def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> None:
     """Benchmark etcdops against shell scripts in a new lab.
@@ -110,11 +114,12 @@ def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> Non
 
 
 @task(
+    lock=False,
     help={
         "area": "Only this area, named after its file in tests/mutants/areas",
         "only": "Only functions whose names start with this, such as planner._point",
         "again": "Skip the mutants that earlier runs caught",
-    }
+    },
 )
 def mutants(run: Run, only: str = "", again: bool = False, area: str = "") -> None:
     """Run mutation tests to find gaps in the test suite.
@@ -130,6 +135,7 @@ def mutants(run: Run, only: str = "", again: bool = False, area: str = "") -> No
 
 
 @task(
+    lock=False,
     words=True,
     help={"update": "Add the new releases to the tables, and run the upgrade tests"},
 )
@@ -147,7 +153,7 @@ def releases_(run: Run, update: bool = False) -> None:
     review(run, update=update)
 
 
-@task()
+@task(lock=False)
 def docs(run: Run) -> None:
     """Build the manual as a static site with search.
 
@@ -160,7 +166,7 @@ def docs(run: Run) -> None:
     docs(run)
 
 
-@task()
+@task(lock=False)
 def format_(run: Run) -> None:
     """Format the code and sort its imports.
 
@@ -173,7 +179,7 @@ def format_(run: Run) -> None:
     format_(run)
 
 
-@task()
+@task(lock=False)
 def pictures_(run: Run) -> None:
     """Regenerate the manual's images in a new lab.
 

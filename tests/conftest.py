@@ -17,6 +17,7 @@ from hypothesis import settings
 from dev import parts
 from dev.testing import TIERS, WITH_HOSTS
 from etcdops import program_name
+from etcdops.cli import tasks  # noqa: F401 - hints look up the tasks' properties
 from etcdops.tasks.lab import archives
 from tests.support.hosts import Hosts, Project, real
 

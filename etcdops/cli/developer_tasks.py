@@ -23,5 +23,5 @@ def add_developer_tasks(ns: Collection, checkout: Path) -> None:
     group = Collection.from_module(module, name="dev")
     ns.add_task(group.tasks.pop("test"))
     ns.add_collection(group)
-    for name, task in group.tasks.items():
-        task.full_name = f"dev.{name}"
+    for task in group.tasks.values():
+        task.nest_in("dev")

@@ -161,11 +161,11 @@ def _prepare_chain(program: Program) -> None:
     tasks = [program.collection[context.name] for context in program.tasks]
     ours = [task for task in tasks if isinstance(task, OpsTask)]
     followed_tasks[:] = [
-        task.runtime_support_key for task in tasks[:-1] if isinstance(task, OpsTask)
+        task.spec.name for task in tasks[:-1] if isinstance(task, OpsTask)
     ]
     if not ours or len(ours) < len(tasks):
         return
-    if arguments_after_dashes() and not ours[-1].takes_words:
+    if arguments_after_dashes() and not ours[-1].spec.words:
         raise UsageError(
             f"{ours[-1].name} accepts nothing after --", hint="put all flags before it"
         )

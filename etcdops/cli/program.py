@@ -161,16 +161,13 @@ class Inv(Program):
 
     def print_help(self) -> None:
         """Print the grouped task list for ``--help`` without a task."""
-        from etcdops.cli.tasks import GROUPS
-
         if not hasattr(self, "collection"):
             self.load_collection()
         tasks = {name: self.collection[name] for name in self.collection.task_names}
         custom = [name for name, task in tasks.items() if not isinstance(task, OpsTask)]
-        groups = GROUPS | ({"Your own tasks": " ".join(custom)} if custom else {})
         descriptions = {name: helpline(task) or "" for name, task in tasks.items()}
         width = TerminalInfo.of(sys.stdout).width
-        print(help_text.format_task_list(groups, descriptions, self.name, width))  # noqa: T201
+        print(help_text.format_task_list(descriptions, custom, self.name, width))  # noqa: T201
 
     def list_flat(self) -> None:
         """Print the grouped task list, or Invoke's list if given a group or depth."""

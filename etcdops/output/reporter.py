@@ -42,10 +42,10 @@ Progress = Callable[[str, int, int], None]
 class Reporter:
     """The printer for one run's output. All methods are thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, details: bool = False) -> None:
         self._lock = threading.Lock()
         self._position = ""  # see ``position``
-        self.details = False  # list every change, even above MANY_CHANGES
+        self.details = details  # list every change, even above MANY_CHANGES
         self._is_nested = False  # see ``nested``
         self._warned_once: set[str] = set()
         # Called with each printed line, except for tables, JSON, prompts and --echo.

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import inspect
-
-from etcdops.cli.tasks import ns
+from etcdops.task_spec import BUILT_IN
 from tests.support.scenarios.under_go_application import EXEMPT, SCENARIOS
 
 
 def changing_tasks() -> set[str]:
     """Return the tasks that are not declared read-only, or that have exceptions."""
-    names = set()
-    for task in map(ns.__getitem__, ns.task_names):
-        options = inspect.getclosurevars(task.body).nonlocals["options"]
-        if options.unless or not options.read_only:
-            names.add(task.runtime_support_key)
-    return names
+    return {
+        "lab.*" if name.startswith("lab.") else name
+        for name, spec in BUILT_IN.items()
+        if spec.unless or not spec.read_only
+    }
 
 
 def test_every_changing_task_is_included_or_exempt() -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 
 import tasks
-from etcdops.cli.help_text import format_task_list
-from etcdops.cli.tasks import GROUPS, build_collection, ns, tasks_in
+from etcdops.cli.help_text import format_task_list, task_groups
+from etcdops.cli.tasks import build_collection, ns, tasks_in
 from etcdops.paths import ROOT
+from etcdops.task_spec import BUILT_IN
 from tests.support.guide_table import links, table_rows
 
 STEPS = [task.name for task in tasks_in(vars(tasks))]
@@ -20,10 +21,14 @@ def test_table_has_the_steps_of_tasks_py_in_order():
     )
 
 
-def test_second_group_of_the_list_has_the_same_steps():
-    # deploy is in the first group.
-    assert list(GROUPS.values())[1].split() == [s for s in STEPS if s != "deploy"], (
-        "update GROUPS in etcdops/cli/tasks/__init__.py"
+def test_list_shows_the_steps_of_deploy_in_the_order_of_tasks_py():
+    assert task_groups()["Deploy step by step"] == STEPS[: STEPS.index("deploy")]
+
+
+def test_list_shows_every_task_once():
+    listed = format_task_list(dict.fromkeys(ns.task_names, ""), [], "inv", 80)
+    assert sorted(re.findall(r"(?m)^  (\S+)", listed)) == sorted(BUILT_IN), (
+        "declare the task's group in @task"
     )
 
 
@@ -54,7 +59,7 @@ def test_guide_steps_come_from_the_imports_in_tasks_py():
     exec(re.sub(imports, "", source), names)
     remaining = names["ns"].task_names
     assert {*ns.task_names} - {*remaining} == {*STEPS}
-    listed = format_task_list(GROUPS, dict.fromkeys(remaining, ""), "inv", 80).split()
+    listed = format_task_list(dict.fromkeys(remaining, ""), [], "inv", 80).split()
     assert "upgrade" in listed
     assert "gen-ca" not in listed
 

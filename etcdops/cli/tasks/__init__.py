@@ -16,6 +16,7 @@ from invoke.collection import Collection
 from invoke.tasks import Task
 
 from etcdops.cli import invoke_hooks
+from etcdops.cli.task import OpsTask
 from etcdops.cli.tasks import (
     access,
     backup,
@@ -34,41 +35,7 @@ from etcdops.cli.tasks import (
     upgrade,
     upkeep,
 )
-
-# The headings and tasks that `inv --list` shows, in order.
-GROUPS = {
-    "Start here": "lab.demo init config check deploy adopt",
-    "Deploy step by step": (
-        "gen-ca gen-server-cert install distribute configure start health backup"
-        " restore members remove-member add-member keys put del status move-leader"
-    ),
-    "Every day": (
-        "status doctor logs ssh who upgrade downgrade restart reboot upkeep"
-        " upkeep.schedule upkeep.unschedule history"
-    ),
-    "Backups": (
-        "backup restore restore-keys snapshot.list snapshot.changes snapshot.schedule"
-        " snapshot.unschedule snapshot.verify snapshot.prune snapshot.sizes"
-    ),
-    "Keys": "keys get put del watch etcdctl",
-    "Members": (
-        "members add-member remove-member replace-member move-member move-leader"
-        " destroy"
-    ),
-    "Access": (
-        "client.add client.list client.renew client.revoke auth-enable auth-disable"
-        " enable-tls disable-tls certs rotate-certs rotate-ca trust-ca"
-    ),
-    "If something is wrong": (
-        "start stop space compact defrag alarms check-data verify recover"
-        " snapshot.rebuild restore-undo snapshot.drop"
-    ),
-    "For monitoring and scripts": "health monitoring export-metrics",
-    "Practice hosts on this machine": (
-        "lab.up lab.status lab.off lab.on lab.cut lab.heal lab.down lab.box"
-    ),
-}
-GUIDE_STEPS = {"deploy", *GROUPS["Deploy step by step"].split()}
+from etcdops.task_spec import BUILT_IN
 
 
 class UpkeepGroup(Collection):
@@ -93,29 +60,40 @@ def build_collection(
 
     Without ``add_guide_steps``, it has only the guide's steps that are in ``names``.
     """
-    built_in = [task for module in MODULES for task in tasks_in(vars(module))]
+    built_in = [task for task in TASKS if task.name == task.spec.name]
     if not add_guide_steps:
-        built_in = [task for task in built_in if task.name not in GUIDE_STEPS]
-    collection = Collection(*built_in, upkeep.upkeep, *tasks_in(names))
+        built_in = [task for task in built_in if not task.spec.guide_step]
+    collection = Collection(*built_in, *tasks_in(names))
     # Bypass add_collection(), which rejects a name that a task already has.
     collection.collections.update({group.name: group for group in SUBCOLLECTIONS})
     return collection
 
 
+# Within each group, --list shows the tasks in the order of these modules.
 MODULES = (
-    cluster,
+    lab,
     config,
-    health,
-    members,
+    client,
     access,
     certificates,
-    keys,
+    health,
+    cluster,
     backup,
     restore,
+    snapshot,
+    keys,
+    members,
     space,
     monitoring,
     upgrade,
+    upkeep,
 )
+TASKS = [
+    value
+    for module in MODULES
+    for value in vars(module).values()
+    if isinstance(value, OpsTask)
+]
 SUBCOLLECTIONS = (
     Collection.from_module(snapshot),
     Collection.from_module(client),
@@ -123,7 +101,9 @@ SUBCOLLECTIONS = (
     UpkeepGroup("upkeep", upkeep.schedule, upkeep.unschedule),
 )
 
+for subcollection in SUBCOLLECTIONS:
+    for task in subcollection.tasks.values():
+        task.nest_in(str(subcollection.name))
+BUILT_IN.update({task.spec.name: task.spec for task in TASKS})
 ns = build_collection({})
-for name in ns.task_names:
-    ns[name].full_name = name
 invoke_hooks.install()

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.task_spec import UNITS, Group
 
 
-@task("dry_run", "yes")
+@task("dry_run", "yes", group=Group.ACCESS, destructive=True, runtimes=UNITS)
 def auth_enable(run: Run) -> None:
     """Enable etcd authentication (users and roles).
 
@@ -22,7 +23,7 @@ def auth_enable(run: Run) -> None:
     auth_enable(run)
 
 
-@task("dry_run", "yes")
+@task("dry_run", "yes", group=Group.ACCESS, destructive=True, runtimes=UNITS)
 def auth_disable(run: Run) -> None:
     """Disable etcd authentication, keeping the users and roles.
 
@@ -39,6 +40,8 @@ def auth_disable(run: Run) -> None:
     "dry_run",
     "json",
     "yes",
+    group=Group.ACCESS,
+    destructive=True,
     help={
         "close_http": "Stop accepting plain HTTP. Use this once all clients use HTTPS."
     },
@@ -63,6 +66,8 @@ def enable_tls(run: Run, close_http: bool = False) -> None:
     "dry_run",
     "json",
     "yes",
+    group=Group.ACCESS,
+    destructive=True,
     help={
         "close_https": (
             "Stop accepting HTTPS. Use this once all clients use plain HTTP."

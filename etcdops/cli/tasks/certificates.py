@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.task_spec import ANY_RUNTIME, Group
 
 
-@task("dry_run")
+@task("dry_run", group=Group.STEPS, guide_step=True, runtimes=ANY_RUNTIME)
 def gen_ca(run: Run) -> str:
     """Step 1 of 7: Create the certificate authorities (CAs).
 
@@ -25,6 +26,9 @@ def gen_ca(run: Run) -> str:
 
 @task(
     "dry_run",
+    group=Group.STEPS,
+    guide_step=True,
+    runtimes=ANY_RUNTIME,
     help={
         "requests": (
             "Write certificate signing requests instead, for a CA whose key is kept"
@@ -46,7 +50,7 @@ def gen_server_cert(run: Run, requests: bool = False) -> str:
     return gen_server_cert(run, only_requests=requests)
 
 
-@task("dry_run", "without", "yes", sync=Sync.NEVER_BLOCKED)
+@task("dry_run", "without", "yes", group=Group.ACCESS, sync=Sync.NEVER_BLOCKED)
 def rotate_certs(run: Run) -> None:
     """Replace all members' certificates without a restart.
 
@@ -67,6 +71,8 @@ def rotate_certs(run: Run) -> None:
     "json",
     "without",
     "yes",
+    group=Group.ACCESS,
+    destructive=True,
     canary=True,
     sync=Sync.DEPLOYS | Sync.NEW_CAS,
     help={
@@ -101,6 +107,7 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
 
 @task(
     "dry_run",
+    group=Group.ACCESS,
     help={"source": "The CA's certificate file, or a member that already has the CA."},
 )
 def trust_ca(run: Run, source: str) -> None:
@@ -121,6 +128,8 @@ def trust_ca(run: Run, source: str) -> None:
 
 @task(
     "json",
+    group=Group.ACCESS,
+    runtimes=ANY_RUNTIME,
     read_only=True,
     help={
         "days": "Only certificates that expire within this many days (default: all)."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.task_spec import ANY_RUNTIME, Group
 
 PROGRAMS = "apisix, calico, coredns, env, kubernetes, milvus, patroni or traefik"
 UNENFORCED = (
@@ -14,6 +15,8 @@ UNENFORCED = (
 @task(
     "dry_run",
     "yes",
+    group=Group.ACCESS,
+    runtimes=ANY_RUNTIME,
     help={
         "name": "The name of the application, which is also its etcd user name.",
         "prefix": (
@@ -77,7 +80,7 @@ def add(
     )
 
 
-@task("json", read_only=True)
+@task("json", group=Group.ACCESS, runtimes=ANY_RUNTIME, read_only=True)
 def list_(run: Run) -> None:
     """List the applications that have access.
 
@@ -92,6 +95,8 @@ def list_(run: Run) -> None:
 
 @task(
     "dry_run",
+    group=Group.ACCESS,
+    runtimes=ANY_RUNTIME,
     help={
         "name": (
             "The application (default: every application whose certificate expires"
@@ -117,7 +122,14 @@ def renew(run: Run, name: str = "", password: bool = False) -> None:
     (renew_password if password else renew)(run, name)
 
 
-@task("dry_run", "yes", "without", help={"name": "The application."})
+@task(
+    "dry_run",
+    "yes",
+    "without",
+    group=Group.ACCESS,
+    destructive=True,
+    help={"name": "The application."},
+)
 def revoke(run: Run, name: str) -> None:
     """Revoke an application's access, or its leaked key.
 

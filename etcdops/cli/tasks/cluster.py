@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING
 from etcdops import paths
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.task_spec import UNITS, UNITS_AND_PODS, Group
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.steps import Step
 
 
-@task("dry_run", "without")
+@task("dry_run", "without", group=Group.STEPS, guide_step=True)
 def install(run: Run) -> str:
     """Step 3 of 7: Install the etcd release on every host.
 
@@ -35,7 +36,7 @@ def install(run: Run) -> str:
     return guide_steps.change_files(run, desired.install)
 
 
-@task("dry_run", "without", "yes")
+@task("dry_run", "without", "yes", group=Group.STEPS, guide_step=True)
 def distribute(run: Run) -> str:
     """Step 4 of 7: Copy the certificates to every host.
 
@@ -51,7 +52,16 @@ def distribute(run: Run) -> str:
     return guide_steps.change_files(run, desired.distribute)
 
 
-@task("dry_run", "diff", "json", "without", "yes")
+@task(
+    "dry_run",
+    "diff",
+    "json",
+    "without",
+    "yes",
+    group=Group.STEPS,
+    guide_step=True,
+    destructive=True,
+)
 def configure(run: Run) -> str:
     """Step 5 of 7: Write etcd.conf and etcd.service.
 
@@ -68,6 +78,10 @@ def configure(run: Run) -> str:
 
 @task(
     "dry_run",
+    group=Group.STEPS,
+    guide_step=True,
+    runtimes=UNITS,
+    repairs=True,
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
     help={"member": "Only these members (default: all)."},
@@ -91,22 +105,26 @@ def start(run: Run, member: str = "") -> str:
 
 
 @task(
+    "details",
     "dry_run",
     "diff",
     "json",
     "without",
     "yes",
+    group=Group.START,
+    guide_step=True,
+    runtimes=UNITS,
+    runtimes_with={"from_kubeadm": UNITS_AND_PODS},
+    repairs=True,
     canary=False,
     sync=Sync.DEPLOYS,
     help={
-        "details": "List every change instead of only counting them.",
         "from_kubeadm": "Move etcd out of kubeadm's static pods, one member at a time.",
         "start_over": "On empty hosts, create an empty cluster despite its backups.",
     },
 )
 def deploy(
     run: Run,
-    details: bool = False,
     from_kubeadm: bool = False,
     start_over: bool = False,
 ) -> None:
@@ -126,12 +144,10 @@ def deploy(
         paths.BACKUP_TIMER: _update_schedule,
         paths.METRICS_TIMER: _update_metrics,
     }
-    run.ui.details = details
     confirm = partial(_confirm_empty_cluster, start_over=start_over)
     if from_kubeadm:
         from etcdops.tasks.adopt.migrate_from_kubeadm import migrate_from_kubeadm
 
-        run.task = "deploy --from-kubeadm"
         migrate_from_kubeadm(run)
     elif deploy(run, before_first=confirm, timers=timers):
         from etcdops.tasks.deploy.new_cluster import record_timeline
@@ -170,6 +186,9 @@ def _confirm_empty_cluster(run: Run, start_over: bool) -> None:
 @task(
     "dry_run",
     "yes",
+    group=Group.TROUBLE,
+    destructive=True,
+    runtimes=UNITS,
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
     help={"member": "Only these members (default: all)."},
@@ -191,6 +210,8 @@ def stop(run: Run, member: str = "") -> None:
     "dry_run",
     "json",
     "without",
+    group=Group.EVERY_DAY,
+    runtimes=UNITS,
     variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,
@@ -213,6 +234,9 @@ def restart(run: Run, member: str = "") -> None:
 @task(
     "dry_run",
     "json",
+    group=Group.EVERY_DAY,
+    runtimes=UNITS,
+    checks_updates=True,
     variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,

@@ -3,9 +3,17 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, exit_on_failure, task
+from etcdops.task_spec import ANY_RUNTIME, UNITS, UNITS_AND_PODS, Group
 
 
-@task("json", read_only=True)
+@task(
+    "json",
+    group=Group.STEPS,
+    listed_last=True,
+    guide_step=True,
+    runtimes=ANY_RUNTIME,
+    read_only=True,
+)
 def health(run: Run) -> None:
     """Step 7 of 7: Check that every member is healthy.
 
@@ -18,7 +26,9 @@ def health(run: Run) -> None:
     health(run)
 
 
-@task("json", read_only=True)
+@task(
+    "json", group=Group.EVERY_DAY, guide_step=True, runtimes=ANY_RUNTIME, read_only=True
+)
 def status(run: Run) -> None:
     """Show the cluster: members, leader, backups, certificates.
 
@@ -33,7 +43,9 @@ def status(run: Run) -> None:
     status(run)
 
 
-@task("json", read_only=True)
+@task(
+    "json", group=Group.MEMBERS, guide_step=True, runtimes=ANY_RUNTIME, read_only=True
+)
 def members(run: Run) -> None:
     """Show the member list as etcd reports it.
 
@@ -46,7 +58,14 @@ def members(run: Run) -> None:
     members(run)
 
 
-@task("json", read_only=True, help={"all": "Also list the checks that passed."})
+@task(
+    "json",
+    group=Group.EVERY_DAY,
+    runtimes=ANY_RUNTIME,
+    checks_updates=True,
+    read_only=True,
+    help={"all": "Also list the checks that passed."},
+)
 def doctor(run: Run, all_: bool = False) -> None:
     """Find problems in the cluster and suggest fixes.
 
@@ -61,7 +80,13 @@ def doctor(run: Run, all_: bool = False) -> None:
     doctor(run, show_all=all_)
 
 
-@task(words=True)
+@task(
+    group=Group.EVERY_DAY,
+    lock=False,  # the command is the operator's own
+    runtimes=ANY_RUNTIME,
+    forwards=True,
+    words=True,
+)
 def ssh(run: Run) -> None:
     """Log in to a member's host: inv ssh etcd02.
 
@@ -77,6 +102,8 @@ def ssh(run: Run) -> None:
 
 
 @task(
+    group=Group.EVERY_DAY,
+    runtimes=UNITS_AND_PODS,
     variadic=True,
     read_only=True,
     help={
@@ -112,6 +139,9 @@ def logs(
 
 @task(
     "json",
+    group=Group.EVERY_DAY,
+    runtimes=ANY_RUNTIME,
+    takes_keys=True,
     read_only=True,
     help={
         "prefix": "Only keys with this prefix (default: all).",
@@ -134,7 +164,7 @@ def who(run: Run, prefix: str = "", since: str = "1h", hex: bool = False) -> Non
     who(run, prefix, since, in_hex=hex)
 
 
-@task("json", read_only=True)
+@task("json", group=Group.START, runtimes=ANY_RUNTIME, read_only=True)
 def check(run: Run) -> None:
     """Check that the hosts are ready for deploy.
 
@@ -150,7 +180,7 @@ def check(run: Run) -> None:
     check(run)
 
 
-@task("json", read_only=True)
+@task("json", group=Group.TROUBLE, runtimes=ANY_RUNTIME, read_only=True)
 def alarms(run: Run) -> None:
     """Show etcd's alarms: NOSPACE and CORRUPT.
 
@@ -164,7 +194,7 @@ def alarms(run: Run) -> None:
     alarms(run)
 
 
-@task("json", read_only=True)
+@task("json", group=Group.TROUBLE, runtimes=ANY_RUNTIME, read_only=True)
 def check_data(run: Run) -> None:
     """Check that all members have the same data.
 
@@ -177,7 +207,7 @@ def check_data(run: Run) -> None:
     check_data(run)
 
 
-@task(words=True, read_only=True)
+@task(group=Group.TROUBLE, runtimes=UNITS, words=True, read_only=True)
 def verify(run: Run) -> None:
     """Test the files, ports and TLS setup of every host.
 
@@ -195,6 +225,8 @@ def verify(run: Run) -> None:
 
 @task(
     "json",
+    group=Group.EVERY_DAY,
+    runtimes=ANY_RUNTIME,
     read_only=True,
     help={
         "which": "A run ID, part of one, or latest (default: list the runs).",

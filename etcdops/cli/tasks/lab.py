@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.task_spec import ANY_RUNTIME, Group
 
 ENGINE = (
     "The container engine for a new lab: nspawn, podman or docker (default: the first"
@@ -11,6 +12,9 @@ ENGINE = (
 
 
 @task(
+    group=Group.LAB,
+    lock=False,
+    runtimes=ANY_RUNTIME,
     help={
         "hosts": "The number of hosts, from 1 to 99 (default: 3).",
         "release": (
@@ -23,7 +27,7 @@ ENGINE = (
             " including hardened and lived-in (customized) hosts."
         ),
         "engine": ENGINE,
-    }
+    },
 )
 def up(
     run: Run, hosts: int = 3, release: str = "", plain: bool = False, engine: str = ""
@@ -45,7 +49,7 @@ def up(
     up(run, hosts, release, plain=plain, engine=engine)
 
 
-@task()
+@task(group=Group.LAB, lock=False, destructive=True, runtimes=ANY_RUNTIME)
 def down(run: Run) -> None:
     """Delete the lab's hosts and everything on them.
 
@@ -58,7 +62,7 @@ def down(run: Run) -> None:
     down(run)
 
 
-@task("json", read_only=True)
+@task("json", group=Group.LAB, runtimes=ANY_RUNTIME, read_only=True)
 def status(run: Run) -> None:
     """Show which lab hosts are on, off or disconnected.
 
@@ -71,7 +75,7 @@ def status(run: Run) -> None:
     status(run)
 
 
-@task(help={"engine": ENGINE})
+@task(group=Group.START, lock=False, runtimes=ANY_RUNTIME, help={"engine": ENGINE})
 def demo(run: Run, engine: str = "") -> None:
     """Try everything: lab hosts, a cluster, keys, a backup.
 
@@ -84,7 +88,12 @@ def demo(run: Run, engine: str = "") -> None:
     demo(run, engine)
 
 
-@task(help={"name": "The host, such as etcd02."})
+@task(
+    group=Group.LAB,
+    lock=False,
+    runtimes=ANY_RUNTIME,
+    help={"name": "The host, such as etcd02."},
+)
 def off(run: Run, name: str) -> None:
     """Power off a lab host abruptly.
 
@@ -97,7 +106,12 @@ def off(run: Run, name: str) -> None:
     off(run, name)
 
 
-@task(help={"name": "The host, such as etcd02."})
+@task(
+    group=Group.LAB,
+    lock=False,
+    runtimes=ANY_RUNTIME,
+    help={"name": "The host, such as etcd02."},
+)
 def on(run: Run, name: str) -> None:
     """Power on a lab host.
 
@@ -110,7 +124,12 @@ def on(run: Run, name: str) -> None:
     on(run, name)
 
 
-@task(help={"name": "The host, such as etcd02."})
+@task(
+    group=Group.LAB,
+    lock=False,
+    runtimes=ANY_RUNTIME,
+    help={"name": "The host, such as etcd02."},
+)
 def cut(run: Run, name: str) -> None:
     """Disconnect a lab host from the network.
 
@@ -123,7 +142,12 @@ def cut(run: Run, name: str) -> None:
     cut(run, name)
 
 
-@task(help={"name": "The host, such as etcd02."})
+@task(
+    group=Group.LAB,
+    lock=False,
+    runtimes=ANY_RUNTIME,
+    help={"name": "The host, such as etcd02."},
+)
 def heal(run: Run, name: str) -> None:
     """Reconnect a lab host to the network.
 
@@ -136,7 +160,7 @@ def heal(run: Run, name: str) -> None:
     heal(run, name)
 
 
-@task()
+@task(group=Group.LAB, lock=False, runtimes=ANY_RUNTIME)
 def box(run: Run) -> None:
     """Build a Vagrant box for libvirt (needs root).
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 from etcdops.cli.task import Run, task
 from etcdops.errors import UsageError
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.task_spec import ANY_RUNTIME, Group
 
 
 @task(
     "dry_run",
+    group=Group.MEMBERS,
+    guide_step=True,
+    runtimes=ANY_RUNTIME,
     sync=Sync.NEVER_BLOCKED,
     help={
         "to": "The new leader (default: the other voting member with the newest data)."
@@ -30,6 +34,10 @@ def move_leader(run: Run, to: str = "") -> None:
 @task(
     "dry_run",
     "yes",
+    group=Group.MEMBERS,
+    guide_step=True,
+    destructive=True,
+    repairs=True,
     variadic=True,  # to explain that several addresses are not supported
     sync=Sync.NEW_MEMBERS,
     help={
@@ -89,6 +97,9 @@ def _split_login(address: str, ssh: str) -> tuple[str, str]:
 @task(
     "dry_run",
     "yes",
+    group=Group.MEMBERS,
+    guide_step=True,
+    destructive=True,
     sync=Sync.NEVER_BLOCKED,
     on_other_cluster="skip",
     help={"name": "The name, ID or address of the member."},
@@ -114,6 +125,9 @@ def remove_member(run: Run, name: str) -> None:
 @task(
     "dry_run",
     "yes",
+    group=Group.MEMBERS,
+    destructive=True,
+    repairs=True,
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
     on_other_cluster="skip",
@@ -172,6 +186,8 @@ def replace_member(
 @task(
     "dry_run",
     "yes",
+    group=Group.MEMBERS,
+    destructive=True,
     sync=Sync.NEW_MEMBERS,
     help={
         "name": "The name of the member.",
@@ -195,6 +211,8 @@ def move_member(run: Run, name: str, address: str = "") -> None:
 @task(
     "dry_run",
     "yes",
+    group=Group.MEMBERS,
+    destructive=True,
     help={
         "delete_data": (
             "Also delete the data on the hosts, including set-aside data and"

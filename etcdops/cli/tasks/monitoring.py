@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from etcdops.cli.task import Run, task
 from etcdops.cli.tasks.client import UNENFORCED
+from etcdops.task_spec import ANY_RUNTIME, NO_ADOPTED_UNIT, Group
 
 
 @task(
     "dry_run",
+    group=Group.MONITORING,
+    runtimes=ANY_RUNTIME,
     help={
         "dir": "The output directory (default: monitoring).",
         "unenforced": UNENFORCED,
@@ -32,7 +35,13 @@ def monitoring(run: Run, dir: str = "", unenforced: bool = False) -> None:
     write_monitoring(run, dir, unenforced=unenforced)
 
 
-@task("dry_run", help={"remove": "Remove the metrics timer from every host."})
+@task(
+    "dry_run",
+    group=Group.MONITORING,
+    runtimes=NO_ADOPTED_UNIT,
+    runtimes_with={"remove": ANY_RUNTIME},
+    help={"remove": "Remove the metrics timer from every host."},
+)
 def export_metrics(run: Run, remove: bool = False) -> None:
     """Export extra metrics that etcd itself does not provide.
 
@@ -46,7 +55,6 @@ def export_metrics(run: Run, remove: bool = False) -> None:
     from etcdops.tasks.monitoring import export_metrics
 
     if remove:
-        run.task = "export-metrics --remove"
         export_metrics.remove(run)
     else:
         export_metrics.install(run)

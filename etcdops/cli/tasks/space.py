@@ -6,10 +6,13 @@ import sys
 
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.task_spec import ANY_RUNTIME, Group
 
 
 @task(
     "dry_run",
+    group=Group.TROUBLE,
+    runtimes=ANY_RUNTIME,
     sync=Sync.NEVER_BLOCKED,
     help={
         "member": "Only this member (default: all).",
@@ -34,6 +37,9 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
 
 @task(
     "dry_run",
+    group=Group.TROUBLE,
+    destructive=True,
+    runtimes=ANY_RUNTIME,
     sync=Sync.NEVER_BLOCKED,
     help={"keep": "The number of recent revisions to keep (default: 1000)."},
 )
@@ -50,7 +56,14 @@ def compact(run: Run, keep: int = 1000) -> None:
     compact(run, keep)
 
 
-@task("dry_run", "yes", sync=Sync.NEVER_BLOCKED)
+@task(
+    "dry_run",
+    "yes",
+    group=Group.TROUBLE,
+    destructive=True,
+    runtimes=ANY_RUNTIME,
+    sync=Sync.NEVER_BLOCKED,
+)
 def space(run: Run) -> None:
     """Show database sizes; reclaim space above 80 % of the quota.
 

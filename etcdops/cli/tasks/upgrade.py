@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.task_spec import Group
 
 VERSION_HELP = {
     "to": "The etcd version, such as 3.6.16.",
@@ -13,7 +14,14 @@ VERSION_HELP = {
 }
 
 
-@task("dry_run", "json", help=VERSION_HELP, canary=True)
+@task(
+    "dry_run",
+    "json",
+    group=Group.EVERY_DAY,
+    rejects_empty=True,
+    help=VERSION_HELP,
+    canary=True,
+)
 def upgrade(run: Run, to: str = "", plan: bool = False) -> None:
     """Upgrade etcd, one member at a time.
 
@@ -34,7 +42,7 @@ def upgrade(run: Run, to: str = "", plan: bool = False) -> None:
     upgrade(run, to, plan=plan)
 
 
-@task("dry_run", "json", help=VERSION_HELP, canary=True)
+@task("dry_run", "json", group=Group.EVERY_DAY, help=VERSION_HELP, canary=True)
 def downgrade(run: Run, to: str = "", plan: bool = False) -> None:
     """Downgrade etcd, one member at a time.
 

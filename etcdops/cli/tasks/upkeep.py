@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
+from etcdops.task_spec import ANY_RUNTIME, Group
 
 
 @task(
     "dry_run",
     "json",
+    group=Group.EVERY_DAY,
+    runtimes=ANY_RUNTIME,
     sync=Sync.REPORTS_STALE | Sync.OBSERVES,
     on_other_cluster="skip",
     help={
@@ -43,7 +46,7 @@ def upkeep(run: Run, test_notification: bool = False) -> None:
         upkeep(run)
 
 
-@task("dry_run")
+@task("dry_run", group=Group.EVERY_DAY, runtimes=ANY_RUNTIME)
 def schedule(run: Run) -> None:
     r"""Schedule upkeep and the WAL archiver on this machine.
 
@@ -69,7 +72,7 @@ def schedule(run: Run) -> None:
     schedule(run)
 
 
-@task("dry_run", sync=Sync.NEVER_BLOCKED)
+@task("dry_run", group=Group.EVERY_DAY, runtimes=ANY_RUNTIME, sync=Sync.NEVER_BLOCKED)
 def unschedule(run: Run) -> None:
     """Stop upkeep and the WAL archiver on this machine.
 

@@ -2,8 +2,7 @@
 
 The runtime determines where the member's data, binaries and logs are, and how it is
 stopped and started. `inv adopt` records it in adopted.conf on the host, where member.sh
-derives the same information from it. hosts/runtime_support.py lists which tasks support
-each runtime.
+derives the same information from it. Each task declares which runtimes it supports.
 """
 
 from __future__ import annotations

@@ -127,7 +127,7 @@ def _newer_on_hosts(
     backups = executor.backups
     if not backups.repository.is_own:
         return ""
-    is_restore = backups.run.task == "restore"
+    is_restore = backups.run.task.name == "restore"
     on_hosts = backups.on_hosts if is_restore else backups.on_available_hosts
     catalog = executor.stored
     ids = [timeline] if timeline else catalog.history.chosen

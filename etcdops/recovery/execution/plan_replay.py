@@ -200,7 +200,7 @@ class PlanReplay:
         has_several = len(self._executor.catalog.timelines) > 1
         timeline = self._plan.timeline.id if has_several else ""
         restore_command = restore_command_for(AtRevision(last_good, timeline=timeline))
-        if run.task in ("restore", "recover"):
+        if run.task.restores:
             return (
                 "to go back to that point, losing all later writes:"
                 f" {restore_command}; to accept the replayed data"

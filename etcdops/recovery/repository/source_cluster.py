@@ -96,7 +96,7 @@ def open_source_backups(cluster: str, own: Backups) -> Iterator[Backups]:
         yield own
         return
     run = own.run.with_config(source_config(own.run.config, cluster))
-    run.ui = CopyReporter(own.run.ui, cluster)
+    run = run.derive(ui=CopyReporter(own.run.ui, cluster))
     repository = SourceRepository(run, is_optional=True)
     try:
         yield Backups(repository, own.work, own.trusts_wal)

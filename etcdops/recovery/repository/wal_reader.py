@@ -246,7 +246,7 @@ class WalReader:
     def _is_urgent(self) -> bool:
         """Whether the WAL is needed to bring back a timeline that is not serving."""
         is_serving = any(view.has_quorum for view in self.timeline.running.values())
-        return self.run.task in ("restore", "recover") and not is_serving
+        return self.run.task.restores and not is_serving
 
     def _fetch(
         self, name: str, member_wal: MemberWal, number: int, path: Path

@@ -228,7 +228,7 @@ def _restart(run: Run, names: Collection[str]) -> None:
     reasons = {name: "open connections" for name in names if name in healthy}
     preflight.refuse(preflight.restart_safety.unsafe_restart(facts, reasons))
     # The health gate must not wait for the members that are already down.
-    serving = run.with_config(run.config)
-    serving.without = ",".join(name for name in run.config.names if name not in healthy)
+    down = ",".join(name for name in run.config.names if name not in healthy)
+    serving = run.with_config(run.config).derive(without=down)
     with running_canary(serving):
         restart_all(serving, facts, reasons, {})

@@ -114,7 +114,7 @@ def _rollback(run: Run, members: Members, *, has_quorum: bool = True) -> Rollbac
     hint = f"correct or revert {settings} in {run.path.name}"
     if any(pending_settings.saved_files(pending.facts) for pending in members.values()):
         until = "your next deploy"
-        if run.task != "deploy":
+        if run.task.name != "deploy":
             hint += "; then `inv configure`"
             until = "then"
         if run.config.backup.include_folder:  # configure has shared the change

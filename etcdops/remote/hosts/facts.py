@@ -42,7 +42,6 @@ CA_VARIABLES = {paths.CLIENT_CA: "ETCDOPS_CLIENT_CA", paths.PEER_CA: "ETCDOPS_PE
 
 QUERIES = "health status members"  # for etcd-status.sh
 RESPONSE_TIMEOUT = 4  # seconds; a member without quorum never responds
-TASKS_CHECKING_UPDATES = {"reboot", "doctor"}  # the tasks that use ``wants_reboot``
 
 MANAGED_PATHS = (
     paths.CONF_DIR,
@@ -446,7 +445,7 @@ def read_output_and_facts(
         NAMES=" ".join(host.dns_names),
         FOLDER=member.data_path,
         LOG=member.wal_path,
-        ASK_PACKAGES="yes" if host.task in TASKS_CHECKING_UPDATES else "",
+        ASK_PACKAGES="yes" if host.task.checks_updates else "",
     )
     script = partial(
         host.run_with_credentials,

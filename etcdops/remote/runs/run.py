@@ -6,12 +6,13 @@ import os
 import sys
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import copy
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
 from getpass import getpass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from etcdops import local_files, paths
 from etcdops.config.load import load_config
@@ -40,6 +41,7 @@ from etcdops.remote.runs.upkeep_record import forget_followed_advice
 from etcdops.remote.ssh import Clock, Fleet
 from etcdops.remote.ssh.background import Activity
 from etcdops.remote.ssh.cluster_check import ClusterCheck, Policy
+from etcdops.task_spec import NO_TASK, TaskSpec
 from etcdops.tolerated import tolerate
 
 if TYPE_CHECKING:
@@ -70,26 +72,26 @@ class Run:
 
     Connections are opened on first use. Methods such as ``with_config`` return a
     *derived run*, which has a different configuration but shares the lock, the output
-    and, where possible, the connections.
+    and, where possible, the connections. The options are final; ``derive`` returns a
+    run with different ones.
     """
 
-    path: Path  # the path of config.yaml
-    ui: Reporter = field(default_factory=Reporter)
-    dry_run: bool = False
-    diff: bool = False  # whether a dry run shows the changed lines of files
-    yes: bool = False
-    json: bool = False
-    is_cluster_named: bool = True  # False while the name in ``config`` is a placeholder
-    asks_for_passwords: bool = True
-    on_other_cluster: Policy = "refuse"
+    path: Final[Path]  # the path of config.yaml
+    ui: Final[Reporter] = field(default_factory=Reporter)
+    dry_run: Final[bool] = False
+    diff: Final[bool] = False  # a dry run shows the changed lines of files
+    yes: Final[bool] = False
+    json: Final[bool] = False
+    asks_for_passwords: Final[bool] = True
+    on_other_cluster: Final[Policy] = "refuse"
     # The comma-separated members to skip, or None if the task does not support
     # --without.
-    without: str | None = None
-    words: tuple[str, ...] = ()  # the command-line arguments after `--`
-    command: str = ""  # as the operator typed it, for hints
-    task: str = ""  # the task's key in hosts/runtime_support.py
+    without: Final[str | None] = None
+    words: Final[tuple[str, ...]] = ()  # the command-line arguments after `--`
+    command: Final[str] = ""  # as the operator typed it, for hints
+    task: Final[TaskSpec] = NO_TASK
     # How many seconds the canary's writes may stall. 0 disables the canary.
-    max_gap: float = 0.0
+    max_gap: Final[float] = 0.0
     # Raises if the canary's writes have stalled for longer than that.
     check_canary: Callable[[], None] = lambda: None
     # The measurements of the last canary, for --json.
@@ -110,6 +112,7 @@ class Run:
     restarted: set[str] = field(default_factory=set)
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     dependents: Dependents = field(default_factory=Dependents)
+    _is_cluster_named: bool = True  # False while a draft has a placeholder name
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
     # All fleets to close at the end, including those of derived runs.
@@ -134,6 +137,11 @@ class Run:
         Otherwise the edit would be mistaken for a concurrent change and be refused.
         """
         self.config = self._loaded = load_config(self.path)
+
+    def use_draft(self, config: Config, *, is_named: bool) -> None:
+        """Use the ``config`` that this run is about to write to config.yaml."""
+        self.config = config
+        self._is_cluster_named = is_named
 
     @property
     def fleet(self) -> Fleet:
@@ -185,7 +193,7 @@ class Run:
     def _cluster_check(self) -> ClusterCheck | None:
         if self._base:  # a derived run may have the name of a backup's cluster
             return self._base._cluster_check
-        if not self.is_cluster_named:
+        if not self._is_cluster_named:
             return None
         return ClusterCheck(self.config, self.on_other_cluster, self.ui.warn)
 
@@ -319,12 +327,6 @@ class Run:
                 kind="config-changed",
             )
 
-    def set_canary(self, wanted: bool, max_gap: float) -> None:
-        """Enable the canary if ``wanted``, allowing stalls of ``max_gap`` seconds."""
-        if max_gap <= 0:
-            raise UsageError("--max-gap must be a positive number of seconds")
-        self.max_gap = max_gap if wanted else 0.0
-
     @contextmanager
     def locked_operation(
         self, task: str, *, break_lock: bool = False
@@ -395,7 +397,7 @@ class Run:
         several, and config.yaml may be in a different directory.
         """
         operation = self.operation
-        if not operation or operation.has_named_cluster or not self.is_cluster_named:
+        if not operation or operation.has_named_cluster or not self._is_cluster_named:
             return ""
         operation.has_named_cluster = True
         cluster = f"cluster {self.config.cluster.name}"
@@ -505,6 +507,17 @@ class Run:
         explained = HostsFailed(error.reasons, hint=hint)
         explained.procedures = error.procedures
         return explained
+
+    def derive(self, **changes: Any) -> Run:
+        """Return a derived run with different options, output or keystore.
+
+        It uses this run's fleet if there is one, and otherwise connects by itself.
+        """
+        assert changes.keys() <= set(dir(self))
+        other = copy(self)
+        vars(other).pop("excluded", None)  # cached from ``without``
+        vars(other).update(changes)
+        return other
 
     def only(self, names: Sequence[str]) -> Run:
         """Return a derived run whose cluster has only the members ``names``."""

@@ -19,12 +19,11 @@ from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.output.markup import plain
 from etcdops.remote.runs.local_state import LocalRecord
+from etcdops.task_spec import BUILT_IN, NO_TASK
 
 AGAIN = "then `inv upkeep`"
 # Advice to run these tasks becomes obsolete once the data has been replaced.
 DATA_TASKS = ("restore", "recover", "check-data")
-# The tasks of a repair plan, which follow the advice to run status.
-REPAIR_TASKS = ("start", "deploy", "add-member", "replace-member", "recover", "restore")
 # Older records have only the text of each failure. These match what their releases
 # wrote, so they must not follow later changes in wording.
 OLD_ADVICE = r"(inv|etcdops) (-f .+? )?{task}(?![\w-]|\.\w)"
@@ -129,8 +128,9 @@ def forget_followed_advice(config: Config, task: str) -> None:
     last = UpkeepRecord.read(config)
     if not last or task == "upkeep":
         return
-    followed = DATA_TASKS if task in {"restore", "recover"} else [task]
-    if task in REPAIR_TASKS:
+    spec = BUILT_IN.get(task, NO_TASK)
+    followed = DATA_TASKS if spec.restores else [task]
+    if spec.repairs:
         followed = [*followed, "status"]
     current = last.without_advice(followed)
     if current.failed != last.failed:

@@ -17,6 +17,7 @@ from etcdops.host_results import HostResults
 from etcdops.remote.ssh.clock import Clock
 from etcdops.remote.ssh.cluster_check import ClusterCheck
 from etcdops.remote.ssh.host import CommandHooks, Host, HostAccess
+from etcdops.task_spec import NO_TASK, TaskSpec
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connect import Connector
@@ -49,7 +50,7 @@ class Fleet:
         shared: Another fleet, whose connections are reused for the hosts that both have
             in common. They stay open when this fleet is closed.
         clock: Receives the hosts' clock offsets.
-        task: The task's key in hosts/runtime_support.py.
+        task: The properties of the running task.
         cluster_check: Protects the hosts of other clusters.
         is_rolling_back: Returns whether the run is undoing a change.
         on_facts: Receives a host's facts whenever they are read.
@@ -66,7 +67,7 @@ class Fleet:
         hooks: CommandHooks | None = None,
         shared: Fleet | None = None,
         clock: Clock | None = None,
-        task: str = "",
+        task: TaskSpec = NO_TASK,
         cluster_check: ClusterCheck | None = None,
         is_rolling_back: Callable[[], bool] = lambda: False,
         on_facts: Callable[[Any], None] = lambda facts: None,

@@ -22,6 +22,7 @@ from etcdops.remote.ssh.cluster_check import ClusterCheck
 from etcdops.remote.ssh.command_result import CommandResult, last_lines, output_suffix
 from etcdops.remote.ssh.sudo import Session, become_root
 from etcdops.remote.ssh.timeouts import Timeout, TimeoutPolicy
+from etcdops.task_spec import TaskSpec
 from etcdops.tolerated import report_tolerated
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ class HostAccess:
     credentials: Credentials
     hooks: CommandHooks | None
     clock: Clock
-    task: str
+    task: TaskSpec
     cluster_check: ClusterCheck | None
     is_rolling_back: Callable[[], bool]
     on_facts: Callable[[Any], None]

@@ -224,8 +224,8 @@ class Rotation:
                 hint=STATUS_HINT,
                 kind="all-hosts-needed",
             )
-        run.without = None  # so that no hint suggests it
-        return inspect_cluster(run)
+        # The hint for an unreachable host must not suggest --without.
+        return inspect_cluster(run.with_config(run.config).derive(without=None))
 
     def check(self, facts: Facts) -> None:
         """Run the preflight checks, and raise ``Refused`` if the rotation is unsafe."""

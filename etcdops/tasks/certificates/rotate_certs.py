@@ -35,7 +35,7 @@ def rotate_certs(run: Run) -> None:
     started = time.monotonic()
     facts = inspect_cluster(run)
     keystore = run.keystore.for_rotation()
-    run.keystore = keystore
+    run = run.derive(keystore=keystore)
     plan = _plan(run, facts)
     preflight.refuse(tls_checks.hosts_without_forwarding(run))
     run.announce(ClientImpact.INTERRUPTION)

@@ -225,7 +225,9 @@ def _is_dry_run_without_pki(run: Run, facts: Facts) -> bool:
     This happens in a fresh clone that has only config.yaml.
     """
     has_cas = any(fact.has_data and fact.ca_files for fact in facts.values())
-    is_deploy_dry_run = run.dry_run and run.task == "deploy" and run.config.cluster.tls
+    is_deploy_dry_run = (
+        run.dry_run and run.task.name == "deploy" and run.config.cluster.tls
+    )
     return (
         is_deploy_dry_run and has_cas and not any(run.keystore.directory.glob("*.pem"))
     )

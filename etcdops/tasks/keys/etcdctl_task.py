@@ -56,7 +56,7 @@ def etcdctl(run: Run) -> int:
     if not run.words:
         raise UsageError("no command for etcdctl", hint="`inv etcdctl member list`")
     if READ_ONLY_COMMAND.match(shlex.join(run.words)):
-        run.on_other_cluster = "warn"
+        run = run.derive(on_other_cluster="warn")
     return _forward(run, mark_secrets(run.words))
 
 

@@ -17,6 +17,7 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import UpkeepRecord
+from etcdops.task_spec import BUILT_IN
 from etcdops.tasks.backup.backup import backup
 from etcdops.tasks.backup.verify_backup import verify
 from etcdops.tasks.deploy import deploy
@@ -171,7 +172,7 @@ def demo(run: Run, engine: str = "") -> None:
         )
     _up(run, lab, 3)
     remember_config(str(CONFIG))  # so that suggested commands use this config
-    cluster = Run(CONFIG, run.ui, command=run.command, task="deploy")
+    cluster = Run(CONFIG, run.ui, command=run.command, task=BUILT_IN["deploy"])
     with cluster.locked_operation("lab.demo"):
         if deploy.deploy(cluster):
             # The store may have backups of an earlier lab, so start a new timeline.

@@ -48,6 +48,7 @@ from etcdops.remote.hosts import desired, runtime_support, unmanaged_files
 from etcdops.remote.hosts.resources import diff
 from etcdops.remote.runs.local_units import LocalUnits, is_installed
 from etcdops.remote.runs.run import Run
+from etcdops.task_spec import BUILT_IN
 from etcdops.tasks.backup.archiver.follow import archive_once
 from etcdops.tasks.backup.backup import backup as back_up
 from etcdops.tasks.backup.collect import collect
@@ -491,14 +492,14 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
     from a later run.
     """
     for host in state.hosts.values():
-        runtime_support.require("distribute", host.runtime, host.name)
+        runtime_support.require(BUILT_IN["distribute"], host.runtime, host.name)
     guide_steps.change_files(run, desired.distribute, unattended=True)
 
 
 def _delete_old_data(run: Run, state: UpkeepState) -> None:
     run.sync.require_current()
     for name in expired_data_names(state):
-        set_aside.drop(replace(run, yes=True), name)
+        set_aside.drop(run.derive(yes=True), name)
 
 
 def _request_drill(run: Run, state: UpkeepState) -> None:

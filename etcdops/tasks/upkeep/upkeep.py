@@ -357,8 +357,6 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
 
     The job's output goes to stderr, because it is only progress information for upkeep.
     """
-    as_json = run.json
-    run.json = False
     why = ""
     try:
         why = job.due(state)
@@ -366,7 +364,7 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
             return None
         run.ui.step(f"{job.name}: {why}")
         with redirect_stdout(sys.stderr):
-            job.do(run, state)
+            job.do(run.derive(json=False), state)
         return JobResult(job.name, why, "done", "")
     except LockLost:
         raise
@@ -380,8 +378,6 @@ def _run_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         code = Unhealthy.exit_code if isinstance(error, Refused) else error.exit_code
         left = f"{error.label}: {'; '.join(error_texts(error))}"
         return JobResult(job.name, why, "failed", left, code, error)
-    finally:
-        run.json = as_json
 
 
 def _report(

@@ -1,9 +1,9 @@
-"""Run every task that hosts/runtime_support.py allows for a runtime."""
+"""Run every task that supports a runtime."""
 
 from __future__ import annotations
 
 from etcdops.formats.etcd.runtime import Runtime
-from etcdops.remote.hosts.runtime_support import ROWS
+from etcdops.task_spec import BUILT_IN, TaskSpec
 from tests.support.hosts import Project
 
 # The arguments of each task. They are chosen so that no member restarts.
@@ -38,7 +38,6 @@ WORDS = {
 LEFT_OUT = {
     "export-metrics",
     "init",
-    "lab.*",
     "restore-undo",
     "snapshot.drop",
     "snapshot.rebuild",
@@ -50,14 +49,26 @@ LEFT_OUT = {
 FINDINGS = {("check", 5), ("doctor", 5)}
 
 
+def commands() -> dict[str, TaskSpec]:
+    """Return each task, also with each flag that changes its runtimes."""
+    with_flags = {
+        f"{name} --{flag.replace('_', '-')}": spec.given([flag])
+        for name, spec in BUILT_IN.items()
+        for flag in spec.runtimes_with
+    }
+    return dict(sorted((BUILT_IN | with_flags).items()))
+
+
 def failed_tasks(ours: Project, kind: type[Runtime]) -> dict[str, int]:
     """Run the tasks, and return the exit code of each one that fails.
 
     The cluster must have the key /a and a backup.
     """
     failed = {}
-    for task, kinds in ROWS.items():
-        if kind in kinds and task not in LEFT_OUT:
+    # The tasks that support the most runtimes change the least, so they run first.
+    for task, spec in sorted(commands().items(), key=lambda row: -len(row[1].runtimes)):
+        is_left_out = task in LEFT_OUT or task.startswith("lab.")
+        if kind in spec.runtimes and not is_left_out:
             done = ours.inv(*f"{task} {WORDS.get(task, '')}".split())
             if done.code and (task, done.code) not in FINDINGS:
                 print(task, done.stdout, done.stderr)

@@ -208,7 +208,7 @@ def _keys_at(
     run = executor.backups.run
     # A later snapshot cannot verify a value that had already been overwritten, so
     # values that will be written to a cluster never come from the Python replayer.
-    is_read_only = run.task == "get" or run.dry_run
+    is_read_only = run.task.name == "get" or run.dry_run
 
     def read(replay: PlanReplay, wal: WalReplay[Replayer]) -> dict[bytes, KeyValue]:
         replay.advance_to_end(wal)

@@ -20,6 +20,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.recovery.store.local import LocalStore
+from etcdops.task_spec import BUILT_IN
 from tests.support.builders.host_wals import (
     WAL,
     commit,
@@ -119,8 +120,7 @@ def test_wal_is_sent_at_full_speed_only_to_end_an_outage(
     write(host, committed(1, 3))
     wals = timeline(fake_hosts)
     host.program("nice", ': >/var/lib/etcd/throttled; shift 5; exec "$@"')
-    run = fake_hosts.run()
-    run.task = task
+    run = fake_hosts.run().derive(task=BUILT_IN[task])
     assert len([*WalReader(run, wals, tmp_path, 1).entries()]) == 3
     assert host.path("/var/lib/etcd/throttled").exists() is is_throttled
 

@@ -21,6 +21,7 @@ from etcdops.remote.hosts.effective_settings import EffectiveSettings
 from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.resources import Change, File, Symlink, facts_after
 from etcdops.remote.runs.run import Run
+from etcdops.task_spec import BUILT_IN
 from tests.support.builders.cluster_state import VERSION, config, path, serving, view
 from tests.support.builders.runs import build_run
 from tests.support.fakes.fleet import PresetFleet
@@ -114,7 +115,9 @@ def test_hint_says_that_colleagues_receive_a_configured_setting(
     task: str, is_shared: bool
 ) -> None:
     backup = config().backup.model_copy(update={"include_folder": is_shared})
-    run = Mock(config=config().model_copy(update={"backup": backup}), task=task)
+    run = Mock(
+        config=config().model_copy(update={"backup": backup}), task=BUILT_IN[task]
+    )
 
     def hint(facts: HostFacts, changes: list[Change]) -> str:
         pending = find(config(), facts, changes)

@@ -1,8 +1,4 @@
-"""Tests for the table of which tasks support which kinds of member.
-
-Every task must have a row, and an unsupported task must be refused before it changes a
-host.
-"""
+"""A task that does not support a runtime is refused before it changes a host."""
 
 from __future__ import annotations
 
@@ -16,13 +12,14 @@ import pytest
 
 from etcdops import paths
 from etcdops.cli.program import Inv
-from etcdops.cli.tasks import ns
 from etcdops.errors import WrongRuntime
 from etcdops.formats.etcd import runtime
 from etcdops.remote.hosts import runtime_support
 from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.task_spec import TaskSpec
 from tests.support.builders.cluster_state import NAMES, VERSION, address
 from tests.support.fakes.hosts import FakeHosts
+from tests.support.scenarios.every_task import commands
 
 POD = f"MANAGER=kubeadm\nDATA_DIR={paths.STATE_DIR}\n"
 # For each kind, the adoption record on the host and text that the refusal contains.
@@ -46,9 +43,9 @@ WORDS = {
 }
 REFUSED = [
     (task, kind)
-    for task in runtime_support.ROWS
+    for task, spec in commands().items()
     for kind, (record, _) in KINDS.items()
-    if not runtime_support.is_supported(task, runtime.parse(parse_conf(record)))
+    if not isinstance(runtime.parse(parse_conf(record)), spec.runtimes)
 ]
 # These tasks have code of their own for some kinds of member.
 KIND_SPECIFIC = {"deploy", "restore"}
@@ -83,35 +80,20 @@ def inv(command: str) -> object:
     return 0
 
 
-def test_every_task_has_one_row() -> None:
-    """Add each new task to the table in remote/hosts/runtime_support.py."""
-    rows = [
-        runtime_support_key
-        for tasks in runtime_support.TABLE.values()
-        for runtime_support_key in tasks.split(", ")
-    ]
-    assert len(rows) == len(set(rows)), (
-        "list each task once in etcdops/remote/hosts/runtime_support.py"
-    )
-    # tasks.py adds the development tasks, which have no row and need no hosts.
-    tasks = {ns[name].runtime_support_key for name in ns.task_names} - {""}
-    assert {runtime_support_key.split()[0] for runtime_support_key in rows} == tasks, (
-        "list each task once in etcdops/remote/hosts/runtime_support.py"
-    )
-
-
-def test_task_without_a_row_supports_only_the_managed_unit() -> None:
-    assert runtime_support.is_supported("new", runtime.MANAGED_UNIT)
-    assert not runtime_support.is_supported(
-        "new", runtime.parse({"UNIT": "member.service"})
-    )
+def test_task_supports_only_the_managed_unit_by_default() -> None:
+    runtime_support.require(TaskSpec(), runtime.MANAGED_UNIT, "etcd02")
+    adopted = runtime.parse({"UNIT": "member.service"})
+    with pytest.raises(WrongRuntime):
+        runtime_support.require(TaskSpec(), adopted, "etcd02")
 
 
 def test_refusal_names_the_kind_of_member_for_every_task() -> None:
     for task, kind in REFUSED:
         record, text = KINDS[kind]
         with pytest.raises(WrongRuntime, match=text):
-            runtime_support.require(task, runtime.parse(parse_conf(record)), "etcd02")
+            runtime_support.require(
+                commands()[task], runtime.parse(parse_conf(record)), "etcd02"
+            )
 
 
 @pytest.mark.exhaustive

@@ -9,12 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 import etcdops
-from etcdops.cli.tasks import ns
 from etcdops.errors import Reason, Unreachable
 from etcdops.formats.etcd.runtime import Container
 from etcdops.remote.cluster.service import control_members
 from etcdops.remote.cluster.start import start_members
-from etcdops.remote.hosts.runtime_support import ROWS
 from etcdops.remote.runs.dependents import (
     BINDS_TO_HINT,
     CHECK,
@@ -24,6 +22,7 @@ from etcdops.remote.runs.dependents import (
     WANTS_HINT,
     Dependents,
 )
+from etcdops.task_spec import BUILT_IN
 from tests.support.builders.cluster_state import serving
 from tests.support.builders.runs import build_run
 from tests.support.fakes.fleet import FakeFleet
@@ -235,9 +234,7 @@ def test_only_control_members_controls_the_service():
 def test_every_task_that_could_stop_etcd_is_in_the_matrix():
     """A task that supports etcd in another tool's container cannot stop a member."""
     could_stop = {
-        name
-        for name in ns.task_names
-        if not name.startswith("lab.") and Container not in ROWS.get(name, ())
+        name for name, spec in BUILT_IN.items() if Container not in spec.runtimes
     }
     tested = {command.split()[0] for command in (*SCENARIOS, *LEAVE_ETCD_RUNNING)}
     assert could_stop == tested, "update tests/support/scenarios/dependents.py"
