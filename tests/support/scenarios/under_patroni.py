@@ -23,7 +23,7 @@ TESTED = {*f"{ROLLING} {REPAIRS} {TAKEOVER} {GOING_BACK} {DISASTER} {KEYS}".spli
 # The remaining tasks, by the reason why they need no such test.
 LEFT_OUT = {
     "they only change files on the operator's machine": (
-        "config gen-ca gen-server-cert init snapshot.prune upkeep.schedule"
+        "config gen-ca gen-server-cert init monitoring snapshot.prune upkeep.schedule"
         " upkeep.unschedule trust-ca"
     ),
     "it ends the cluster for good, with the warning that stop has": "destroy",
