@@ -19,7 +19,7 @@ from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.output.markup import plain
 from etcdops.recovery.plan.recovery_target import AtTime
 from etcdops.remote.runs.time_args import parse_time
-from etcdops.tasks.restore.hints import RestoreHints
+from etcdops.tasks.restore_keys.hints import RestoreHints
 from tests.support.recordings import kubernetes_registry
 from tests.support.recordings.kubernetes_registry import made_up, one_by_one
 

@@ -25,8 +25,8 @@ from etcdops.recovery.plan.member_wal import TIMES
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history import collect_changes
-from etcdops.tasks.restore import restore_keys, restore_objects, write_objects
-from etcdops.tasks.restore.plan_objects import (
+from etcdops.tasks.restore_keys import restore_keys, restore_objects, write_objects
+from etcdops.tasks.restore_keys.plan_objects import (
     WritePlan,
     make_plan,
     objects_among,

@@ -24,7 +24,7 @@ from etcdops.formats.kubernetes.keys import (
 from etcdops.formats.kubernetes.objects import KubernetesObject, read_objects
 from etcdops.formats.kubernetes.restore_order import ObjectGraph, Objects, is_live
 from etcdops.remote.cluster.key_client import KeyClient
-from etcdops.tasks.restore.write_keys import Stage
+from etcdops.tasks.restore_keys.write_keys import Stage
 
 
 @dataclass(frozen=True)

@@ -25,9 +25,9 @@ from etcdops.remote.cluster.key_client import BATCH
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.history import historical_keys
 from etcdops.tasks.keys.history.historical_keys import live_keys, read_document
-from etcdops.tasks.restore import restore_keys
-from etcdops.tasks.restore.hints import RestoreHints
-from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
+from etcdops.tasks.restore_keys import restore_keys
+from etcdops.tasks.restore_keys.hints import RestoreHints
+from etcdops.tasks.restore_keys.write_keys import BATCH_SIZE, batches, compare
 from tests.support.builders.cluster_state import status, view
 from tests.support.builders.host_wals import set_members
 from tests.support.fakes.fleet import EtcdctlFleet, PresetFleet, ended, run_of

@@ -31,15 +31,15 @@ from etcdops.tasks.keys.history.historical_keys import (
     read_from,
     read_history,
 )
-from etcdops.tasks.restore import write_objects
-from etcdops.tasks.restore.hints import RestoreHints, key_argument
-from etcdops.tasks.restore.plan_objects import (
+from etcdops.tasks.restore_keys import write_objects
+from etcdops.tasks.restore_keys.hints import RestoreHints, key_argument
+from etcdops.tasks.restore_keys.plan_objects import (
     WritePlan,
     objects_among,
     with_current_owners,
 )
-from etcdops.tasks.restore.write_keys import KeyDifferences, compare
-from etcdops.tasks.restore.write_objects import KeyRestorer
+from etcdops.tasks.restore_keys.write_keys import KeyDifferences, compare
+from etcdops.tasks.restore_keys.write_objects import KeyRestorer
 
 MAX_SHOWN_KEYS = 100  # in the plan
 

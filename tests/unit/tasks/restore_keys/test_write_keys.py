@@ -10,8 +10,8 @@ import pytest
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.key_format import KeyValue, request, unchanged_since
 from etcdops.remote.runs.client_impact import OldValues
-from etcdops.tasks.restore import write_keys
-from etcdops.tasks.restore.write_keys import KeyDifferences
+from etcdops.tasks.restore_keys import write_keys
+from etcdops.tasks.restore_keys.write_keys import KeyDifferences
 from tests.support.fakes.clock import FakeClock
 from tests.support.fakes.fleet import FakeFleet, run_of
 

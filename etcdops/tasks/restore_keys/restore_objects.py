@@ -27,11 +27,11 @@ from etcdops.tasks.keys.history.collect_changes import (
     earlier_change_logs,
 )
 from etcdops.tasks.keys.history.historical_keys import read_from
-from etcdops.tasks.restore import write_objects
-from etcdops.tasks.restore.hints import RestoreHints
-from etcdops.tasks.restore.plan_objects import find_harmful
-from etcdops.tasks.restore.write_keys import compare
-from etcdops.tasks.restore.write_objects import KeyRestorer
+from etcdops.tasks.restore_keys import write_objects
+from etcdops.tasks.restore_keys.hints import RestoreHints
+from etcdops.tasks.restore_keys.plan_objects import find_harmful
+from etcdops.tasks.restore_keys.write_keys import compare
+from etcdops.tasks.restore_keys.write_objects import KeyRestorer
 
 DELETION_TIMEOUT = 120  # seconds; a pod's grace period is usually 30
 POLL_INTERVAL = 2  # seconds

@@ -21,15 +21,15 @@ from etcdops.formats.kubernetes.restore_order import ObjectGraph, Objects, is_li
 from etcdops.output import count
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.restore import write_keys
-from etcdops.tasks.restore.hints import RestoreHints
-from etcdops.tasks.restore.plan_objects import (
+from etcdops.tasks.restore_keys import write_keys
+from etcdops.tasks.restore_keys.hints import RestoreHints
+from etcdops.tasks.restore_keys.plan_objects import (
     WritePlan,
     find_harmful,
     make_plan,
     read_current,
 )
-from etcdops.tasks.restore.write_keys import KeyDifferences
+from etcdops.tasks.restore_keys.write_keys import KeyDifferences
 
 # Kubernetes starts emptying a namespace 5 s after it sees the deletion timestamp.
 SETTLE_SECONDS = 10
