@@ -13,24 +13,31 @@ import pytest
 
 from tests.support.machine import REAL, SET_UP, UV, Machine
 
+EXTRAS = ("verify", "without-age", "extras")
+
 
 def test_only_the_first_run_sets_up_the_venv(machine: Machine) -> None:
     words = ["get", "two words", "", 'quo"te', "$HOME *"]
     assert machine.inv(*words) == (0, "|".join(words) + "\n", SET_UP)
     assert len(machine.said("uv venv")) == 1
-    install, verify = machine.said("uv pip")
-    assert verify.endswith(f"-hashes -r {machine.root}/requirements/verify.lock")
+    install, *extras = machine.said("uv pip")
+    assert [command.rpartition("--require-hashes -r ")[2] for command in extras] == [
+        f"{machine.root}/requirements/{name}.lock" for name in EXTRAS
+    ]
     assert install.endswith(f"--no-deps --require-hashes -r {machine.lock}")
     machine.log.write_text("")
     assert machine.inv(*words) == (0, "|".join(words) + "\n", "")
     assert machine.log.read_text() == ""
 
 
-def test_venv_works_without_the_packages_for_verify(machine: Machine) -> None:
-    machine.put("uv", f'case "$*" in *verify.lock) exit 1 ;; esac{UV}')
+@pytest.mark.parametrize("name", EXTRAS)
+def test_venv_works_if_one_extra_is_unavailable(machine: Machine, name: str) -> None:
+    machine.put("uv", f'case "$*" in *{name}.lock) exit 1 ;; esac{UV}')
     code, out, err = machine.inv("x")
     assert (code, out) == (0, "x\n")
-    assert "could not install pytest and testinfra" in err
+    assert [extra for extra in EXTRAS if f"install requirements/{extra}" in err] == [
+        name
+    ]
     assert machine.inv("x") == (0, "x\n", "")
 
 

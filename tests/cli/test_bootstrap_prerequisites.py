@@ -12,7 +12,7 @@ def test_broken_uv_falls_back_to_pip(debian: Machine) -> None:
     debian.put("uv", "exit 127")
     (debian.state / "python3-venv").touch()
     assert debian.inv("x") == (0, "x\n", SET_UP)
-    install, verify = debian.said("pip install")
+    install, verify, _, _ = debian.said("pip install")
     assert verify.endswith("requirements/verify.lock")
     assert install.endswith(f"--no-deps --require-hashes -r {debian.lock}")
     assert debian.said("apt-get") == []
@@ -24,7 +24,7 @@ def test_root_on_debian_installs_the_venv_module(debian: Machine) -> None:
     assert call.startswith("apt-get install -y ")
     assert " python3-venv " in call
     assert call.endswith("noninteractive")
-    assert len(debian.said("pip install")) == 2
+    assert len(debian.said("pip install")) == 4
 
 
 def test_missing_package_lists_are_downloaded(debian: Machine) -> None:
