@@ -11,6 +11,8 @@ from invoke.exceptions import Exit
 
 from etcdops.api import connections
 from etcdops.errors import HostError
+from etcdops.remote.runs import run
+from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 
 
 @pytest.fixture
@@ -66,3 +68,52 @@ def test_invalid_config_exits_with_2(configure):
     with pytest.raises(Exit) as raised:
         connections(Context())
     assert raised.value.code == 2
+
+
+@pytest.fixture
+def sudo(sandbox, configure):
+    sudo = Sudo(sandbox)
+    configure(sudo.sshd.port, user="operator")
+    return sudo
+
+
+@pytest.mark.parametrize(
+    ("mode", "variable", "typed", "prompts"),
+    [("asks", PASSWORD, "", 0), ("asks", "", PASSWORD, 1), ("free", "", "", 0)],
+    ids=["variable", "prompt", "no password needed"],
+)
+def test_sudo_gets_its_password_like_the_built_in_tasks(
+    sudo, monkeypatch, mode, variable, typed, prompts
+):
+    sudo.mode(mode)
+    ask = Ask(typed)
+    monkeypatch.setenv("ETCDOPS_SUDO_PASSWORD", variable)
+    monkeypatch.setattr(run, "password_prompt", lambda: ask)
+    sent = []
+    monkeypatch.setattr(
+        fabric.Connection,
+        "sudo",
+        lambda self, command: sent.append(self.config.sudo.password),
+    )
+    host = connections(Context())["m1"]
+    assert not ask.prompts
+    host.sudo("true")
+    host.sudo("true")
+    assert sent == [variable or typed] * 2
+    assert len(ask.prompts) == prompts
+
+
+def test_wrong_sudo_password_is_explained(sudo, monkeypatch):
+    sudo.mode("asks")
+    monkeypatch.setenv("ETCDOPS_SUDO_PASSWORD", "wrong")
+    with pytest.raises(HostError, match="sudo rejected the password") as raised:
+        connections(Context())["m1"].sudo("true")
+    assert raised.value.host == "m1"
+
+
+def test_dry_sudo_needs_no_password(sudo):
+    sudo.mode("asks")
+    context = Context(Config(overrides={"run": {"dry": True}}))
+    with connections(context)["m1"] as host:
+        assert host.sudo("exit 7", in_stream=False).ok
+    assert not sudo.calls
