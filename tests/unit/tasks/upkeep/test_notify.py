@@ -20,6 +20,7 @@ from typing import Any
 
 import pytest
 
+import tasks
 from etcdops.config.settings import NotifySection
 from etcdops.remote.runs import notify
 from etcdops.remote.ssh.background import in_background
@@ -64,11 +65,11 @@ def test_command_receives_only_failures_as_literal_text(
     "programs",
     [pytest.param(FOR_CHAT, marks=marks_for(*FOR_CHAT))],
 )
-def test_chat_command_from_the_manual_delivers_the_text(programs: list[str]) -> None:
+def test_chat_command_from_the_help_delivers_the_text(programs: list[str]) -> None:
     if not HAS_ALL:
         install(programs)
-    page = Path("docs/upkeep.md").read_text()
-    (command,) = re.findall(r"(jq .* )URL", page)
+    help_text = tasks.ns["upkeep.schedule"].__doc__.replace("\\\n", "")
+    (command,) = re.findall(r"(jq -.* )URL", help_text)
     with chat() as (url, messages):
         assert tell("fail", command=command + url) == []
     assert messages == [SHOWN]
