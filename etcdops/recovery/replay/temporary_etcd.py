@@ -39,8 +39,8 @@ from etcdops.recovery.store.store import batches
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, timeout_for_size
 from etcdops.remote.ssh.compression import (
+    OutgoingFile,
     compress_bytes,
-    compress_file,
     is_compressible,
 )
 
@@ -134,7 +134,9 @@ class _Script:
         size = path.stat().st_size
         self.query(f"room {size}")
         with self._ui.transfer("send to") as progress:
-            data = compress_file(path, lambda done: progress(host.name, done, size))
+            data = OutgoingFile(path).blocks(
+                lambda done: progress(host.name, done, size)
+            )
             self.query(f"receive {name} {size}", data)
 
     def post(self, message: bytes, cluster_id: str) -> bool:

@@ -14,13 +14,16 @@ Each block starts with a header line such as "gzip 4096" or "plain 4096":
 from __future__ import annotations
 
 import re
+import threading
 import zlib
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from pathlib import Path
 
-from etcdops.atomic_file import CHUNK_SIZE, read_chunks
+from etcdops.atomic_file import CHUNK_SIZE, file_errors
 
 BLOCK = 4 << 20  # bytes; the host starts a process for each block
+SHARED_BLOCKS = 16  # a host that falls further behind has its blocks compressed again
 SAMPLE = 32 << 10  # bytes
 LEVEL = 1  # higher levels take several times as long, and save little
 GZIP = 16 + zlib.MAX_WBITS  # the wbits value that selects the gzip format
@@ -29,18 +32,33 @@ MAX_HEADER_BYTES = 25  # bytes
 END = b"end\n"
 
 
-def compress_file(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
-    """Yield the contents of ``path`` encoded for the host's ``unpack`` function.
+class OutgoingFile:
+    """A file that is compressed once, even if several threads send it."""
 
-    ``advance`` is called with the number of bytes of the file consumed so far.
-    """
-    done = 0
-    advance(done)
-    for block in read_chunks(path, BLOCK):
-        done += len(block)
-        yield from _encode_block(block)
-        advance(done)
-    yield END
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        with file_errors(path, "read"):
+            self._size = path.stat().st_size
+        self._locks = {at: threading.Lock() for at in range(0, self._size, BLOCK)}
+        self._block_at = lru_cache(SHARED_BLOCKS)(self._read_block)
+
+    def blocks(self, advance: Callable[[int], object]) -> Iterator[bytes]:
+        """Yield the contents of the file, encoded for the host's ``unpack`` function.
+
+        ``advance`` is called with the number of bytes of the file consumed so far.
+        """
+        advance(0)
+        for offset, lock in self._locks.items():
+            with lock:
+                block = self._block_at(offset)
+            yield from block
+            advance(min(offset + BLOCK, self._size))
+        yield END
+
+    def _read_block(self, offset: int) -> tuple[bytes, bytes]:
+        with file_errors(self._path, "read"), self._path.open("rb") as file:
+            file.seek(offset)
+            return _encode_block(file.read(BLOCK))
 
 
 def compress_bytes(data: bytes) -> list[bytes]:

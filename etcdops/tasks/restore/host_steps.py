@@ -7,11 +7,11 @@ from typing import Literal
 
 from etcdops import host_scripts
 from etcdops.formats.etcd.releases import can_bump_revision, unused_revision
+from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.output import Progress
-from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
-from etcdops.remote.ssh.compression import compress_file
+from etcdops.remote.ssh.compression import OutgoingFile
 from etcdops.remote.ssh.timeouts import Timeout
 
 # The timeout in seconds for a step that stops etcd. The kubelet gives the API server
@@ -40,7 +40,8 @@ def stored_revision(host: Host, size: int) -> int:
 def stage(
     host: Host,
     id_: str,
-    snapshot: Snapshot,
+    info: SnapshotInfo,
+    file: OutgoingFile,
     wal_path: str,
     command: Sequence[str],
     progress: Progress,
@@ -50,7 +51,6 @@ def stage(
     etcd keeps running. ``wal_path`` is the directory for the WAL if it has a separate
     disk, and empty otherwise.
     """
-    info = snapshot.info
     step(
         host,
         "stage",
@@ -59,9 +59,7 @@ def stage(
         info.sha256,
         wal_path,
         *command,
-        stdin=compress_file(
-            snapshot.path, lambda sent: progress(host.name, sent, info.size)
-        ),
+        stdin=file.blocks(lambda sent: progress(host.name, sent, info.size)),
         timeout=TimeoutPolicy.for_transfer(info.size),
     )
 

@@ -52,6 +52,7 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
+from etcdops.remote.ssh.compression import OutgoingFile
 from etcdops.tasks.restore import host_steps
 from etcdops.tasks.restore.leases import LeaseCutover, request_restart
 from etcdops.tasks.restore.old_cluster import OldCluster
@@ -204,12 +205,14 @@ class DataSwap:
             f"Send the snapshot to {', '.join(run.names)} and restore it next to the"
             " old data"
         )
+        file = OutgoingFile(self.snapshot.path)
         with run.ui.transfer("send to") as progress:
             run.fleet.all(
                 lambda host: host_steps.stage(
                     host,
                     self.id,
-                    self.snapshot,
+                    self.snapshot.info,
+                    file,
                     desired.wal_path(host.member, self.old.facts[host.name]),
                     self._restore_command(host.name),
                     progress,

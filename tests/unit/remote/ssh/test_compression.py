@@ -7,13 +7,14 @@ import random
 import subprocess
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from etcdops import host_scripts
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.remote.ssh import CommandResult, compression
-from etcdops.remote.ssh.compression import BlockDecompressor, compress_file
+from etcdops.remote.ssh.compression import BlockDecompressor, OutgoingFile
 
 pytestmark = pytest.mark.linux
 
@@ -51,7 +52,7 @@ def test_upload_is_compressed_and_arrives_intact(
     monkeypatch.setattr(compression, "BLOCK", BLOCK)
     (tmp_path / "file").write_bytes(content)
     told: list[int] = []
-    wire = b"".join(compress_file(tmp_path / "file", told.append))
+    wire = b"".join(OutgoingFile(tmp_path / "file").blocks(told.append))
     assert len(wire) <= most
     assert told[-1] == len(content)
     script = "unpack && echo , && cat"
@@ -116,3 +117,16 @@ FAULTS = {
 def test_damaged_stream_is_detected(wire: bytes) -> None:
     assert unpacked(wire, 1) is None
     assert unpacked(wire, 100) is None
+
+
+def test_file_is_compressed_once_for_all_hosts(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(compression, "BLOCK", BLOCK)
+    encode = Mock(wraps=compression._encode_block)
+    monkeypatch.setattr(compression, "_encode_block", encode)
+    (tmp_path / "file").write_bytes(NOISE * 40)
+    file = OutgoingFile(tmp_path / "file")
+    in_step = list(zip(*(file.blocks(abs) for _ in range(3)), strict=True))
+    assert encode.call_count == 40
+    # A host that is far behind gets the same bytes, without their being kept for it.
+    assert [*file.blocks(abs)] == [chunks[2] for chunks in in_step]
+    assert encode.call_count == 80
