@@ -1,6 +1,7 @@
 # Takes a snapshot from this host's member, sends it, and checks its digest here at the same time.
 #   $1  l (linearizable): all that the cluster has committed, which needs a quorum
 #       s (serializable): what this member has
+#   $2  the blocks that the other end has, for `omit_blocks`; '' if there are none
 # The snapshot alone goes to standard output; facts about it, or the error, go to standard error.
 # client.sh, report-member.sh and pack.sh come before this.
 set -u
@@ -44,11 +45,13 @@ listing=$!
 GOMAXPROCS=1 $CLIENT snapshot save "$work/db" >"$work/said" 2>&1 3<&- 4>&- &
 saving=$! sent=0 still=0
 announce "${size:-0}"
+[ -z "${2:-}" ] || omit_blocks "$2"
 piece() { part_of /dev/fd/3 "$sent" "$new"; }
 pass_on() { # sends all new bytes
     has=$(stat -L -c %s /dev/fd/3)
     while new=$((has - 32 - sent)) && [ $new -gt 0 ]; do
         [ $new -le "$block_size" ] || new=$block_size
+        [ -z "$known_blocks" ] || [ -z "$saving" ] || [ "$new" = "$block_size" ] || break # only whole blocks can match
         still=0
         piece >&4 &
         pack_block /dev/fd/3 $sent "$new" && wait $! || exit 1

@@ -6,6 +6,7 @@
 block_size=$((16 << 20))
 sample_size=$((128 << 10))
 gently='' # what goes before each program that reads or packs
+known_blocks=''
 
 part_of() { # FILE OFFSET SIZE
     $gently dd if="$1" bs=128K iflag=skip_bytes,count_bytes skip="$2" count="$3" \
@@ -18,8 +19,22 @@ is_worth_packing() { # FILE OFFSET SIZE
     [ "$packed" -gt 0 ] && [ "$packed" -lt $((sample / 2)) ] # 0: there is no gzip
 } 2>/dev/null
 
+# DIGESTS: 'NUMBER:DIGEST ...' of the 4 MiB blocks that the other end has. Such a block
+# is sent as the line "same SIZE".
+omit_blocks() { known_blocks=$1 block_size=$((4 << 20)); }
+
+is_known() { # FILE OFFSET SIZE
+    [ -n "$known_blocks" ] && [ $(($2 % block_size)) = 0 ] || return 1
+    case " $known_blocks " in
+    *" $(($2 / block_size)):$(part_of "$@" | digest | cut -c1-16) "*) ;;
+    *) return 1 ;;
+    esac
+}
+
 pack_block() { # FILE OFFSET SIZE
-    if is_worth_packing "$@"; then
+    if is_known "$@"; then
+        echo "same $3"
+    elif is_worth_packing "$@"; then
         echo "gzip $3" && part_of "$@" | $gently gzip -1
     else
         echo "plain $3" && part_of "$@"

@@ -127,6 +127,7 @@ def snapshot_member(
                 path,
                 quorum=quorum,
                 progress=progress,
+                similar=run.restored_file,
             ),
             [name],
         )

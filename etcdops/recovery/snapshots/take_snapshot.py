@@ -31,6 +31,7 @@ from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.script_report import decode
 from etcdops.remote.ssh import CommandResult, Host, timeout_for_size
+from etcdops.remote.ssh.compression import block_digests
 
 DATABASE_SIZE = host_scripts.MEMBER.then(
     'find_member; stat -c %s -- "$member_data/member/snap/db" || echo 0'
@@ -44,11 +45,13 @@ def take(
     *,
     quorum: bool,
     progress: Progress,
+    similar: Path | None = None,
 ) -> Manifest:
     """Save a snapshot of the running member on ``host`` to the new file ``target``.
 
     With ``quorum``, the snapshot includes everything that the cluster had committed
-    when this function was called. Otherwise, it includes only what this member has.
+    when this function was called. Otherwise, it includes only what this member has. The
+    blocks that it shares with the file ``similar`` are not transferred.
 
     Raise ``HostError`` if the host failed, in which case another member may succeed.
     Any other ``OpsError`` is a failure on the control machine.
@@ -57,8 +60,9 @@ def take(
         host.run_with_credentials,
         host_scripts.SNAPSHOT,
         "l" if quorum else "s",
+        block_digests(similar) if similar else "",
     )
-    report, info = fetch(host, script, target, progress)
+    report, info = fetch(host, script, target, progress, similar=similar)
     if info.revision < int(report["asked"]):
         raise HostError(
             f"its snapshot is stale: revision {info.revision}, while the cluster was at"
@@ -120,13 +124,14 @@ def fetch(
     target: Path,
     progress: Progress,
     silent_seconds: float = 0,
+    similar: Path | None = None,
 ) -> tuple[dict[str, str], SnapshotInfo]:
     """Run a script that sends a snapshot, save it to ``target``, and verify it.
 
     Return the script's report and the snapshot's metadata. See ``fetch_file`` for the
     transfer.
     """
-    report = fetch_file(host, script, target, progress, silent_seconds)
+    report = fetch_file(host, script, target, progress, silent_seconds, similar)
     try:
         return report, verify_snapshot(target)
     except DamagedFile as damage:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import threading
 from collections.abc import Callable
@@ -39,6 +40,7 @@ def fetch_file(
     path: Path,
     progress: Progress,
     silent_seconds: float = 0,
+    similar: Path | None = None,
 ) -> dict[str, str]:
     """Run a host script that sends a file with pack.sh, and write it to ``path``.
 
@@ -49,6 +51,7 @@ def fetch_file(
         script: Runs the script, given keyword arguments for ``Host.run``.
         path: The destination, in a workspace. An existing file is replaced.
         silent_seconds: How long the script may work without sending anything.
+        similar: The file whose ``block_digests`` the script was given, if any.
     """
     messages: list[bytes] = []
     finished = threading.Event()
@@ -66,7 +69,13 @@ def fetch_file(
         received = file.tell()
         progress(host.name, received, max(received, decompressor.total))
 
-    decompressor = BlockDecompressor(write)
+    def read_known(size: int) -> bytes:
+        if not similar:
+            return b""
+        with file_errors(similar, "read"), similar.open("rb") as known:
+            return os.pread(known.fileno(), size, file.tell())
+
+    decompressor = BlockDecompressor(write, read_known)
     timeout = TimeoutPolicy(silent_seconds, is_transfer=True)
     path.unlink(missing_ok=True)  # a run may need the same file again
     with file_errors(path), create_private(path) as file:

@@ -110,6 +110,8 @@ class Run:
     stores: dict[Hashable, OpenStore] = field(default_factory=dict)
     # The members that this run has restarted. Shared with derived runs.
     restarted: set[str] = field(default_factory=set)
+    # The snapshot that this run has restored, which its next backup mostly repeats.
+    restored_file: Path | None = None
     _previous_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     dependents: Dependents = field(default_factory=Dependents)
     _is_cluster_named: bool = True  # False while a draft has a placeholder name

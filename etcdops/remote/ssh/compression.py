@@ -8,26 +8,30 @@ Each block starts with a header line such as "gzip 4096" or "plain 4096":
   follows the last block.
 - From a host, the number is the uncompressed length, because a script cannot know the
   compressed length in advance. The host also sends the size of the entire file in a
-  line such as "total 8192", so that we can show the remaining time.
+  line such as "total 8192", so that we can show the remaining time. In place of a
+  block that the control machine already has, it sends a line such as "same 4096".
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 import threading
 import zlib
 from collections.abc import Callable, Iterator
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 
-from etcdops.atomic_file import CHUNK_SIZE, file_errors
+from etcdops.atomic_file import CHUNK_SIZE, file_errors, read_chunks
 
 BLOCK = 4 << 20  # bytes; the host starts a process for each block
 SHARED_BLOCKS = 16  # a host that falls further behind has its blocks compressed again
+MAX_KNOWN_BLOCKS = 2048  # their digests must fit in one command-line argument
 SAMPLE = 32 << 10  # bytes
 LEVEL = 1  # higher levels take several times as long, and save little
 GZIP = 16 + zlib.MAX_WBITS  # the wbits value that selects the gzip format
-HEADER = re.compile(rb"(gzip|plain|total) (\d{1,18})\n")
+HEADER = re.compile(rb"(gzip|plain|same|total) (\d{1,18})\n")
 MAX_HEADER_BYTES = 25  # bytes
 END = b"end\n"
 
@@ -61,6 +65,15 @@ class OutgoingFile:
             return _encode_block(file.read(BLOCK))
 
 
+def block_digests(path: Path) -> str:
+    """Describe a file to pack.sh, which then omits the blocks that are the same."""
+    blocks = islice(read_chunks(path, BLOCK), MAX_KNOWN_BLOCKS)
+    return " ".join(
+        f"{number}:{hashlib.sha256(block).hexdigest()[:16]}"
+        for number, block in enumerate(blocks)
+    )
+
+
 def compress_bytes(data: bytes) -> list[bytes]:
     """Encode ``data`` as a single block for the host's ``unpack`` function."""
     return [*_encode_block(data), END]
@@ -87,11 +100,17 @@ class BlockDecompressor:
     finish and report the cause.
 
     ``total`` is the file size that the host announced, or 0 until it has done so.
+    ``read_known`` returns the next block of a given size, if the host has omitted it.
     """
 
-    def __init__(self, write: Callable[[bytes], object]) -> None:
+    def __init__(
+        self,
+        write: Callable[[bytes], object],
+        read_known: Callable[[int], bytes] = lambda size: b"",
+    ) -> None:
         self.total = 0
         self._write = write
+        self._read_known = read_known
         self._header = b""
         # The number of decoded bytes still expected from the current block.
         self._remaining = 0
@@ -115,6 +134,11 @@ class BlockDecompressor:
     def _start_block(self, kind: bytes, size: int) -> None:
         if kind == b"total":
             self.total = size
+            return
+        if kind == b"same":
+            block = self._read_known(min(size, BLOCK))
+            self._write(block)
+            self._is_damaged = len(block) != size
             return
         self._remaining = size
         self._gzip = zlib.decompressobj(GZIP) if kind == b"gzip" else None

@@ -334,6 +334,7 @@ class DataSwap:
 
         After this, the swap cannot be undone.
         """
+        self.run.restored_file = self.snapshot.path
         try:
             fork = self.source, self.last_entry, self._unedited_revision
             record = partial(start_timeline, repository, task, *fork)

@@ -130,3 +130,24 @@ def test_file_is_compressed_once_for_all_hosts(tmp_path, monkeypatch) -> None:
     # A host that is far behind gets the same bytes, without their being kept for it.
     assert [*file.blocks(abs)] == [chunks[2] for chunks in in_step]
     assert encode.call_count == 80
+
+
+def test_blocks_of_a_similar_file_are_not_downloaded(tmp_path: Path) -> None:
+    blocks = [random.Random(seed).randbytes(compression.BLOCK) for seed in range(3)]
+    similar = tmp_path / "similar"
+    similar.write_bytes(b"".join(blocks))
+    # Only the first and the third block are at the same place in both files.
+    content = blocks[0] + blocks[0] + blocks[2] + b"end"
+    (tmp_path / "file").write_bytes(content)
+    digests = compression.block_digests(similar)
+    wire = shell('omit_blocks "$2"; pack "$1"', tmp_path / "file", digests)
+    assert len(wire) < compression.BLOCK + 100
+
+    def send(*, relay, **_) -> CommandResult:
+        relay[0](wire)
+        return CommandResult(0, "", "", 0.1)
+
+    host = SimpleNamespace(name="etcd01")
+    fetch_file(host, send, tmp_path / "copy", lambda *_: None, similar=similar)
+    assert (tmp_path / "copy").read_bytes() == content
+    assert unpacked(wire, 4096) is None  # without that file
