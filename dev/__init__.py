@@ -172,10 +172,13 @@ def format_(run: Run) -> None:
 
         inv dev.format
 
-    The rules for ruff are in pyproject.toml.
+    The rules for ruff are in pyproject.toml. Also regenerates docs/tasks.md from
+    the tasks' help.
     """
+    from . import task_reference
     from .tools import format_
 
+    task_reference.PAGE.write_text(task_reference.page())
     format_(run)
 
 

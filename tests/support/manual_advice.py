@@ -49,7 +49,7 @@ def find_advice(root: Path) -> set[str]:
         if _advises_change(text):
             words = text.replace("`", "").split()[:OPENING_WORDS]
             found.add(f"{path.relative_to(root)}: {' '.join(words)}")
-    for page in root.glob("docs/*.md"):
+    for page in {*root.glob("docs/*.md")} - {root / "docs/tasks.md"}:  # from --help
         for anchor, text in _sections(page.read_text()):
             if _advises_change(text):
                 found.add(f"{page.relative_to(root)}#{anchor}")

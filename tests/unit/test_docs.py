@@ -19,7 +19,7 @@ from pydantic_core import PydanticUndefined
 from ruamel.yaml import YAML
 
 import tasks
-from dev import pictures
+from dev import pictures, task_reference
 from etcdops import paths, program_name
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
@@ -40,6 +40,7 @@ from tests.support.json_manual import ROOT, documented
 from tests.support.phrases import python_text
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+HANDWRITTEN = [page for page in PAGES if page != task_reference.PAGE]
 MANUAL = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
 IMAGES = sorted((ROOT / "docs" / "images").glob("*.svg"))
 TASKS = set(tasks.ns.task_names)
@@ -50,7 +51,7 @@ LATEST_PATCHES = tuple(releases.LATEST_PATCHES.values())
 # Placeholders and example values in a quoted message.
 STANDS_FOR = r"\.\.\.|/\S+|plain http|\b(?!CA\b)[A-Z]+\b|\b\d[\d.]*|, and "
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+each_page = pytest.mark.parametrize("page", HANDWRITTEN, ids=lambda page: page.name)
 
 
 def anchors(page: Path) -> set[str]:
@@ -76,7 +77,7 @@ def test_page_states_the_supported_etcd_versions(name: str) -> None:
 
 @pytest.mark.parametrize(
     ("pages", "budget"),
-    [(PAGES, 65_000), ([ROOT / "DESIGN.md"], 3_000)],
+    [(HANDWRITTEN, 65_000), ([ROOT / "DESIGN.md"], 3_000)],
     ids=["all", "design"],
 )
 def test_documents_fit_their_word_budget(pages: list[Path], budget: int) -> None:
@@ -190,7 +191,7 @@ def test_documented_data_loss_follows_from_the_defaults() -> None:
     )
 
 
-@each_page
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_links_resolve(page: Path) -> None:
     broken = []
     for link in re.findall(r"\]\(([^)\s]+)\)", FENCE.sub("", page.read_text())):
@@ -271,8 +272,31 @@ def test_parser_accepts_every_documented_command(
     assert capsys.readouterr().err == "", "correct the command in the manual"
 
 
+def test_task_reference_is_current() -> None:
+    assert task_reference.PAGE.read_text() == task_reference.page(), (
+        "run `./inv dev.format`"
+    )
+
+
+def test_task_reference_has_the_help_of_every_task(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    sections = dict(re.findall(r"(?s)### `(.+?)`(.+?)```\n", task_reference.page()))
+    assert sections.keys() == {name for name in TASKS if tasks.ns[name].spec.group}
+    for name, section in sections.items():
+        with suppress(SystemExit):
+            ParseOnlyInv(name="inv", binary="inv").run(["inv", name, "--help"])
+        printed = capsys.readouterr().out
+        assert printed.startswith(f"Usage: inv {name}")
+        assert {*re.findall(r"--[\w-]+", printed)} <= {
+            *re.findall(r"--[\w-]+", section)
+        }
+
+
 def test_every_task_is_described() -> None:
-    text = "".join(page.read_text() for page in PAGES if page.name != "CHANGELOG.md")
+    text = "".join(
+        page.read_text() for page in HANDWRITTEN if page.name != "CHANGELOG.md"
+    )
     described = set(re.findall(r"`(?:\./inv )?([\w.-]+)[` ]", text))
     assert TASKS - described == set(), (
         "describe the task on its subject's page in docs/"
