@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -71,4 +72,7 @@ def _sudo(connection: Connection, host: Host, command: str, **options: Any) -> A
             raise
         finally:
             host.disconnect()
+    if options.get("password", config.sudo.password) and not os.isatty(0):
+        # Fabric forwards our stdin, and would close sudo's before it prompts.
+        options.setdefault("in_stream", False)
     return type(connection).sudo(connection, command, **options)

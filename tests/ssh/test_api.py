@@ -93,7 +93,7 @@ def test_sudo_gets_its_password_like_the_built_in_tasks(
     monkeypatch.setattr(
         fabric.Connection,
         "sudo",
-        lambda self, command: sent.append(self.config.sudo.password),
+        lambda self, command, **_: sent.append(self.config.sudo.password),
     )
     host = connections(Context())["m1"]
     assert not ask.prompts
