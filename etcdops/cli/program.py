@@ -113,10 +113,12 @@ class Inv(Program):
         self.collection = ns
         config = config_path(self.args.config.value)
         files = project_tasks.find_files(config)
-        if self.core.unparsed and self.core.unparsed[0] not in ns.task_names:
-            project_tasks.explain_skipped_file(config, files, self.core.unparsed[0])
         if files and self._needs_project_tasks(files):
             self._load_project_tasks(files)
+        aliases = self.collection.task_names
+        known = set(aliases).union(*aliases.values())
+        if self.core.unparsed and self.core.unparsed[0] not in known:
+            project_tasks.explain_missing_task(config, files, self.core.unparsed[0])
 
     def _needs_project_tasks(self, files: list[Path]) -> bool:
         built_in = self.collection.task_names

@@ -50,15 +50,25 @@ def find_files(config: Path) -> list[Path]:
     return [*files, own] if own and own not in files else files
 
 
-def explain_skipped_file(config: Path, files: Sequence[Path], name: str) -> None:
-    """Raise ``UsageError`` if ``name`` is in a tasks.py that is not among ``files``."""
+def explain_missing_task(config: Path, files: Sequence[Path], name: str) -> None:
+    """Raise ``UsageError`` if the project's tasks.py defines the unknown task ``name``.
+
+    Args:
+        files: The files that were imported.
+    """
     file = _file_in(config.parent)
-    if file and file not in files and name in declared_names([file]):
-        script = config.with_name("inv")
+    if not file or name not in declared_names([file]):
+        return
+    if file in files:
         raise UsageError(
-            f"'{name}' is in {file}, which only the project's own script loads",
-            hint=f"run it with {script}" if os.path.lexists(script) else f"see {PAGE}",
+            f"{file} has a function for '{name}', but no task of that name",
+            hint="if the file defines or imports ns, pass the task to ns.add_task()",
         )
+    script = config.with_name("inv")
+    raise UsageError(
+        f"'{name}' is in {file}, which only the project's own script loads",
+        hint=f"run it with {script}" if os.path.lexists(script) else f"see {PAGE}",
+    )
 
 
 def _file_in(directory: Path) -> Path | None:

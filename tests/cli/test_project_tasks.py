@@ -160,6 +160,23 @@ def test_file_can_extend_and_call_the_built_in_collection(run, project):
     assert (project / "pki/ca.pem").exists()
 
 
+def test_task_that_is_missing_from_ns_is_explained(run, project):
+    append(project, "from etcdops.cli.tasks import ns")
+    run("say-hello").failed(2, "ns.add_task()")
+
+
+def test_own_collection_has_groups_defaults_and_pre_tasks(run, project):
+    append(
+        project,
+        "from invoke import Collection, call\n"
+        "@task(name='greet', pre=[call(say_hello, 'ada')], default=True)\n"
+        "def main(c, word): print(word)\n"
+        "ns = Collection(site=Collection(main))",
+    )
+    for name in ("site", "site.greet"):
+        assert run(name, "bye").ok().lines == ["hello ada", "bye"]
+
+
 def test_tasks_can_be_a_package(run, project):
     (project / "tasks").mkdir()
     (project / "tasks.py").rename(project / "tasks/own.py")
