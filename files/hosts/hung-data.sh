@@ -32,15 +32,18 @@ is_stuck() {
 }
 # Prints one line. Nothing waits for these processes, since even SIGKILL may fail.
 probe_data() {
+    # They may outlive the script, and must not hold its SSH channel or its lock (8).
+    # Without `exec`, dash would keep a copy of each redirected descriptor.
+    exec </dev/null 2>/dev/null 8<&-
     touch_data >/dev/null &
     probe=$!
     { is_stuck "$probe" && echo hung && kill -9 "$probe"; } &
     wait "$probe"
     echo responds
+    kill $!
 }
 
-if { probe_data & } </dev/null 2>/dev/null |
-    { read -r verdict && [ "$verdict" = hung ]; }; then
+if { probe_data & } | { read -r verdict && [ "$verdict" = hung ]; }; then
     report hung "$hung_after"
     exit 0
 fi

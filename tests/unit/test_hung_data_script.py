@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from pathlib import Path
@@ -16,15 +17,26 @@ pytestmark = pytest.mark.linux
 needs_fuse = pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE")
 
 
-def probe(directory: Path) -> str:
+def probe(directory: Path, prelude: str = "") -> str:
     script = host_scripts.HostScript(("common", "member", "hung-data")).then("echo on")
-    text = script.text.replace(paths.STATE_DIR, str(directory))
+    text = script.after(prelude).text.replace(paths.STATE_DIR, str(directory))
     text = text.replace("hung_after=10", f"hung_after={LIMIT}")
-    return subprocess.check_output(["sh", "-uc", text], text=True, timeout=60)
+    argv = ["sh", "-uc", text]
+    return subprocess.check_output(argv, stderr=subprocess.PIPE, text=True, timeout=60)
 
 
 def test_missing_data_is_not_hung(tmp_path: Path) -> None:
     assert probe(tmp_path / "missing") == "on\n"
+
+
+def test_output_ends_without_waiting_for_the_watcher(tmp_path: Path) -> None:
+    """An SSH command is not finished until all processes have closed its output."""
+    fifo = tmp_path / "fifo"
+    os.mkfifo(fifo)
+    try:
+        assert probe(tmp_path, f"sleep() {{ read -r _ <{fifo}; exit; }}") == "on\n"
+    finally:
+        os.close(os.open(fifo, os.O_RDWR))  # releases a watcher that is left
 
 
 @needs_fuse
