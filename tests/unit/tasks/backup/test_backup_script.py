@@ -434,6 +434,20 @@ def test_last_backup_of_each_earlier_cluster_is_kept(
     )
 
 
+def test_protected_backup_stays_if_the_directory_is_also_the_store(
+    tmp_path: Path,
+) -> None:
+    member = Member(tmp_path)
+    protected, expired, *_ = (
+        member.add_backup(f"etcd-cluster-2020010{day}T000000Z-r1")
+        for day in range(1, 6)
+    )
+    (member.dir / f"{protected}.keep").touch()
+    member.run()
+    assert {f"{protected}.db", f"{protected}.json"} <= {*member.files()}
+    assert f"{expired}.db" not in member.files()
+
+
 def test_smaller_keep_frees_space_before_the_backup(tmp_path: Path) -> None:
     member = Member(tmp_path)
     names = [
