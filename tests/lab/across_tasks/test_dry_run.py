@@ -39,6 +39,7 @@ PRINT_CHANGES = {
     "gen-ca": ("", ""),
     "gen-server-cert": ("", ""),
     "config": (f" {phrase('is now')} ", f" {phrase('would be')} "),
+    "snapshot.keep": (f"  {phrase('protected')}", f"  {phrase('would be protected')}"),
     "snapshot.prune": (f"  {phrase('deleted')}", f"  {phrase('would be deleted')}"),
     "del": (
         r"(\d+)" + phrase(" deleted"),

@@ -72,6 +72,7 @@ TASKS = {
     "config backup.compress true": 0,
     "backup": 0,
     "upkeep": 0,
+    "snapshot.keep latest": 0,
     "snapshot.prune": 0,
     "snapshot.schedule": 0,
     "snapshot.unschedule": 0,

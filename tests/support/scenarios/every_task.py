@@ -26,6 +26,7 @@ WORDS = {
     "restart": "--dry-run",
     "restore": "latest --dry-run",
     "restore-keys": "/a latest --dry-run",
+    "snapshot.keep": "latest --dry-run",
     "snapshot.schedule": "--dry-run",
     "snapshot.sizes": "latest",
     "snapshot.verify": "latest --drill",

@@ -116,6 +116,7 @@ LIFE = [
     Case("upkeep.schedule", install_on_operators_host),
     Case("upkeep.unschedule"),
     Case("snapshot.prune --keep=1", back_up),
+    Case("snapshot.keep latest"),
     Case("snapshot.schedule --keep=3"),
     Case("snapshot.unschedule"),
     Case(

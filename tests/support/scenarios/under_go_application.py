@@ -159,6 +159,7 @@ EXEMPT = {
     "gen-server-cert": LOCAL,
     "init": LOCAL,
     "lab.*": "manages practice hosts, not a cluster",
+    "snapshot.keep": "only writes to the store",
     "snapshot.prune": "deletes only backups",
     "snapshot.rebuild": "reads a data directory, and writes a snapshot file",
     "ssh": "does whatever the operator types",

@@ -24,7 +24,7 @@ TESTED = {*f"{ROLLING} {REPAIRS} {TAKEOVER} {GOING_BACK} {DISASTER} {KEYS}".spli
 LEFT_OUT = {
     "they only change files on the operator's machine": (
         "config gen-ca gen-server-cert init monitoring snapshot.prune upkeep.schedule"
-        " upkeep.unschedule trust-ca"
+        " upkeep.unschedule trust-ca snapshot.keep"
     ),
     "it ends the cluster for good, with the warning that stop has": "destroy",
     "it deletes data that no member uses": "snapshot.drop",

@@ -41,7 +41,7 @@ CONTINUES = {
 NOT_RUN = {
     "it uses only files on the control machine or in the store": (
         "certs config gen-ca gen-server-cert history init monitoring snapshot.prune"
-        " upkeep.schedule upkeep.unschedule"
+        " snapshot.keep upkeep.schedule upkeep.unschedule"
     ),
     "it reads a snapshot, and uses a host only for a temporary etcd": (
         "snapshot.changes snapshot.rebuild snapshot.sizes snapshot.verify"
