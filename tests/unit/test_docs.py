@@ -77,7 +77,7 @@ def test_page_states_the_supported_etcd_versions(name: str) -> None:
 
 @pytest.mark.parametrize(
     ("pages", "budget"),
-    [(HANDWRITTEN, 65_000), ([ROOT / "DESIGN.md"], 3_000)],
+    [(HANDWRITTEN, 59_416), ([ROOT / "DESIGN.md"], 3_000)],
     ids=["all", "design"],
 )
 def test_documents_fit_their_word_budget(pages: list[Path], budget: int) -> None:
