@@ -160,6 +160,32 @@ def folder(project: Project, sample: Path) -> None:
     project.inv("rotate-certs").ok()
 
 
+def kept_config(project: Project, sample: Path) -> None:
+    """Record a fetch into a directory that has a different config.yaml, and no pki/."""
+    settings = FOLDER / "config.yaml"
+    encrypt_backups()
+    append(settings, "  include_folder: true")
+    project.inv("deploy").ok()
+    project.inv("backup").ok()
+    shutil.rmtree(FOLDER / "pki")
+    settings.write_text(settings.read_text().replace("2097152", "4000000"))
+    project.inv("init", f"--from={FOLDER}/backups", f"--identity={FOLDER}/age.txt").ok()
+
+
+def prometheus(project: Project, sample: Path) -> None:
+    """Record a certificate for Prometheus."""
+    project.inv("deploy").ok()
+    project.inv("monitoring").ok()
+
+
+def literal_path(project: Project, sample: Path) -> None:
+    """Record a store whose path looks like it has a variable."""
+    settings = FOLDER / "config.yaml"
+    settings.write_text(settings.read_text().replace(": backups", ": $HOME/backups"))
+    project.inv("deploy").ok()
+    project.inv("backup").ok()
+
+
 def received(project: Project, sample: Path) -> None:
     """Record a host that has received a newer version than the copy in old/ has."""
     encrypt_backups()
@@ -368,6 +394,9 @@ KINDS = {
     for record in (
         store,
         folder,
+        kept_config,
+        prometheus,
+        literal_path,
         received,
         pending,
         adopted,
