@@ -86,7 +86,7 @@ def test_wiped_member_is_replaced_even_if_the_leader_dies(
     assert writer.lost() == {}
     assert five.sh("etcd02", "systemctl is-active etcdops-backup.timer") == "active"
     assert "etcdops-backup" not in done.stderr
-    assert done.stdout.count(phrase("done")) == 1
+    assert len(done.lines) == 1
     assert phrase("could not promote") not in done.stderr
     ours.inv("snapshot.unschedule").ok()
     is_whole(ours, five, *NAMES)
