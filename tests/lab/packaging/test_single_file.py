@@ -28,6 +28,7 @@ from tests.support.ports import free_port
 from tests.support.process import Done
 from tests.support.services.notifications import Listener
 from tests.support.services.s3 import BUCKET, KEY, SECRET, S3Server
+from tests.support.standard_invoke import documented_tasks_file
 
 pytestmark = pytest.mark.third_party
 
@@ -157,6 +158,18 @@ def test_verify_passes_and_runs_no_code_of_other_users(node: Node) -> None:
     node.types("cp prod/pki/ca-key.pem /root/copy.pem").ok()
     done = inv(node, "verify -- -k its_own_keys")
     assert (done.code, "/root/copy.pem" in done.stdout) == (1, True)
+
+
+def test_project_runs_its_own_task_and_test(node: Node) -> None:
+    deploy_on_itself(node)
+    example = documented_tasks_file("Add your own task")
+    node.copy(f"import sibling\n{example}".encode(), "/root/prod/tasks.py")
+    node.copy(b"import csv", "/root/prod/sibling.py")
+    assert re.fullmatch(r"\w+ \d+%\n", inv(node, "disk-usage").ok().stdout)
+
+    test = b"import sibling\ndef test(host): assert host.service('etcd').is_running"
+    node.copy(test, "/root/prod/test_site.py")
+    assert "1 passed" in inv(node, "verify -- test_site.py").ok().stdout
 
 
 def test_units_run_and_the_archiver_restarts_after_an_update(

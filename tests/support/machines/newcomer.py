@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import time
+from contextlib import nullcontext
 from pathlib import Path
 
 from uv import find_uv_bin
@@ -54,10 +55,15 @@ class Newcomer:
         owner = f"{self.user}:{self.user}"
         subprocess.run(["chown", "-hR", owner, directory], check=True, timeout=60)
 
-    def types(self, lines: str, directory: Path | None = None) -> Done:
-        """Run a script with `sh -e` in ``directory``, by default the home directory."""
+    def types(
+        self, lines: str, directory: Path | None = None, *, in_lab: bool = False
+    ) -> Done:
+        """Run a script with `sh -e` in ``directory``, by default the home directory.
+
+        It can reach the package index, or with ``in_lab`` the test hosts instead.
+        """
         began = time.monotonic()
-        with outside():
+        with nullcontext() if in_lab else outside():
             done = subprocess.run(
                 ["sh", "-ec", lines],
                 cwd=directory or self.home,
