@@ -76,6 +76,8 @@ class TaskSpec:
             joined with commas.
         words: The task accepts arguments after ``--``.
         forwards: All its arguments belong to another program, so ``--`` is optional.
+        member_arguments: The parameters that name existing members. The function gets
+            a name in place of each member ID.
         takes_keys: Its arguments are keys or values, which may start with a dash.
         rejects_empty: An empty argument, as from an unset variable in a script, must
             not count as omitted.
@@ -100,6 +102,7 @@ class TaskSpec:
     variadic: bool = False
     words: bool = False
     forwards: bool = False
+    member_arguments: Collection[str] = ()
     takes_keys: bool = False
     rejects_empty: bool = False
 

@@ -108,6 +108,7 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
 @task(
     "dry_run",
     group=Group.ACCESS,
+    member_arguments=["source"],
     help={"source": "The CA's certificate file, or a member that already has the CA."},
 )
 def trust_ca(run: Run, source: str) -> None:

@@ -84,6 +84,7 @@ def configure(run: Run) -> str:
     repairs=True,
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
+    member_arguments=["member"],
     help={"member": "Only these members (default: all)."},
 )
 def start(run: Run, member: str = "") -> str:
@@ -191,6 +192,7 @@ def _confirm_empty_cluster(run: Run, start_over: bool) -> None:
     runtimes=UNITS,
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
+    member_arguments=["member"],
     help={"member": "Only these members (default: all)."},
 )
 def stop(run: Run, member: str = "") -> None:
@@ -215,6 +217,7 @@ def stop(run: Run, member: str = "") -> None:
     variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,
+    member_arguments=["member"],
     help={"member": "Only these members (default: all)."},
 )
 def restart(run: Run, member: str = "") -> None:
@@ -240,6 +243,7 @@ def restart(run: Run, member: str = "") -> None:
     variadic=True,
     canary=False,
     sync=Sync.NEVER_BLOCKED,
+    member_arguments=["member"],
     help={
         "member": "Only the hosts of these members (default: all).",
         "if_needed": (

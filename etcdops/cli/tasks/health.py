@@ -106,6 +106,7 @@ def ssh(run: Run) -> None:
     runtimes=UNITS_AND_PODS,
     variadic=True,
     read_only=True,
+    member_arguments=["member"],
     help={
         "member": "Only these members (default: all).",
         "lines": "The number of lines per member (default: 100).",

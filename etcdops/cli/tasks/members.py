@@ -14,6 +14,7 @@ from etcdops.task_spec import ANY_RUNTIME, Group
     guide_step=True,
     runtimes=ANY_RUNTIME,
     sync=Sync.NEVER_BLOCKED,
+    member_arguments=["to"],
     help={
         "to": "The new leader (default: the other voting member with the newest data)."
     },
@@ -131,6 +132,7 @@ def remove_member(run: Run, name: str) -> None:
     variadic=True,
     sync=Sync.NEVER_BLOCKED,
     on_other_cluster="skip",
+    member_arguments=["old"],
     help={
         "old": "The name of the member to replace.",
         "with": "The name of the new member (default: unchanged).",
@@ -189,6 +191,7 @@ def replace_member(
     group=Group.MEMBERS,
     destructive=True,
     sync=Sync.NEW_MEMBERS,
+    member_arguments=["name"],
     help={
         "name": "The name of the member.",
         "address": "The new IP address of its host, if it is not in config.yaml yet.",

@@ -14,6 +14,7 @@ from etcdops.task_spec import ANY_RUNTIME, Group
     group=Group.TROUBLE,
     runtimes=ANY_RUNTIME,
     sync=Sync.NEVER_BLOCKED,
+    member_arguments=["member"],
     help={
         "member": "Only this member (default: all).",
         "force": "Defragment even if there is little space to reclaim.",

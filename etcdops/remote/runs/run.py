@@ -568,6 +568,22 @@ class Run:
             other.credentials = Credentials()
         return other
 
+    @contextmanager
+    def looking_up(self) -> Iterator[Run]:
+        """Yield a run that queries all hosts in order to interpret an argument.
+
+        It takes no lock, waits only briefly, and leaves the cluster check to this run,
+        which reuses the passwords that were entered meanwhile.
+        """
+        other = replace(self, without=None, operation=None, _fleet=None, _base=None)
+        ssh = self.config.ssh.with_brief_wait(BRIEF_CONNECT_TIMEOUT)
+        other.config = self.config.model_copy(update={"ssh": ssh})
+        other.credentials = self.credentials
+        other.dependents = Dependents()
+        other._cluster_check = None
+        yield other
+        self._previous_passwords.update(self.entered_passwords)
+
     def fresh(self, config: Config) -> Run:
         """Return a run that behaves as if the program had restarted with ``config``.
 

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.output import spinner
+from etcdops.remote.cluster import member_ids
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh.echo import HiddenArgument
 from etcdops.remote.ssh.known_hosts import known_hosts_for
@@ -44,7 +45,7 @@ def log_in(run: Run) -> int:
         del command[0]
     is_all_hosts = name in ("all", "--all") and name not in run.names
     if not is_all_hosts:
-        _exec_ssh(run, name, command)
+        _exec_ssh(run, member_ids.resolve(run, name), command)
     return _run_on_all_hosts(run, " ".join(command))
 
 
