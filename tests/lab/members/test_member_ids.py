@@ -52,6 +52,7 @@ def test_tasks_accept_member_ids(project: NewProject) -> None:
     cluster.inv("logs", ids["etcd01"], "--lines=1").ok()
     cluster.inv("start", *ids.values()).ok()
 
+    cluster.hosts.sh("etcd03", "systemctl stop etcd; rm -r /var/lib/etcd/default.etcd")
     cluster.inv("replace-member", ids["etcd03"], "--yes").ok()
     cluster.inv("replace-member", ids["etcd03"], "--yes").failed(2)
     current = ids_of(cluster)
