@@ -399,8 +399,9 @@ class Hosts:
         monkeypatch.setattr(health_gate, "SETTLE", 0)
         run.confirm = lambda what, **options: self.log.append("confirm")
         run.announce = lambda *effects: self.log.extend(effects)
+        # This step gets a derived run.
+        monkeypatch.setattr(rotate_ca, "inspect_cluster", lambda run: self.facts())
         for module, name, fake in (
-            (rotate_ca, "inspect_cluster", self.facts),
             (rotate_ca, "running_canary", self.canary),
             (rotate_ca, "send_certificates", self.send_certificates),
             (rotate_ca, "start_members", self.start),

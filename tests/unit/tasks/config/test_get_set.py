@@ -75,13 +75,17 @@ class User:
             self.path.write_text(into)
         flags = {"--unset", "--dry-run", "--json", "--yes", "--"}
         key, value, *_ = [*(word for word in words if word not in flags), None, None]
-        run = Run(self.path, json="--json" in words)
+        run = Run(
+            self.path,
+            dry_run="--dry-run" in words,
+            yes="--yes" in words,
+            json="--json" in words,
+        )
         task = inspect.unwrap(ns["config"].body)
         code = 0
         try:
             with error_boundary(run):
-                switches = (flag in words for flag in ("--unset", "--dry-run", "--yes"))
-                task(run, key, value, *switches)
+                task(run, key, value, unset="--unset" in words)
         except Exit as end:
             code = end.code
         return Said(code, *self.output.readouterr())
