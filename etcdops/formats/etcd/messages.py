@@ -24,8 +24,6 @@ NO_RESPONSE = f"{UNCERTAIN}|{NO_LEADER}|connection refused"
 PEERS_INACTIVE = "unhealthy cluster"
 # A membership change was rejected, but may succeed shortly.
 IS_NOT_READY = f"{PEERS_INACTIVE}|{NO_LEADER}"
-# A learner's response to most requests, including authentication.
-UNSUPPORTED_FOR_LEARNER = "rpc not supported for learner"
 IS_COMPACTED = "has been compacted"
 IS_FUTURE_REVISION = "future revision"
 IS_NOT_IN_SYNC = "in sync"  # a lagging learner cannot be promoted yet

@@ -22,6 +22,7 @@ from etcdops import host_scripts, paths
 from etcdops.config.types import is_ip_address
 from etcdops.errors import Refused
 from etcdops.formats.etcd import restore_state, runtime, why_down
+from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.formats.etcd.hung_data import require_responsive_data
 from etcdops.formats.etcd.runtime import Runtime
@@ -429,6 +430,8 @@ def read_output_and_facts(
     *extra_paths: str,
     also: Probes = (),
     program: HostScript = host_scripts.FACTS,
+    queries: str = QUERIES,
+    user: Credentials | None = None,
 ) -> tuple[Report, HostFacts]:
     """Run ``program`` on a host, and return its report and the parsed facts.
 
@@ -449,10 +452,11 @@ def read_output_and_facts(
     )
     script = partial(
         host.run_with_credentials,
-        with_queries(program, QUERIES, also),
+        with_queries(program, queries, also),
         paths.DATA_DIR,
         *MANAGED_PATHS,
         *extra_paths,
+        user=user,
     )
     # Connect first, so that the connection time does not distort the clock offset.
     host.open()

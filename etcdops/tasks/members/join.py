@@ -18,6 +18,7 @@ from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
 from etcdops.errors import HostError, HostsFailed, OpsError, cause
 from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.formats.etcd.known_bugs import known_bugs
 from etcdops.recovery.lost_writes import last_copy
@@ -31,7 +32,7 @@ from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.cluster.service import control_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import desired, preflight, tls_stage
-from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_output_and_facts
 from etcdops.remote.hosts.resources import Change, Enabled, diff
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines, run_steps
@@ -503,8 +504,8 @@ class Learner:
     def is_in_sync(self) -> bool:
         """Whether the learner is ready for a promotion attempt.
 
-        With authentication enabled, a learner does not report its status. The promotion
-        is then attempted anyway, and etcd rejects it if the learner is behind.
+        With authentication enabled, a learner may refuse to report its status. The
+        promotion is then attempted anyway, and etcd rejects it if that is too early.
         """
         if self.fact.unit.active != "active":
             return False
@@ -513,7 +514,7 @@ class Learner:
         if not (self.furthest and self.furthest.leader):
             return False  # the identity file cannot be written yet
         if self.fact.view.status is None:
-            return messages.UNSUPPORTED_FOR_LEARNER in self.fact.view.error
+            return Credentials().denial(self.fact.view.error) is not None
         newest = self.furthest.index
         return (
             runs_as(self.fact, self.listed) and self.applied >= IN_SYNC_RATIO * newest
@@ -538,4 +539,7 @@ def _read_learner_host(host: Host) -> tuple[HostFacts, int]:
     """
     database = f"{paths.DATA_DIR}/member/snap"
     size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()
-    return read_facts(host), int(size[0]) << 10 if size else 0
+    # A learner rejects logins and the other queries. Before etcd 3.6, etcdctl would
+    # retry them until its timeout.
+    _, facts = read_output_and_facts(host, queries="status", user=Credentials())
+    return facts, int(size[0]) << 10 if size else 0

@@ -251,6 +251,7 @@ def change(
     via = names[0]
     message = ""
     rejections = 0
+    is_retry = False
     deadline = time.monotonic() + RETRY_TIMEOUT
     waiting = "waiting until etcd is ready for this change"
     with run.ui.line_after(health_gate.MESSAGE_DELAY, waiting):
@@ -275,7 +276,9 @@ def change(
             via = in_order[rejections % len(in_order)] if in_order else via
             message = run_command(run, via, args)
             rejections += messages.PEERS_INACTIVE in message
-            time.sleep(health_gate.POLL_INTERVAL)
+            if message or is_retry:
+                time.sleep(health_gate.POLL_INTERVAL)
+            is_retry = True
 
 
 def run_command(run: Run, via: str, args: Sequence[str]) -> str:

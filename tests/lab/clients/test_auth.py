@@ -16,7 +16,7 @@ from tests.support.cluster.authentication import (
     joins_and_leaves,
 )
 from tests.support.cluster.scheduled_backups import one, schedule_only
-from tests.support.hosts import NAMES, Hosts, Project
+from tests.support.hosts import NAMES, OLD, Hosts, Project
 from tests.support.phrases import phrase
 
 BY_CERTIFICATE = phrase(" with a certificate")
@@ -275,6 +275,18 @@ def test_member_joins_and_leaves(
     The order of the cases lets each reuse the cluster of the adjacent tests.
     """
     joins_and_leaves(shared(hosts, tmp_path_factory, tls), hosts)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", ["3.5.16", OLD])
+def test_member_joins_etcd_3_5_with_a_password(
+    hosts: Hosts, tmp_path: Path, version: str
+) -> None:
+    """Only the older release lets a learner report its status without a login."""
+    ours = Project(hosts, tmp_path, version=version, tls=False, auth={"user": "root"})
+    ours.env = {WORD: SECRET}
+    ours.deployed().inv("auth-enable", "--yes").ok()
+    joins_and_leaves(ours, hosts)
 
 
 # Login with a certificate

@@ -157,7 +157,7 @@ def test_membership_errors_match(programs: Path, tmp_path: Path) -> None:
         assert re.search(messages.MEMBER_MISMATCH, second.last_lines())
         second.flags = ("--name=two", "--initial-cluster-state=existing", members)
         second.start()
-        until(messages.UNSUPPORTED_FOR_LEARNER, lambda: second.ctl("get", "/a"))
+        until("not supported for learner", lambda: second.ctl("get", "/a"))
         second.stop()
         shutil.copytree(data, tmp_path / "old")
         second.start()

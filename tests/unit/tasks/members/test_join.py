@@ -16,13 +16,14 @@ from etcdops import paths
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused, Unreachable
+from etcdops.formats.etcd.credentials import Credentials
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
 from etcdops.host_results import HostResults
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, plan_lines
 from etcdops.tasks.members import add
-from etcdops.tasks.members.join import Join, Learner
+from etcdops.tasks.members.join import Join, Learner, _read_learner_host
 from etcdops.tasks.members.join_state import JoinState
 from etcdops.tasks.members.member_list import ClusterSurvey
 from etcdops.tasks.members.move import Move
@@ -366,13 +367,12 @@ def test_host_with_other_data_or_another_member_is_refused(
     )
 
 
-HIDDEN = (
-    "rpc error: code = Unavailable desc = etcdserver: rpc not supported for learner"
-)
+HIDDEN = "etcdserver: user name is empty"
 APPLIED = {
     "in sync": (view("etcd04", status=status("etcd04", applied=95)), True),
     "it still copies": (view("etcd04", status=status("etcd04", applied=50)), False),
     "it does not answer yet": (View(), False),
+    "it times out": (View(error="context deadline exceeded"), False),
     "with authentication on it says nothing": (View(error=HIDDEN), True),
 }
 
@@ -390,6 +390,17 @@ def test_a_learner_in_sync_is_promoted(says: View, in_sync: bool) -> None:
     assert not replace(learner, listed=None).is_in_sync
     # The leader has just been killed.
     assert not replace(learner, furthest=replace(furthest, leader=0)).is_in_sync
+
+
+def test_learner_is_queried_only_for_its_status_and_without_a_login() -> None:
+    host = Mock(member=NEW, dns_names=())
+    host.run.return_value.stdout = ""
+    host.run_with_credentials.side_effect = Unreachable("no route")
+    with pytest.raises(Unreachable):
+        _read_learner_host(host)
+    (script, *_), options = host.run_with_credentials.call_args
+    assert "QUERIES=status" in script.variables
+    assert options["user"] == Credentials()
 
 
 def test_repeatedly_restarted_copy_does_not_count_as_progress(
