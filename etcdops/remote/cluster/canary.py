@@ -23,9 +23,10 @@ from etcdops.formats.etcd_files.canary_writes import PREFIX
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import line_splitter
 
-# Seconds between writes. Together with etcdctl's startup time, this gives about ten
-# writes per second.
-PAUSE = 0.05
+# The most seconds between writes. Each write starts etcdctl and opens a connection to
+# every member, so a much shorter pause would cost more CPU time than the change itself.
+MAX_PAUSE = 0.25
+FAILOVER_PAUSE = 0.05  # seconds
 FIRST_WRITE_TIMEOUT = 12.0  # seconds within which the first write must succeed
 # Seconds allowed for the last write and for deleting the key.
 LAST_WRITE_TIMEOUT = 30.0
@@ -149,7 +150,7 @@ class Canary:
                         if self._switched.is_set()
                         else initial_endpoints,
                         key,
-                        str(PAUSE),
+                        f"{pause_for(self._run.max_gap):.3f}",
                         final_endpoints,
                         *keys[-10:],
                         stdin=self._stdin(),
@@ -160,7 +161,7 @@ class Canary:
                 except OpsError as error:
                     self._last_error = str(error)
                 keys.append(key)
-                if self._stop.wait(PAUSE):
+                if self._stop.wait(FAILOVER_PAUSE):
                     return
 
     def _endpoints(self, scheme: str) -> str:
@@ -217,6 +218,11 @@ class Canary:
             self._first_write.set()
         elif write.why:
             self._last_error = write.why
+
+
+def pause_for(max_gap: float) -> float:
+    """Return the seconds between writes, which count toward every measured gap."""
+    return min(MAX_PAUSE, max_gap / 20)
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from etcdops.remote.cluster.canary import (
     LeaseRenewalFailure,
     Write,
     longest_gap,
+    pause_for,
     running_canary,
 )
 from etcdops.remote.ssh import line_splitter
@@ -161,6 +162,13 @@ def test_check_counts_the_time_since_the_last_write(
         canary.check()
     assert "writes stalled for 1.1 s" in str(caught.value)
     assert caught.value.hint.endswith("then `inv restart --canary`")
+
+
+@pytest.mark.parametrize(("max_gap", "pause"), [(0.2, 0.01), (5, 0.25), (600, 0.25)])
+def test_pause_neither_exceeds_max_gap_nor_hides_a_stall(
+    max_gap: float, pause: float
+) -> None:
+    assert pause_for(max_gap) == pytest.approx(pause)
 
 
 LOCKS = {  # lease renewal failure, --max-gap, whether the run stops
