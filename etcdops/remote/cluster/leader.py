@@ -17,7 +17,7 @@ from etcdops.remote.ssh import Host
 MAX_REQUESTS = 3
 
 
-def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
+def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> Views:
     """Make ``target`` the leader, and wait until the responding members follow it.
 
     The default target is the most up-to-date voter. The request is retried with
@@ -25,6 +25,7 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
     election timeout, and because a successful one can be followed by an election.
 
     If the leader's host is unreachable, the target's host sends the request to it.
+    Return the members' responses after the transfer.
     """
     leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
@@ -35,7 +36,9 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
         flags = [] if leader else _flags_to_reach_leader(views)
         etcdctl(host, *flags, "move-leader", f"{id_:x}", seconds=5, failed=failed)
 
-    for attempts_left in reversed(range(MAX_REQUESTS)):
+    attempts_left = MAX_REQUESTS
+    while True:
+        attempts_left -= 1
         responses = run.fleet.try_all(request_transfer, [leader or target])
         if not leader:  # after a failure, no reachable member would become the leader
             responses.raise_errors()
@@ -45,7 +48,7 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
         leader = quorum_and_leader.find_leader(current)
         statuses = quorum_and_leader.statuses_of(current).values()
         if leader == target or {status.leader for status in statuses} == {id_}:
-            return
+            return current
         lost = Unhealthy(
             f"{target} lost the leadership right after the transfer",
             hint=health_gate.resume_hint(run),

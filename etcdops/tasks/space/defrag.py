@@ -15,15 +15,11 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.quorum_and_leader import (
-    leader_last,
-    quorum,
-)
+from etcdops.formats.etcd.quorum_and_leader import Views, leader_last, quorum
 from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, quota
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate, leader
-from etcdops.remote.cluster.query_members import query_member
-from etcdops.remote.hosts.facts import HostFacts, read_facts
+from etcdops.remote.hosts.facts import Facts, read_facts, views_of
 from etcdops.remote.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -49,7 +45,8 @@ def defrag(run: Run, member: str, *, force: bool) -> None:
     """
     if member:
         run.config.member(member)
-    sizes = read_databases(run)
+    facts = _inspect_members(run)
+    sizes = databases(facts)
     names = []
     for name, database in sizes.items():
         if member not in {"", name}:
@@ -59,14 +56,19 @@ def defrag(run: Run, member: str, *, force: bool) -> None:
         else:
             run.ui.line(f"{name}: {database}: too little unused space to defragment")
     if names:
-        defragment_members(run, sizes, names)
+        defragment_members(run, sizes, leader_last(names, views_of(facts)))
     else:
         run.ui.result("nothing to do; --force defragments anyway")
         run.ui.line(COMPACT_HINT)
 
 
 def read_databases(run: Run) -> dict[str, DatabaseSize]:
-    """Return the size of every member's database.
+    """Return the size of every member's database; refuse like ``_inspect_members``."""
+    return databases(_inspect_members(run))
+
+
+def _inspect_members(run: Run) -> Facts:
+    """Return the facts of every host.
 
     Refuse if the cluster is unhealthy for any reason other than a NOSPACE alarm.
     """
@@ -75,10 +77,10 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
     health = check_health(run.config.names, views)
     if not health:
         raise health.refusal()
-    return databases(facts)
+    return facts
 
 
-def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
+def databases(facts: Facts) -> dict[str, DatabaseSize]:
     """Return the database size, quota and free disk space of each responding member."""
     by_member = {}
     for name, fact in facts.items():
@@ -95,7 +97,10 @@ def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
 def defragment_members(
     run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]
 ) -> None:
-    """Defragment ``names`` in turn, waiting for a healthy cluster before each."""
+    """Defragment ``names`` in turn, waiting for a healthy cluster before each.
+
+    The plan lists them in the given order. Whichever member leads by then goes last.
+    """
     reasons = [
         Refused(
             f"{format_size(sizes[name].free)} free on the disk,"
@@ -113,19 +118,12 @@ def defragment_members(
             hint="free some space there; to see how much is left: `df /var/lib/etcd`",
             kind="summary",
         )
-    lines = [
-        f"{name}  etcdctl defrag: {sizes[name]}" for name in defrag_order(run, names)
-    ]
+    lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in names]
     execute_plan(
         run,
         [Step(lines, lambda: _defragment_in_turn(run, names))],
         effects=[ClientImpact.INTERRUPTION],
     )
-
-
-def defrag_order(run: Run, names: Sequence[str]) -> list[str]:
-    """Return ``names`` in defragmentation order, with the current leader last."""
-    return leader_last(names, run.fleet.all(query_member, names))
 
 
 def _defragment_in_turn(run: Run, names: Sequence[str]) -> None:
@@ -134,27 +132,32 @@ def _defragment_in_turn(run: Run, names: Sequence[str]) -> None:
             "clients cannot write while a member is being defragmented: there is no"
             " quorum without it"
         )
-    order = leader_last(names, _wait_healthy(run))
+    views = _wait_healthy(run)
+    order = leader_last(names, views)
     for number, name in enumerate(run.interrupts.one_by_one(order, "defragmented"), 1):
         with run.ui.position(number, len(order)):
             run.ui.step(f"Defragment {name}")
-        run.ui.result(f"{name}: {_defragment_member(run, name)}")
+        views = _defragment_member(run, name, views)
 
 
-def _wait_healthy(run: Run, seconds: float | None = None) -> Mapping[str, View]:
+def _wait_healthy(run: Run, seconds: float | None = None) -> Views:
     return health_gate.wait_healthy(
         run, poll=health_gate.query_ignoring_nospace, seconds=seconds
     )
 
 
-def _defragment_member(run: Run, name: str) -> str:
-    """Defragment one member, and return a summary with its old and new size."""
-    views = _wait_healthy(run)
+def _defragment_member(run: Run, name: str, views: Views) -> Views:
+    """Defragment one member, and print its old and new size.
+
+    ``views`` and the result each come from a health gate that has only just passed.
+    """
     if views[name].is_leader and len(run.names) > 1:
-        leader.hand_over(run, views)
-        views = _wait_healthy(run)
+        views = leader.hand_over(run, views).map(View.without_nospace)
+        if not check_health(run.config.names, views):
+            views = _wait_healthy(run)
     before = views[name].status
     assert before
+    limit = RESPONSE_TIMEOUT + timeout_for_size(before.db_size)
     started = time.monotonic()
     finished = run.fleet.on(name, lambda host: _defragment(host, before.db_in_use))
     if not finished:
@@ -162,16 +165,17 @@ def _defragment_member(run: Run, name: str) -> str:
             f"{name}: etcdctl timed out, but etcd is probably still defragmenting;"
             " waiting until it responds"
         )
-    after = _wait_healthy(run, RESPONSE_TIMEOUT + timeout_for_size(before.db_size))[
-        name
-    ].status
-    assert after
+        _wait_healthy(run, limit)
     run.fleet.on(name, lambda host: host.run(SYNC_SNAP_DIR))
+    views = _wait_healthy(run, limit)
+    after = views[name].status
+    assert after
     seconds = time.monotonic() - started
-    return (
-        f"{format_size(before.db_size)} before, {format_size(after.db_size)} now; it"
-        f" took {seconds:.1f} s"
+    run.ui.result(
+        f"{name}: {format_size(before.db_size)} before, {format_size(after.db_size)}"
+        f" now; it took {seconds:.1f} s"
     )
+    return views
 
 
 def _defragment(host: Host, used: int) -> bool:

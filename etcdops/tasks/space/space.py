@@ -10,6 +10,7 @@ from __future__ import annotations
 from etcdops.errors import HostError, Refused, Unhealthy
 from etcdops.formats.etcd.cluster_health import ALARM_HINTS
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, Alarm
+from etcdops.formats.etcd.quorum_and_leader import leader_last
 from etcdops.formats.etcd.quota_and_defrag import (
     NEARLY_FULL,
     DatabaseSize,
@@ -18,7 +19,7 @@ from etcdops.formats.etcd.quota_and_defrag import (
 )
 from etcdops.output import format_size
 from etcdops.remote.cluster import health_gate
-from etcdops.remote.cluster.query_members import query_members
+from etcdops.remote.cluster.query_members import query_member, query_members
 from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -29,7 +30,6 @@ from etcdops.tasks.space.alarms import find_alarms
 from etcdops.tasks.space.compact import compact
 from etcdops.tasks.space.defrag import (
     COMPACT_HINT,
-    defrag_order,
     defragment_members,
     read_databases,
 )
@@ -78,6 +78,7 @@ def space(run: Run, *, ask: bool = False) -> None:
         )
     names = list(databases)
     first = names[0]
+    order = defrag_order(run, names)
     not_stored: list[NotStored] = []
 
     def back_up() -> None:
@@ -95,8 +96,8 @@ def space(run: Run, *, ask: bool = False) -> None:
             [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
         ),
         Step(
-            [f"{name}  etcdctl defrag" for name in defrag_order(run, names)],
-            lambda: defragment_members(run, read_databases(run), names),
+            [f"{name}  etcdctl defrag" for name in order],
+            lambda: defragment_members(run, read_databases(run), order),
         ),
         Step(
             [f"{first}  etcdctl alarm disarm, if there is enough space by then"],
@@ -106,6 +107,11 @@ def space(run: Run, *, ask: bool = False) -> None:
     execute_plan(run, steps, effects=[ClientImpact.INTERRUPTION])
     for error in not_stored:
         raise NotStored(f"the repair is complete, but {error}", hint=error.hint)
+
+
+def defrag_order(run: Run, names: list[str]) -> list[str]:
+    """Return ``names`` in defragmentation order, with the current leader last."""
+    return leader_last(names, run.fleet.all(query_member, names))
 
 
 def _compact(run: Run) -> None:

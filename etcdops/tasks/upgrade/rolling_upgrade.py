@@ -254,7 +254,7 @@ class RollingUpgrade:
         # An interrupted upgrade has its own way to start a member that is down.
         if mixed or self.config.cluster.version != self.step.start:
             require_running(run, facts, self.step.start)
-        health = check_health(run.config.names, query_members(run))
+        health = check_health(run.config.names, views_of(facts))
         if not health:
             raise health.refusal()
         has_no_space = partial(preflight.host.not_enough_space, self.new.config)
@@ -393,7 +393,7 @@ class RollingUpgrade:
 
     def _verify(self, name: str) -> None:
         host = self.run.fleet[name]
-        status = query_member(host).status
+        status = query_member(host, "status").status
         if status is None:
             raise HostError("it does not report its version")
         if status.version != self.step.end:

@@ -466,7 +466,7 @@ def test_member_that_reports_no_version_fails_verification(
 ) -> None:
     step = VersionStep("3.5.35", "3.6.16")
     rolling = RollingUpgrade(run_of(EtcdctlFleet(ended(""))), step, config(), {})
-    monkeypatch.setattr(rolling_upgrade, "query_member", lambda host: View())
+    monkeypatch.setattr(rolling_upgrade, "query_member", lambda host, _: View())
     with pytest.raises(HostError, match=r"^it does not report its version$"):
         rolling._verify(LAST)
 

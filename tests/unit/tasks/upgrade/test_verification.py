@@ -80,7 +80,7 @@ def test_restarted_member_must_run_the_new_release_with_all_its_settings(
     monkeypatch: pytest.MonkeyPatch, answer: View, unknown: str, problem: str
 ) -> None:
     host = SimpleNamespace(view=answer, log=replace(LOG, unknown_settings=unknown))
-    monkeypatch.setattr(rolling_upgrade, "query_member", lambda host: host.view)
+    monkeypatch.setattr(rolling_upgrade, "query_member", lambda host, _: host.view)
     monkeypatch.setattr(raft_log, "read", lambda host: host.log)
     restart = Mock()
     monkeypatch.setattr(rolling_upgrade, "restart_member", restart)
