@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,6 +28,7 @@ STATE_KEY_PATTERN = re.compile(
     rb"/(initialize|config|leader|members/[^/]+"
     rb"|masterleases/[^/]+|namespaces/kube-system|kube-system/kubeadm-config)\Z"
 )
+HEAD_START = 1.0  # seconds for the first host to respond on its own
 KUBERNETES_KEYS = ("masterleases/", "namespaces/kube-system")
 # Find Patroni's scopes and append them to the arguments. Patroni can use any namespace,
 # so search the first 2,000 keys overall (enough for a cluster that only Patroni uses)
@@ -89,10 +91,27 @@ def _read(run: Run, script: str, *args: str) -> KeyReading | None:
 
 
 def query_any_member(run: Run, query: Callable[[Host], T]) -> T | None:
-    """Run ``query`` on all hosts; return the first successful result, or None."""
+    """Return the first successful result of ``query`` on any host, or None.
+
+    The other hosts are queried only if the first one fails or is slow.
+    """
+    has_finished = threading.Event()
+    results: list[T] = []
+
+    def query_if_needed(host: Host) -> T:
+        if host.name != run.names[0]:
+            has_finished.wait(HEAD_START)
+        try:
+            if not results:
+                results.append(query(host))
+            return results[0]
+        finally:
+            has_finished.set()
+
     with tolerate(OpsError):  # the task itself will report the same error
         responses = run.fleet.try_all(
-            query, stop_when=lambda result: not isinstance(result, BaseException)
+            query_if_needed,
+            stop_when=lambda result: not isinstance(result, BaseException),
         )
         return next(iter(responses.values()), None)
     return None
