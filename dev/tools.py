@@ -54,9 +54,10 @@ def bench(run: Run, what: str, rounds: int, size: int) -> None:
             f"there is no benchmark '{what}'",
             hint=f"benchmarks: {', '.join(known)}",
         )
-    if size < 0 or (size and what != "backup"):
+    if size < 0 or (size and what not in ("backup", "routine")):
         raise UsageError(
-            "--size must be a positive number of MiB, and needs --what=backup"
+            "--size must be a positive number of MiB, and needs --what=backup or"
+            " --what=routine"
         )
     # Without a bytecode cache, every measured run would recompile its imports.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
