@@ -131,6 +131,9 @@ def test_scheduled_backup_is_recognized_without_the_key() -> None:
     (manual,) = manifests("project.tar.xz")
     assert was_scheduled([scheduled])
     assert not was_scheduled([manual])
+    # Earlier releases wrote the default value when they collected such a backup.
+    collected = scheduled.model_copy(update={"scheduled": False}).dump()
+    assert was_scheduled([Manifest.load(collected, "the store")])
 
 
 @each_sample("store")

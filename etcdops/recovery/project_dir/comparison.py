@@ -77,7 +77,7 @@ class StoreComparison:
             stored.record.ends_copies for stored in (copy, *self._records_after_copy)
         ):
             return bool(origin.path) and copy.path != origin.path
-        is_enabled_elsewhere = setting is None and copy.record.parent is not None
+        is_enabled_elsewhere = setting is None and copy.enables_sync
         return bool(origin.path) or is_enabled_elsewhere
 
     @cached_property

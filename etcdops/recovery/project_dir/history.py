@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Self
 
 from etcdops.recovery.project_dir.directory import Origin, ProjectDir
@@ -30,8 +30,10 @@ class History:
     @classmethod
     def of(cls, records: Iterable[StoredRecord | BrokenRecord]) -> Self:
         records = list(records)
+        intact = [stored for stored in records if isinstance(stored, StoredRecord)]
+        copies = [stored for stored in intact if stored.record.encrypted]
         return cls(
-            [stored for stored in records if isinstance(stored, StoredRecord)],
+            [_with_parent(stored, copies) for stored in intact],
             [stored for stored in records if isinstance(stored, BrokenRecord)],
         )
 
@@ -92,13 +94,6 @@ class History:
             NO_PKI_METADATA,
         )
 
-    def parent_of(self, copy: StoredRecord) -> str:
-        """Return the path of the copy that ``copy`` replaced."""
-        if copy.record.parent is not None:
-            return copy.record.parent
-        # 0.2.0 did not record it.
-        return next((old.path for old in self.copies if old.number < copy.number), "")
-
     def authentic_since(self, origin: Origin, trusted: Collection[str]) -> set[str]:
         """Return the paths of the authentic records, which include the origin.
 
@@ -138,6 +133,15 @@ class History:
                 if recipients := _recipients_set_by(stored):
                     trusted = own.intersection(recipients)
         return authentic
+
+
+def _with_parent(stored: StoredRecord, copies: Sequence[StoredRecord]) -> StoredRecord:
+    """Give a record from 0.2.0, which has no parent, the copy that precedes it."""
+    if stored.record.parent is not None:
+        return stored
+    parent = next((old.path for old in copies if old.number < stored.number), "")
+    record = stored.record.model_copy(update={"parent": parent})
+    return replace(stored, record=record, enables_sync=False)
 
 
 def _recipients_set_by(stored: StoredRecord) -> Collection[str]:

@@ -51,7 +51,7 @@ class ProjectRecord(BaseModel):
         digest: The digest of the files in the copy.
         encrypted: The encrypted files, or '' if the record is not a copy.
         parent: The path of the copy that this record replaces or follows, or '' if
-            there is none. None if 0.2.0 wrote the record.
+            there is none. 0.2.0 omitted it, so ``History`` infers it.
         recipients: The writer's backup.age.recipients. None if 0.2.0 wrote the record.
         trust: What the hosts enforced when they were last inspected.
         trust_after: The name of the newest backup at that time.
@@ -91,6 +91,8 @@ class StoredRecord:
         is_keyless: The record has no seals at all, because its writer had no secret
             key.
         checksum: The SHA-256 of its first line.
+        enables_sync: As a copy, it turns on the sync in directories that do not set
+            backup.include_folder.
     """
 
     path: str
@@ -98,6 +100,7 @@ class StoredRecord:
     seals: frozenset[Seal] = frozenset()
     is_keyless: bool = False
     checksum: str = field(default="", compare=False)
+    enables_sync: bool = True
 
     @property
     def number(self) -> int:

@@ -359,7 +359,7 @@ class Syncer:
             run.reload_config()
             self._at_start = self._synced = fingerprint_of(run.path)
         elif records_edits or directory.origin.store is None:
-            # An origin from 0.2.0 needs the store's settings to detect a later move.
+            # Without the store's settings, a later move would go unnoticed.
             store = directory.origin.store or store_settings(directory.config)
             with tolerate(OpsError, OSError):  # the directory may be read-only
                 update.write_origin(self._version, store=store)

@@ -123,11 +123,7 @@ class Update:
             own[REVOCATION_LIST] = revocation.union(
                 revoked, own.get(REVOCATION_LIST, revoked)
             )
-        by_path = _versions_of_copies(directory, history, keys)
-        # 0.2.0 did not know whether the config.yaml that it kept was newer.
-        base = origin.version or (
-            {} if origin.kept_config else by_path.get(origin.path, {})
-        )
+        base, by_path = _read_versions(directory, history, keys)
         theirs = by_path[copy.path] if copy else {}
         plan = cls(directory, copy, own, stored, base, theirs, decisions)
         return plan._with_lost_files()
@@ -625,10 +621,10 @@ def _key_of(name: str) -> Key:
     return tuple(name.split("/"))
 
 
-def _versions_of_copies(
+def _read_versions(
     directory: ProjectDir, history: History, keys: AgeKeys
-) -> dict[str, Version]:
-    """Return the version of each copy, by path.
+) -> tuple[Version, dict[str, Version]]:
+    """Return the directory's version at its last sync, and each copy's by path.
 
     A copy from 0.3.0 or earlier has none, so its differences from its parent count as
     changes. If the origin is such a copy, later versions must include these changes.
@@ -637,13 +633,15 @@ def _versions_of_copies(
     has_old_origin = origin.path and not origin.checksum
     by_path: dict[str, Version] = {}
     for copy in reversed(history.copies):
-        parent = by_path.get(history.parent_of(copy), {})
+        parent = by_path.get(copy.record.parent or "", {})
         version = by_path[copy.path] = copy.record.version or {}
         if has_old_origin or not version:
             with tolerate(OpsError):  # the key for that copy may no longer be here
                 values = values_of(records.decrypt(copy, keys), directory.config.path)
                 by_path[copy.path] = versions.successor(values, parent, version)
-    return by_path
+    # 0.2.0 did not know whether the config.yaml that it kept was newer.
+    inferred = {} if origin.kept_config else by_path.get(origin.path, {})
+    return origin.version or inferred, by_path
 
 
 def _write_pki(directory: ProjectDir, files: Files) -> None:

@@ -11,14 +11,6 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 
 
-def is_scheduled_backup(backup: Manifest) -> bool:
-    """Return whether a manifest without ``scheduled`` is from a scheduled backup.
-
-    Such manifests have neither ``digits`` nor ``hash``.
-    """
-    return not backup.digits and backup.hash is None
-
-
 def undecryptable_backups(
     store: Store, keys: AgeKeys, oldest_first: list[Manifest]
 ) -> list[Manifest]:

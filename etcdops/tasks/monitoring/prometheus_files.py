@@ -117,27 +117,31 @@ def _issue(run: Run, directory: Path) -> tuple[list[NewFile], datetime]:
     return copies, renewal.renew_from(inspect((source / "client.pem").read_bytes()))
 
 
-def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
-    """Copy a certificate into pki.dir if it exists only in ``directory``.
+def _locate_certificate(keystore: Keystore, directory: Path) -> dict[str, Path]:
+    """Return the paths of the certificate's files, by their names in pki.dir.
 
-    Older releases kept it only there, and it cannot be reissued if the CA key is on
-    another machine.
+    Older releases kept them only in the monitoring ``directory``.
     """
-    certificate_dir = application.client_dir(keystore, PROMETHEUS)
-    if local_files.exists(certificate_dir / "client.pem") or not local_files.exists(
-        keystore.directory
-    ):
-        return
-    with atomic_file.locked(keystore.directory):
-        atomic_file.write(
-            [
-                NewFile(
-                    certificate_dir / original, (directory / name).read_bytes(), mode
-                )
-                for name, original, mode in CERTIFICATE_FILES
-                if local_files.exists(directory / name)
-            ]
-        )
+    own = application.client_dir(keystore, PROMETHEUS)
+    is_in_pki = local_files.exists(own / "client.pem")
+    return {
+        original: own / original if is_in_pki else directory / name
+        for name, original, _ in CERTIFICATE_FILES
+    }
+
+
+def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
+    """Copy the certificate into pki.dir, since the CA key may be on another machine."""
+    own = application.client_dir(keystore, PROMETHEUS)
+    found = _locate_certificate(keystore, directory)
+    new = [
+        NewFile(own / name, found[name].read_bytes(), mode)
+        for _, name, mode in CERTIFICATE_FILES
+        if found[name] != own / name and local_files.exists(found[name])
+    ]
+    if new and local_files.exists(keystore.directory):
+        with atomic_file.locked(keystore.directory):
+            atomic_file.write(new)
 
 
 def _refuse_unrelated_dir(path: Path, readme: bytes) -> None:
@@ -229,10 +233,6 @@ def renewal_reason(config: Config, now: datetime) -> str:
 
 
 def has_certificate(keystore: Keystore, directory: Path) -> bool:
-    """Return whether Prometheus has a certificate that has not been revoked.
-
-    Older releases kept the certificate only in the monitoring ``directory``.
-    """
-    own = keystore.read(application.client_dir(keystore, PROMETHEUS) / "client.pem")
-    pem = own or keystore.read(directory / f"{PROMETHEUS}.pem")
+    """Return whether Prometheus has a certificate that has not been revoked."""
+    pem = keystore.read(_locate_certificate(keystore, directory)["client.pem"])
     return pem is not None and not revocation.is_revoked(keystore.directory, pem)

@@ -17,7 +17,6 @@ from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import send_records
-from etcdops.recovery.store import legacy_manifests
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.firewall import ports
@@ -153,9 +152,7 @@ def finish_interrupted(
 def was_scheduled(backups: Sequence[Manifest]) -> bool:
     """Return whether backups were scheduled when the newest regular one was taken."""
     newest = next((backup for backup in backups if backup.purpose == "backup"), None)
-    if newest is None:
-        return False
-    return newest.scheduled or legacy_manifests.is_scheduled_backup(newest)
+    return newest is not None and newest.scheduled
 
 
 def _renewals(run: Run, views: Views) -> list[Reason]:

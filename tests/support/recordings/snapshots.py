@@ -67,6 +67,8 @@ def manifest(
         "stored_size": len(data),
         "stored_sha256": digest,
     }
+    content = Manifest.model_validate(usual | known).dump()
+    usual["scheduled"] = Manifest.load(content, "a test").scheduled  # may be inferred
     return Manifest.model_validate(usual | known)
 
 

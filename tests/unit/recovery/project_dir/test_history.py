@@ -98,7 +98,7 @@ def test_metadata_of_unrelated_cas_is_ignored(own, expected) -> None:
     },
 )
 def test_parent_is_recorded_or_the_previous_copy(store, parent) -> None:
-    assert History(store).parent_of(store[0]) == parent
+    assert History.of(store).intact[0].record.parent == parent
 
 
 # The records are listed oldest first, each with whether it is authentic.
