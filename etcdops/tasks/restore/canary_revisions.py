@@ -65,7 +65,7 @@ class CanaryRevisions:
         return revisions if revisions and not self.has_rolled_back else set()
 
     def _watch(self, first: int) -> set[int]:
-        history = History(self._old.revision)
+        output = WatchOutput(self._old.revision)
         # Watch all keys, because a revision may change real keys along with a canary's.
         args = ["watch", "", "--prefix", f"--rev={first}", "--write-out=json"]
         with tolerate(OpsError):
@@ -73,15 +73,15 @@ class CanaryRevisions:
                 self._repository.run,
                 self._old.with_quorum[0],
                 args,
-                history.wait(),
+                output.wait(),
                 LONG_RUNNING,
-                relay=(line_splitter(history.read), lambda stderr: None),
+                relay=(line_splitter(output.read), lambda stderr: None),
                 timeout=2 * MAX_SECONDS,
             )
-        return history.canary_revisions
+        return output.canary_revisions
 
 
-class History:
+class WatchOutput:
     """The output of a watch, up to the revision ``last``."""
 
     def __init__(self, last: int) -> None:

@@ -17,7 +17,7 @@ from etcdops.recovery.data_dir.key_comparison import KeyComparison
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
 from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.plan.omitted_writes import omitted_write_reasons
-from etcdops.tasks.restore.canary_revisions import CanaryRevisions, History
+from etcdops.tasks.restore.canary_revisions import CanaryRevisions, WatchOutput
 from etcdops.tasks.restore.candidates import Candidate, Trace
 from etcdops.tasks.restore.choice import DataEvidence, choose
 from etcdops.tasks.restore.member_copy import MemberCopy
@@ -106,12 +106,12 @@ def response(*changes: tuple[int, bytes]) -> str:
 
 
 def test_watched_revision_is_discounted_only_if_it_changes_nothing_else() -> None:
-    history = History(last=6)
-    history.read(response((2, KEY), (3, b"/a"), (4, KEY), (4, b"/a")))
-    history.read(response((5, KEY))[:-5])
-    history.read(response((6, KEY), (7, KEY)))
-    assert history.canary_revisions == {2, 6}
-    assert not [*history.wait()]
+    output = WatchOutput(last=6)
+    output.read(response((2, KEY), (3, b"/a"), (4, KEY), (4, b"/a")))
+    output.read(response((5, KEY))[:-5])
+    output.read(response((6, KEY), (7, KEY)))
+    assert output.canary_revisions == {2, 6}
+    assert not [*output.wait()]
 
 
 @pytest.mark.parametrize(
