@@ -43,7 +43,6 @@ REFUSED_UNDER_DRY = [
     "init",
     "lab.cut etcd01",
     "lab.down",
-    "monitoring",
     "put /key value",
     "snapshot.rebuild data to.db",
     "snapshot.verify --to=plain.db",
