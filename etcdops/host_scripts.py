@@ -170,6 +170,7 @@ REJECTIONS = _member_script("pod-log", "member-log", "rejected")
 DISK_LATENCY = _script("disk-latency")  # needs the variables that FACTS sets
 
 # Snapshots and the WAL
+REPORT_MEMBER = _member_script("client", "report-member")
 SNAPSHOT = _member_script("client", "report-member", "pack", "snapshot")
 SAVE_STOPPED_MEMBER = _member_script("temporary-etcd", "pack", "save-stopped-member")
 REPLAY = _script("temporary-etcd", "pack", "replay")

@@ -214,6 +214,7 @@ report_restores() {
     done
     for path in /var/lib/etcd/aside-*; do
         [ ! -e "$path" ] || report "restore${tab}set_aside" "${path##*/aside-}"
+        [ ! -e "$path/unsaved" ] || report "restore${tab}unsaved" "${path##*/aside-}"
     done
     [ ! -e /var/lib/etcd/restoring ] || {
         id=$(cat /var/lib/etcd/restoring 2>/dev/null)

@@ -1,6 +1,7 @@
 # The steps of a restore on one host. Its files are in /var/lib/etcd/restore-ID, on the disk of the data directory:
 #   new/      the restored data directory, until it replaces the old one
-#   old/      the old data directory, and the old configuration as host.tar, to undo the restore
+#   old/      the old data directory, and the old configuration as host.tar, to undo the restore; it becomes
+#             /var/lib/etcd/aside-ID, and contains a file `unsaved` for as long as its rescue backup is still to be stored
 #   swapping  exists from the first change on. It holds "data", or "nothing" if there was no data directory; then
 #             "enabled" or "disabled": whether etcd started at boot
 #   sealed    exists when the restore has succeeded on every host: after that it is completed, not undone
@@ -111,11 +112,13 @@ halt() { # ID
         case $other in "$1" | recover) ;; *) give_up "another restore is under way here: $other" ;; esac
     fi
     bar "$1"
+    [ -z "$member_unit" ] || stopped_pid=$(member_property MainPID)
     stop_only_member
     expect_no_etcd
+    [ -z "$member_unit" ] || [ "$(member_property Result)" != success ] || report clean_stop "$stopped_pid"
 }
 
-swap() { # ID
+swap() { # ID [unsaved]
     enter "$1"
     [ -d new/$part ] || give_up "$restore/new/$part is missing"
     mkdir -p old || exit 1
@@ -125,6 +128,7 @@ swap() { # ID
     tar -C / -cf old/host.tar --files-from /dev/null $present || exit 1
     # The WAL in the old data has no times, and record-times.sh soon deletes these.
     cp -p -- /var/lib/etcdops/times* old 2>/dev/null
+    [ -z "${2:-}" ] || : >old/unsaved || exit 1
     to_disk old/* old || exit 1 # before `swapping`, which says that they are complete
     had=nothing boot=disabled
     [ ! -d "$data" ] || had=data
@@ -190,21 +194,29 @@ seal() { # ID: on every host before the first `commit`, because that leaves no t
     { : >sealed && to_disk sealed .; } || exit 1
 }
 
+set_aside() { # ID
+    [ -d "$home/restore-$1" ] || return 0
+    enter "$1"
+    [ -d old/$part ] || return 0
+    mkdir -p old/etc
+    [ ! -e old/host.tar ] ||
+        tar -C old -xpf old/host.tar --wildcards 'etc/etcd/*.conf' 'etc/etcd/*.json' 2>/dev/null
+    sync -f old || exit 1 # the copies, before their archive is deleted
+    rm -f old/host.tar
+    mv -T -- old "$home/aside-$1" && to_disk . "$home" || exit 1
+}
+
 commit() { # ID
-    if [ -d "$home/restore-$1" ]; then
-        enter "$1"
-        if [ -d old/$part ]; then
-            mkdir -p old/etc
-            [ ! -e old/host.tar ] ||
-                tar -C old -xpf old/host.tar --wildcards 'etc/etcd/*.conf' 'etc/etcd/*.json' 2>/dev/null
-            sync -f old || exit 1 # the copies, before their archive is deleted
-            rm -f old/host.tar
-            mv -T -- old "$home/aside-$1" || exit 1
-        fi
-        rm -f swapping # before `sealed`, which is deleted with the folder
-    fi
+    set_aside "$1"
+    [ ! -d "$home/restore-$1" ] || rm -f swapping # before `sealed`, which is deleted with the folder
     delete_data "$home/restore-$1" "$home/restoring"
     to_disk "$home"
+}
+
+send_old_block() { block "$home/aside-$1/$part/member/snap/db" "$2"; } # ID NUMBER
+
+mark_saved() { # ID
+    [ ! -e "$home/aside-$1/unsaved" ] || { rm -- "$home/aside-$1/unsaved" && to_disk "$home/aside-$1"; }
 }
 
 drop() { # ID

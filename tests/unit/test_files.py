@@ -87,6 +87,7 @@ OPTIONAL = {
 # Shell builtins and variable names that the regular expression below mistakes for
 # programs.
 NO_PROGRAMS = {
+    "print",
     "dir",
     "echo",
     "file",

@@ -178,6 +178,12 @@ def saves_index_too_early(version: str) -> bool:
     return version in ("3.5.0", "3.5.1", "3.5.2")
 
 
+def hashes_deleted_keys(version: str) -> bool:
+    """Return whether this release's HashKV also covers keys that were deleted."""
+    number = parse_version(version)
+    return number < (3, 4, 33) or (3, 5) <= number < (3, 5, 14)
+
+
 def can_bump_revision(version: str) -> bool:
     """Return whether this release's `snapshot restore` supports --bump-revision."""
     number = parse_version(version)

@@ -28,6 +28,7 @@ class RestoreState:
         sealed: Restores that succeeded on every host. They can be finished but not
             undone.
         set_aside: Finished restores whose old data is still on the host.
+        unsaved: Those among them whose old data still needs its rescue backup.
         blocked_by: The restore that keeps etcd from starting until it is finished or
             undone.
         running: The task that holds the lock, such as "restore by ann@laptop".
@@ -38,6 +39,7 @@ class RestoreState:
     set_aside: tuple[str, ...] = ()
     blocked_by: str = ""
     running: str = ""
+    unsaved: tuple[str, ...] = ()
 
     @property
     def unfinished(self) -> str:
@@ -58,6 +60,7 @@ def parse(rows: Sequence[Sequence[str]]) -> RestoreState:
         swapped=ids("swapped"),
         sealed=ids("sealed"),
         set_aside=ids("set_aside"),
+        unsaved=ids("unsaved"),
         blocked_by="".join(ids("blocks")),
         running="".join(ids("running")),
     )

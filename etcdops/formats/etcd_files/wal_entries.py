@@ -114,8 +114,12 @@ class Request(NamedTuple):
 def last_entry_in(snapshot: Path) -> int:
     """Return a snapshot's consistent index: the last WAL entry that it includes."""
     with Database(snapshot) as db:
-        # etcd 3.4 stores no index until the first key is written.
-        return int.from_bytes(dict(db.bucket(b"meta")).get(b"consistent_index", b""))
+        return last_entry_of(db)
+
+
+def last_entry_of(db: Database) -> int:
+    # etcd 3.4 stores no index until the first key is written.
+    return int.from_bytes(dict(db.bucket(b"meta")).get(b"consistent_index", b""))
 
 
 class EntryReader:

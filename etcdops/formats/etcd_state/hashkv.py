@@ -8,13 +8,19 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import reduce
+from itertools import takewhile
+from pathlib import Path
 
+from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.crc32c import crc32c
+from etcdops.formats.etcd_files.read_keys import parse
+from etcdops.formats.etcd_files.verify import compaction
 
 BUCKET = b"key"
 BLOCK = 1 << 20
+PLACE_SIZE = 17  # bytes in the bucket key of a put; that of a deletion has one more
 
 
 class IncrementalHashKV:
@@ -53,6 +59,42 @@ class IncrementalHashKV:
             ^ _crc_of_zeros(self._crcs[0], length)
             ^ _crc_of_zeros(start, length)
         )
+
+
+def hash_of_file(path: Path, revision: int) -> int:
+    """Return the HashKV that etcd reports at ``revision`` for a verified database."""
+    with Database(path) as db:
+        finished, scheduled = compaction(dict(db.bucket(b"meta")))
+        compacted = max(finished, scheduled)
+        # Where each key that already existed was last changed since the compaction.
+        changed_at: dict[bytes, bytes] = {}
+        for place, record in _records(db, revision) if compacted else ():
+            if int.from_bytes(place[:8]) > finished:
+                key, version = _key_and_version(record)
+                if version != 1:
+                    changed_at[key] = place
+        crc: int = crc32c(0, BUCKET)
+        for place, record in _records(db, revision):
+            if int.from_bytes(place[:8]) <= compacted:
+                key, _ = _key_and_version(record)
+                is_deletion = len(place) > PLACE_SIZE
+                if is_deletion or place < changed_at.get(key, b""):
+                    continue
+            crc = crc32c(crc32c(crc, place), record)
+        return crc
+
+
+def _records(db: Database, revision: int) -> Iterator[tuple[bytes, bytes]]:
+    end = (revision + 1).to_bytes(8)
+    return takewhile(lambda item: item[0] < end, db.bucket(BUCKET))
+
+
+def _key_and_version(record: bytes) -> tuple[bytes, int]:
+    try:
+        change = parse(0, record)
+    except ValueError:  # the record of a revision bump is empty, and has no key
+        return b"", 0
+    return change.key, change.version
 
 
 def _crc_of_zeros(start: int, length: int) -> int:

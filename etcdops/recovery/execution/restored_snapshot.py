@@ -343,6 +343,7 @@ def _build_snapshot(
             "keys": saved.keys,
             "hash": None,
             "entry": None,
+            "complete": False,
             "compressed": False,
             "encrypted": False,
             **dict.fromkeys(("size", "stored_size"), info.size),

@@ -140,8 +140,9 @@ def undo_hint(
 ) -> str:
     """Return how to undo the restore that created timeline ``id_``, or ''.
 
-    Only the data that the restore has set aside has all writes. Without it, use the
-    rescue backup or, if there is none (as on new hosts), the previous timeline.
+    A complete rescue backup has all writes, and so does the data that the restore has
+    set aside. Without either, use any other rescue backup or, if there is none (as on
+    new hosts), the previous timeline.
 
     Args:
         files: The rescue backups outside the store, by path.
@@ -162,11 +163,14 @@ def undo_hint(
         # The rescue backup of the previous restore may be in that period, too.
         rescue = max(rescues)[1] if rescues else ""
         replaced = backups[rescue] if rescue else before
+        command = f"`inv restore {shlex.quote(rescue)}`"
+        is_own = replaced.cluster_id == before.cluster_id
+        if rescue and backups[rescue].complete and is_own:
+            return f"{UNDO}: {command}"
         for name, timeline in sorted(set_aside, reverse=True):
             if timeline in (before.cluster_id, replaced.cluster_id):
                 return f"{UNDO}: `inv restore --from-set-aside={name}`"
         if rescue:
-            command = f"`inv restore {shlex.quote(rescue)}`"
             return _partial_undo_hint(end_of(backups[rescue]), command)
         previous = catalog.timeline(before.cluster_id)
         if previous.id and previous.has_data and previous.stored_end:

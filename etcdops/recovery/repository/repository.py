@@ -242,12 +242,14 @@ class Repository:
         with self.writing() as store:
             return store.add(snapshot, manifest, progress)
 
-    def add_rescue(self, snapshot: Path, manifest: Manifest) -> Manifest:
+    def add_rescue(
+        self, snapshot: Path, manifest: Manifest, *, is_required: bool = False
+    ) -> Manifest:
         """Store a rescue: a snapshot of data that is about to be replaced.
 
         Retention never deletes a rescue. If it cannot be stored, keep it on this
-        machine instead. If that fails too, the hosts still have the data, because a
-        restore only sets it aside.
+        machine instead. If that fails too, raise ``OpsError`` only if it
+        ``is_required``: the hosts still have the data, as a restore only sets it aside.
         """
         ui = self.run.ui
         rescue = manifest.model_copy(update={"purpose": "rescue"})
@@ -258,7 +260,7 @@ class Repository:
             with ui.transfer("store") as progress:
                 rescue = self.add(snapshot, rescue, progress)
         except OpsError as error:
-            return self._keep_rescue_locally(snapshot, rescue, error)
+            return self._keep_rescue_locally(snapshot, rescue, error, is_required)
         ui.line(f"{rescue.file} in {self.store.where}")
         return rescue
 
@@ -272,7 +274,7 @@ class Repository:
         }
 
     def _keep_rescue_locally(
-        self, snapshot: Path, rescue: Manifest, reason: OpsError
+        self, snapshot: Path, rescue: Manifest, reason: OpsError, is_required: bool
     ) -> Manifest:
         run = self.run
         directory = run.config.resolve(RESCUE_DIR)
@@ -280,8 +282,11 @@ class Repository:
         try:
             rescue = add_locally(run, directory, snapshot, rescue)
         except OpsError as error:
+            warning += f"; could not save it on this machine either: {error}"
+            if is_required:
+                raise OpsError(warning) from None
             run.warn_and_continue(
-                f"{warning}; could not save it on this machine either: {error}",
+                warning,
                 Reason(
                     f"{rescue.name} was not saved, so that data is only on the hosts",
                     "`inv snapshot.list --set-aside`",

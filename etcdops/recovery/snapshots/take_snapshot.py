@@ -29,12 +29,19 @@ from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
-from etcdops.remote.hosts.script_report import decode
+from etcdops.remote.hosts.script_report import Report, decode
 from etcdops.remote.ssh import CommandResult, Host, timeout_for_size
 from etcdops.remote.ssh.compression import block_digests
 
 DATABASE_SIZE = host_scripts.MEMBER.then(
     'find_member; stat -c %s -- "$member_data/member/snap/db" || echo 0'
+)
+DESCRIBE = host_scripts.REPORT_MEMBER.then(
+    """status=$(client endpoint status --write-out=json) || exit
+members=$(client member list --write-out=json) || exit
+report taken "$(date +%s)"
+report_member "$status" "$members"
+"""
 )
 
 
@@ -71,6 +78,11 @@ def take(
         )
     manifest = build_manifest(host, cluster, report, info, MemberData())
     return manifest.model_copy(update={"entry": last_entry_in(target)})
+
+
+def describe_member(host: Host) -> dict[str, str]:
+    """Return the report about a running member that ``build_manifest`` needs."""
+    return Report(host.run_with_credentials(DESCRIBE).stdout)
 
 
 def save_stopped_member(

@@ -30,6 +30,7 @@ from etcdops.tasks.destroy import leftovers
 from etcdops.tasks.destroy.final_backup import FinalBackup
 from etcdops.tasks.destroy.leftovers import Leftovers
 from etcdops.tasks.members import clean_host
+from etcdops.tasks.restore import late_rescue
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.restore_preflight import running_members_not_in_config
 
@@ -64,8 +65,14 @@ class DestroyPlan:
         has_data = any(
             fact.has_data and clean_host.is_installed(fact) for fact in facts.values()
         )
+        has_unsaved = any(state.unsaved for state in self.old.restores.values())
         steps = [
             Step.on(here, "store a final backup", self.backup.store_running),
+            Step.on(
+                ["here"] if has_unsaved and self.deletes_data else [],
+                late_rescue.STORE_OLD_DATA,
+                lambda: late_rescue.store_unsaved(run),
+            ),
             _remove_upkeep_step(run),
             stop_step(run, self.old.running, facts),
             Step.on(

@@ -1,30 +1,37 @@
 """``restore --from-set-aside``: undo a restore with the data that it has replaced.
 
-The rescue backup is taken while the old cluster still accepts writes, to keep the
-downtime short. Only the set-aside data has the last of them.
+It is needed if the rescue backup is missing, or was taken while a degraded cluster
+still accepted writes. Only the set-aside data has the last of them.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 
 from etcdops.errors import Reason, Refused, UsageError
 from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.tasks.restore import verdict
 from etcdops.tasks.restore.member_copy import SALVAGE_HINT, MemberCopy
-from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.search import Search
 from etcdops.tasks.restore.verdict import Overrides
 
 
 def read_set_aside(
-    backups: Backups, old: OldCluster, aside: str, overrides: Overrides
-) -> Snapshot:
-    """Return the last state of the cluster whose data is set aside as ``aside``."""
+    backups: Backups,
+    states: Mapping[str, RestoreState],
+    aside: str,
+    overrides: Overrides,
+) -> tuple[Snapshot, bool]:
+    """Return the last state of the cluster whose data is set aside as ``aside``.
+
+    Also return whether it is known to have every acknowledged write.
+    """
     run = backups.run
-    names = [name for name, state in old.restores.items() if aside in state.set_aside]
+    names = [name for name, state in states.items() if aside in state.set_aside]
     if not names:
         raise UsageError(
             f"no host has old data named {aside}",
@@ -50,9 +57,11 @@ def read_set_aside(
     chosen = verdict.settle(search, choice, overrides)
     run.left_to_do += verdict.unused_data(search, choice)
     # Every acknowledged write is on a majority of the members.
-    if len(own) < quorum(len(run.names)):
+    has_majority = len(own) >= quorum(len(run.names))
+    if not has_majority:
         run.ui.warn(
             f"writes after revision {chosen.revision} may be missing, because {aside}"
             f" is only on {', '.join(copy.name for copy in own)}"
         )
-    return chosen.snapshot
+    has_doubts = choice.omitted or any(verdict.doubts(choice))
+    return chosen.snapshot, has_majority and not has_doubts

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import sys
+from base64 import b64decode
 from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from etcdops import host_scripts
 from etcdops.formats.etcd.releases import can_bump_revision, unused_revision
+from etcdops.formats.etcd_files.remote_database import RemoteDatabase
 from etcdops.formats.etcd_files.verify import SnapshotInfo
+from etcdops.formats.etcd_files.wal_entries import last_entry_of
 from etcdops.output import Progress
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, TimeoutPolicy, timeout_for_size
@@ -64,6 +68,21 @@ def stage(
     )
 
 
+def halt(host: Host, id_: str) -> int:
+    """Stop etcd, and return its PID if it exited cleanly, or else 0."""
+    return int(Report(step(host, "halt", id_)).get("clean_stop") or 0)
+
+
+def last_entry_set_aside(host: Host, id_: str) -> int:
+    """Return the last WAL entry in the database that restore ``id_`` has set aside."""
+    database = RemoteDatabase(
+        f"{host.name}:aside-{id_}",
+        sys.maxsize,  # only a few pages are read, so a truncated file does not matter
+        lambda block: b64decode(step(host, "send_old_block", id_, str(block))),
+    )
+    return last_entry_of(database)
+
+
 def step(
     host: Host,
     name: Literal[
@@ -79,7 +98,10 @@ def step(
         "undo",
         "resume",
         "seal",
+        "set_aside",
         "commit",
+        "send_old_block",
+        "mark_saved",
         "drop",
     ],
     *args: str,
@@ -101,7 +123,9 @@ def step(
             both ``undo`` and ``resume``.
         seal: Record that the restore succeeded on every host. From then on it can be
             completed but not undone.
-        commit: Set the old data aside. Run it only after ``seal``.
+        set_aside: Set the old data aside. Run it only after ``seal``.
+        commit: Do the same if necessary, and record that the restore is finished.
+        mark_saved: Record that the old data has its rescue backup.
         drop: Delete data that was set aside.
     """
     if name in {"halt", "undo", "resume"}:

@@ -25,7 +25,13 @@ from etcdops.remote.runs import time_args
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
-from etcdops.tasks.restore import leases, old_cluster, post_restore, swap_data
+from etcdops.tasks.restore import (
+    late_rescue,
+    leases,
+    old_cluster,
+    post_restore,
+    swap_data,
+)
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.request import RestoreRequest
@@ -201,10 +207,15 @@ def complete_swap(run: Run, old: OldCluster) -> bool:
         return False
     id_ = old.unfinished_swap
     names = [name for name, restore in old.restores.items() if restore.unfinished]
+
+    def complete() -> None:
+        swap_data.set_old_data_aside(run, id_, names, finishes=False)
+        late_rescue.store_and_finish(
+            run, id_, lambda: late_rescue.store_unsaved(run, id_)
+        )
+
     step = Step.on(
-        names,
-        f"set aside the old data that restore {id_} replaced",
-        lambda: swap_data.set_old_data_aside(run, id_, names),
+        names, f"set aside the old data that restore {id_} replaced", complete
     )
     if execute_plan(run, [step], effects=[ClientImpact.START]) is not None:
         run.ui.result(

@@ -74,7 +74,7 @@ class RestoreRequest:
             snapshot = snapshot_member(own, old, source.name, self.overrides)
             return without_wal(own, snapshot, canary)
         if isinstance(source, SetAsideSource):
-            snapshot = read_set_aside(own, old, source.name, self.overrides)
+            snapshot, _ = read_set_aside(own, old.restores, source.name, self.overrides)
             return without_wal(own, snapshot, canary)
         with open_source_backups(self.of_cluster, own) as backups:
             match source:

@@ -8,7 +8,9 @@ is started again with its old data if the new one fails.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 
 from etcdops.recovery.lost_writes import diverged_member
 from etcdops.recovery.repository.find import Backups, open_backups
@@ -27,6 +29,12 @@ from etcdops.tasks.restore import (
     swap_data,
 )
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
+from etcdops.tasks.restore.late_rescue import (
+    STORE_OLD_DATA,
+    LateRescue,
+    can_wait,
+    store_and_finish,
+)
 from etcdops.tasks.restore.leases import LeaseCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.request import RestoreRequest
@@ -127,6 +135,7 @@ class Restoration:
     source: Source
     overrides: Overrides
     started_at: float = 0.0  # monotonic time of the confirmation
+    store_old_data: Callable[[], None] = lambda: None  # set if that can wait
 
     def confirm(self) -> None:
         run = self.backups.run
@@ -196,16 +205,20 @@ class Restoration:
             swap = DataSwap.plan(run, old, snapshot, known_revision, data, leases)
             swap.prepare()
             with swap.discard_on_error():
-                swap = replace(swap, old=self._save_old_cluster())
-            swap.start_new_cluster()
+                current, late = self._save_old_cluster()
+            swap = replace(swap, old=current, is_unsaved=late is not None)
+            clean_stops = swap.start_new_cluster()
         with self.cutover.warn_on_failure():
             swap.commit(self.backups.repository, "restore")
         seconds = time.monotonic() - self.started_at
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
         old_cluster.warn_abandoned_members(run, self.old)
+        if late:
+            store = partial(late.store, self.backups, swap.id, clean_stops)
+            self.store_old_data = partial(store_and_finish, run, swap.id, store)
 
-    def _save_old_cluster(self) -> OldCluster:
-        """Inspect the old cluster again, take its last snapshot, and return its state.
+    def _save_old_cluster(self) -> tuple[OldCluster, LateRescue | None]:
+        """Inspect the old cluster again, and take or prepare its rescue backup.
 
         Sending the snapshot may have taken a long time, and etcd may have been started
         in the meantime.
@@ -218,25 +231,29 @@ class Restoration:
             )
         )
         source = self.source
-        save_last_snapshot(self.backups, current)
+        late = LateRescue.prepare(run, current)
+        if not late:
+            save_last_snapshot(self.backups, current)
         if isinstance(source, MemberSource) and not self.overrides.accepts_loss:
             snapshot = self.cutover.snapshot
             from_member.refuse_later_writes(
                 run, self.old, old_cluster.read(run), source.name, snapshot
             )
-        return current
+        return current, late
 
     def follow_up(self) -> list[Step]:
         """Return the steps that run once the new cluster is serving."""
         repository = self.backups.repository
-        steps = post_restore.steps(
+        lines = [f"here  {STORE_OLD_DATA}"] if can_wait(self.old) else []
+        check_applications, *steps = post_restore.steps(
             repository,
             self.old.facts,
             repository.catalog(),
             lambda: self.cutover.finish(),  # the swap replaces self.cutover
             self.stale.timers,
         )
-        return [*steps, self.firewall.remove]
+        rescue = Step(lines, lambda: self.store_old_data())
+        return [check_applications, rescue, *steps, self.firewall.remove]
 
     def check_access(self) -> None:
         """Fail if applications are locked out, or if Patroni is still paused."""

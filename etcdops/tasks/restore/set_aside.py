@@ -12,7 +12,7 @@ from etcdops.host_results import HostResults
 from etcdops.output import format_duration, format_size
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, execute_plan
-from etcdops.tasks.restore import host_steps
+from etcdops.tasks.restore import host_steps, late_rescue
 
 # Prints the size, modification time and name of each directory. It skips directories
 # that another run deletes concurrently.
@@ -64,6 +64,7 @@ def drop(run: Run, name: str) -> None:
     where = ", ".join(hosts)
 
     def delete() -> None:
+        late_rescue.store_unsaved(run, name)
         run.fleet.all(lambda host: host_steps.step(host, "drop", name), hosts)
         run.ui.result(f"deleted {name} on {where}")
         results.raise_errors()

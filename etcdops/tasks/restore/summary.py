@@ -15,7 +15,7 @@ from etcdops.remote.hosts import connected_clients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import host_lines
 from etcdops.tasks.applications.patroni import restore as patroni
-from etcdops.tasks.restore import restore_preflight, swap_data
+from etcdops.tasks.restore import late_rescue, restore_preflight, swap_data
 from etcdops.tasks.restore.application_cutover import ApplicationCutover
 from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.request import RestoreRequest
@@ -36,7 +36,10 @@ def show_summary(request: RestoreRequest, cutover: ApplicationCutover) -> None:
     # Only the snapshot of a running member records its entry. The undo has already
     # looked for later writes.
     manifest = snapshot.manifest
-    is_early = manifest and manifest.purpose == "rescue" and manifest.entry is not None
+    is_rescue = manifest and manifest.purpose == "rescue"
+    is_early = (
+        manifest and is_rescue and manifest.entry is not None and not manifest.complete
+    )
     if is_early and not isinstance(request.source, SetAsideSource):
         run.ui.warn(
             f"writes after revision {snapshot.info.revision} may be missing, because"
@@ -140,7 +143,7 @@ def swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
         for part in old.split.parts:
             names = " and ".join(sorted(part.names))
             lines.append(f"here  save a final snapshot of {names}")
-    elif old.statuses:
+    elif old.statuses and not late_rescue.can_wait(old):
         lines.append(f"here  {SAVE_LAST_SNAPSHOT}")
     for name, changes in swap.changes.items():
         fact = old.facts[name]
@@ -154,6 +157,4 @@ def swap_plan_lines(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
             fact.runtime.start,
         ]
         lines += host_lines({name: steps})
-    # The changes to etcd.conf include the cluster token. Hide it, because the real run
-    # generates a different token than the dry run.
-    return [line.replace(swap.token, "a new one") for line in lines]
+    return lines

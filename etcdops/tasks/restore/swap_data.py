@@ -59,6 +59,9 @@ from etcdops.tasks.restore.old_cluster import OldCluster
 from etcdops.tasks.restore.stale_tokens import raise_raft_index
 
 RESTORE_ID = re.compile(r"\d{8}T\d{6}Z-[0-9a-f]{8}")
+RESUME_HINT = (
+    "the new cluster is serving; run the same command again to set the old data aside"
+)
 
 
 @dataclass(frozen=True)
@@ -73,6 +76,8 @@ class DataSwap:
         source: The manifest of the snapshot before it was edited for applications.
         last_entry: The last WAL entry that the unedited snapshot includes.
         leases: The decision on which leases are ended in the staged data.
+        is_unsaved: Whether the old data still needs its rescue backup. The restore
+            then stays unfinished, so that it can be resumed (see late_rescue.py).
     """
 
     run: Run
@@ -85,6 +90,7 @@ class DataSwap:
     source: Manifest | None = None
     last_entry: int = 0
     leases: LeaseCutover | None = None
+    is_unsaved: bool = False
 
     @classmethod
     def plan(
@@ -275,10 +281,11 @@ class DataSwap:
             )
         self.run.ui.line("deleted the staged files; nothing was restored")
 
-    def start_new_cluster(self) -> None:
+    def start_new_cluster(self) -> dict[str, int]:
         """Stop the old cluster, swap the data, then start and verify the new cluster.
 
         This is the only part of the swap with downtime. It rolls back on any error.
+        Return the PID of each old member that has stopped cleanly.
         """
         run = self.run
         id_ = self.id
@@ -288,10 +295,11 @@ class DataSwap:
         }
         may_have_served = False
         try:
-            self._stop_old_cluster()
+            clean_stops = self._stop_old_cluster()
             self._restage_if_leases_changed()
             run.ui.step("Swap the data and start the new cluster")
-            run.fleet.all(lambda host: host_steps.step(host, "swap", id_))
+            mark = ["unsaved"] if self.is_unsaved else []
+            run.fleet.all(lambda host: host_steps.step(host, "swap", id_, *mark))
             host_changes.push(run, late)
             may_have_served = True
             run.fleet.all(lambda host: host_steps.step(host, "release"))
@@ -320,6 +328,7 @@ class DataSwap:
             if isinstance(error, OpsError):
                 raise OpsError(f"nothing was restored: {error}", hint=outcome) from None
             raise
+        return clean_stops
 
     def _record_pods(self, views: Views) -> None:
         def record(host: Host) -> None:
@@ -338,16 +347,14 @@ class DataSwap:
         try:
             fork = self.source, self.last_entry, self._unedited_revision
             record = partial(start_timeline, repository, task, *fork)
-            set_old_data_aside(self.run, self.id, self.run.names, record)
-        except HostsFailed as error:
-            hint = (
-                "the new cluster is serving; run the same command again to set the old"
-                " data aside"
+            set_old_data_aside(
+                self.run, self.id, self.run.names, record, finishes=not self.is_unsaved
             )
-            raise HostsFailed(error.reasons, hint=hint) from None
+        except HostsFailed as error:
+            raise HostsFailed(error.reasons, hint=RESUME_HINT) from None
 
-    def _stop_old_cluster(self) -> None:
-        """Stop all members, the leader last.
+    def _stop_old_cluster(self) -> dict[str, int]:
+        """Stop all members, the leader last, and return the PIDs of the clean stops.
 
         Hosts where etcd is not running are also blocked from starting it.
         """
@@ -360,8 +367,10 @@ class DataSwap:
         )
         run.note_dependents(run.names)
         leader = running[-1:]
+        pids: dict[str, int] = {}
         for names in ([name for name in run.names if name not in leader], leader):
-            run.fleet.all(lambda host: host_steps.step(host, "halt", self.id), names)
+            pids |= run.fleet.all(lambda host: host_steps.halt(host, self.id), names)
+        return {name: pid for name, pid in pids.items() if pid}
 
     def _check(self, run: Run, views: Views) -> None:
         """Verify that the cluster is new and healthy and has the snapshot's data."""
@@ -471,6 +480,8 @@ def set_old_data_aside(
     id_: str,
     names: Sequence[str],
     on_sealed: Callable[[], None] = lambda: None,
+    *,
+    finishes: bool = True,
 ) -> None:
     """Complete restore ``id_`` by setting aside the data that it replaced.
 
@@ -479,11 +490,14 @@ def set_old_data_aside(
     the others must not be undone.
 
     ``on_sealed`` runs between the two rounds, so if the run is killed during it, the
-    next run still finds the restore unfinished.
+    next run still finds the restore unfinished. Without ``finishes``, it stays so.
     """
     run.fleet.all(lambda host: host_steps.step(host, "seal", id_), names)
     on_sealed()
-    run.fleet.all(lambda host: host_steps.step(host, "commit", id_), names)
+    run.fleet.all(
+        lambda host: host_steps.step(host, "commit" if finishes else "set_aside", id_),
+        names,
+    )
     run.resume_dependents()
 
 

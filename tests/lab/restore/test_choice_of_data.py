@@ -118,11 +118,10 @@ def test_undo_outvotes_a_wrong_value_that_predates_the_wal(
     keys = kept.keys(ours)
     change_byte(hosts, leader(ours))
     ours.inv("restore", "latest", "--yes").ok()
-    command = undo_command(ours)
     if not has_store:
         ours.config["backup"] = NO_STORE
         ours.write()
-    print(ours.inv(*command, "--yes").ok().stderr)
+    print(ours.inv(*undo_command(ours), "--yes").ok().stderr)
     assert_all_have(ours, keys)
 
 

@@ -453,11 +453,9 @@ def test_restore_works_without_a_running_member(
         hosts.bare()
     else:
         hosts.each("systemctl stop etcd")
-    done = restore(ours, "latest").ok()
+        restore(ours, "latest").failed(3, "--accept-loss")
+    done = restore(ours, "latest", "--accept-loss").ok()
     assert phrase("no member is responding") in done.stderr
-    assert (phrase("may be newer than this backup") in done.stderr) == (
-        what != "fresh hosts"
-    )
     assert ("inv snapshot.list --set-aside" in done.stdout) == (what != "fresh hosts")
     is_restored(ours, then, now)
     ours.healthy()

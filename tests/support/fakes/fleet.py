@@ -25,6 +25,9 @@ class FakeFleet(ssh.Fleet):
     ) -> None:
         self.host = host
 
+    def __getitem__(self, name: str) -> Any:
+        return self.host(name)
+
     def try_all(
         self,
         work: Callable[..., Any],

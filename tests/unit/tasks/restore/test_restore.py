@@ -122,7 +122,7 @@ def restore_again(
             if not passes_check:
                 raise Started
 
-        def set_old_data_aside(run: Run, id_: str, names: Sequence[str]) -> None:
+        def set_old_data_aside(run: Run, id_: str, names: Sequence[str], **_) -> None:
             output.append(f"{id_} set aside on {names}")
 
         monkeypatch.setattr(
@@ -131,6 +131,7 @@ def restore_again(
             lambda run: OldCluster(with_restores(facts or three(serving), restores)),
         )
         monkeypatch.setattr(swap_data, "set_old_data_aside", set_old_data_aside)
+        monkeypatch.setattr(interrupted.late_rescue, "store_and_finish", Mock())
         backups = SimpleNamespace(
             run=run,
             repository=Repository(
@@ -576,7 +577,7 @@ def test_plan_is_deterministic(run: Run, tmp_path: Path) -> None:
     conf = {paths.CONF: PathFact("file", 0o640, "root:etcd")}
     old = OldCluster(three(lambda name: serving(name, paths=conf)))
     lines = summary.swap_plan_lines(run, old, snapshot)
-    assert any("a new one" in line for line in lines), lines
+    assert any("CLUSTER_TOKEN" in line for line in lines), lines
     assert lines == summary.swap_plan_lines(run, old, snapshot)
 
 

@@ -41,8 +41,11 @@ def test_revocations_and_firewall_rules_precede_the_new_cluster(
     monkeypatch.setattr(restore.ports, "for_restore", lambda *_: firewall)
     monkeypatch.setattr(restore.Restoration, "confirm", lambda _: None)
     monkeypatch.setattr(restore.Restoration, "replace_data", lambda _: step("swap"))
-    monkeypatch.setattr(restore.post_restore, "steps", lambda *_: [])
+    monkeypatch.setattr(
+        restore.post_restore, "steps", lambda *_: [step("applications")]
+    )
+    monkeypatch.setattr(restore, "can_wait", lambda old: False)
 
     restore.restore(run, Latest(), Overrides())
     assert sorted(done[:2]) == ["add rules", "revoke"]
-    assert done[2:] == ["swap", "remove old rules"]
+    assert done[2:] == ["swap", "applications", "remove old rules"]

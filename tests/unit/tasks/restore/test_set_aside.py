@@ -3,13 +3,14 @@
 from contextlib import nullcontext
 from datetime import UTC, datetime
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable, UsageError
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import CommandResult
-from etcdops.tasks.restore import host_steps, set_aside
+from etcdops.tasks.restore import host_steps, late_rescue, set_aside
 from tests.support.builders.cluster_state import NAMES
 from tests.support.fakes.fleet import FakeFleet, run_of
 
@@ -50,6 +51,7 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
     monkeypatch.setattr(
         host_steps, "step", lambda host, *argv: calls.append((host.name, *argv))
     )
+    monkeypatch.setattr(late_rescue, "store_unsaved", Mock())
     return calls
 
 
@@ -66,6 +68,13 @@ def test_drop_deletes_only_the_exact_name(steps, listings, hosts, error) -> None
     with pytest.raises(error) if error else nullcontext():
         set_aside.drop(run_with(*listings), "old")
     assert steps == [(host, "drop", "old") for host in hosts]
+
+
+def test_drop_keeps_data_whose_rescue_backup_cannot_be_stored(steps) -> None:
+    late_rescue.store_unsaved.side_effect = OpsError("the store is full")
+    with pytest.raises(OpsError, match="full"):
+        set_aside.drop(run_with("4 1 old", "", ""), "old")
+    assert steps == []
 
 
 def test_drop_requires_confirmation(steps) -> None:

@@ -50,9 +50,12 @@ ID = "20261128T160450Z-0badcafe"
 def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return the list that records the actions on the hosts, in order."""
     calls: list[str] = []
-    monkeypatch.setattr(
-        host_steps, "step", lambda host, name, *_: calls.append(f"{name} {host.name}")
-    )
+
+    def step(host: Any, name: str, *_: str) -> str:
+        calls.append(f"{name} {host.name}")
+        return ""
+
+    monkeypatch.setattr(host_steps, "step", step)
     return calls
 
 
@@ -254,6 +257,8 @@ def test_newest_revision_is_zero_without_any_data(swap: DataSwap) -> None:
 def done(swap: DataSwap, monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Record the actions of ``swap`` with their arguments. Hosts appear as names."""
     done = Mock()
+    done.step.return_value = ""
+    monkeypatch.setattr(swap_data, "OutgoingFile", str)
 
     def by_name(action: Mock):
         return lambda host, *args: action(host.name, *args)
@@ -313,7 +318,8 @@ def test_snapshot_is_staged_without_stopping_the_old_cluster(
             call.stage(
                 name,
                 ID,
-                swap.snapshot,
+                swap.snapshot.info,
+                str(swap.snapshot.path),
                 (f"[{name}]", old.facts[name]),
                 swap._restore_command(name),
                 "progress",
@@ -420,6 +426,14 @@ def test_commit_records_the_timeline_of_the_unedited_snapshot(swap, done, edit) 
     ]
 
 
+def test_restore_stays_unfinished_while_the_old_data_is_unsaved(swap, done) -> None:
+    swap = replace(swap, is_unsaved=True)
+    swap.start_new_cluster()
+    assert done.mock_calls[3:6] == steps("swap", ID, "unsaved")
+    swap.commit("repository", "restore")
+    assert done.mock_calls[-3:] == steps("set_aside", ID)
+
+
 def test_failed_seal_neither_commits_nor_rolls_back(swap, done) -> None:
     swap.run.fleet.broken = ("etcd03",)
     with pytest.raises(HostsFailed) as caught:
@@ -492,7 +506,7 @@ def test_hosts_are_planned_as_new_members_without_a_wal_directory(
 
 
 def test_leader_is_stopped_only_once_all_followers_have_stopped(swap) -> None:
-    swap.run._fleet = fleet = Mock()
+    swap.run._fleet = fleet = Mock(**{"all.return_value": {}})
     swap._stop_old_cluster()
     rounds = [names for (_, names), _ in fleet.all.call_args_list]
     assert rounds == [["etcd02", "etcd03"], ["etcd01"]]
