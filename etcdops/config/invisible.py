@@ -17,13 +17,13 @@ UNDECODABLE = "contains a control character or invalid UTF-8: save the file as U
 
 def find(text: str) -> dict[int, str]:
     """Return the first invisible character outside a comment, by line number."""
-    found = {}
+    by_line = {}
     for number, line in enumerate(text.split("\n"), 1):
         if any(map(is_invisible, line)):
             code = QUOTED.sub(lambda quoted: quoted[1] or "", line)
             if character := next(filter(is_invisible, code), ""):
-                found[number] = character
-    return found
+                by_line[number] = character
+    return by_line
 
 
 def explain(character: str) -> str:

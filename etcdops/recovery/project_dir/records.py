@@ -207,12 +207,12 @@ def _without_invisible_characters(config: bytes) -> bytes:
     invisible characters. Later ones refuse such a file, and so never store one.
     """
     text = file_encoding.decode(config)
-    found = invisible.find(text)
+    hidden = invisible.find(text)
     lines = text.split("\n")
-    for number in found:
+    for number in hidden:
         line = re.sub(r"[^\S\t]", " ", lines[number - 1])
         lines[number - 1] = "".join(filterfalse(invisible.is_invisible, line))
-    return file_encoding.encode("\n".join(lines), config) if found else config
+    return file_encoding.encode("\n".join(lines), config) if hidden else config
 
 
 def decrypt_unchanged(copy: StoredRecord, keys: AgeKeys) -> Files:

@@ -133,11 +133,11 @@ def _locate_certificate(keystore: Keystore, directory: Path) -> dict[str, Path]:
 def _import_legacy_certificate(directory: Path, keystore: Keystore) -> None:
     """Copy the certificate into pki.dir, since the CA key may be on another machine."""
     own = application.client_dir(keystore, PROMETHEUS)
-    found = _locate_certificate(keystore, directory)
+    sources = _locate_certificate(keystore, directory)
     new = [
-        NewFile(own / name, found[name].read_bytes(), mode)
+        NewFile(own / name, sources[name].read_bytes(), mode)
         for _, name, mode in CERTIFICATE_FILES
-        if found[name] != own / name and local_files.exists(found[name])
+        if sources[name] != own / name and local_files.exists(sources[name])
     ]
     if new and local_files.exists(keystore.directory):
         with atomic_file.locked(keystore.directory):
