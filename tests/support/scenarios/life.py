@@ -134,6 +134,7 @@ LIFE = [
     Case("client.add shop /shop/ --unenforced"),
     Case("auth-enable"),
     Case("auth-disable"),
+    Case("monitoring"),
     Case("client.renew shop"),
     Case("client.revoke shop"),
     Case("rotate-certs"),
