@@ -143,6 +143,10 @@ FACTS = _member_script(
     "client",
     "etcd-status",
 )
+# A third cheaper, for callers that do not use ``HostFacts.next_start``.
+FACTS_WITHOUT_NEXT_START = replace(
+    FACTS, scripts=tuple(name for name in FACTS.scripts if name != "next-start")
+)
 CHECKUP = FACTS.including("firewall", "checkup")
 METRICS_STATE = FACTS.including("metrics-state")
 STATUS = _member_script("hung-data", "pod-log", "client", "etcd-status")

@@ -407,7 +407,12 @@ def views_of(facts: Facts) -> HostResults[View]:
     return HostResults({name: fact.view for name, fact in facts.items()})
 
 
-def read_facts(host: Host, *extra_paths: str, also: Probes = ()) -> HostFacts:
+def read_facts(
+    host: Host,
+    *extra_paths: str,
+    also: Probes = (),
+    program: HostScript = host_scripts.FACTS,
+) -> HostFacts:
     """Read the facts of one host.
 
     Raise ``WrongRuntime`` if the current task does not support the member's runtime,
@@ -417,7 +422,7 @@ def read_facts(host: Host, *extra_paths: str, also: Probes = ()) -> HostFacts:
         extra_paths: Paths to inspect in addition to ``MANAGED_PATHS``.
         also: Extra probes, whose results are stored in the returned ``view``.
     """
-    _, facts = read_output_and_facts(host, *extra_paths, also=also)
+    _, facts = read_output_and_facts(host, *extra_paths, also=also, program=program)
     host.record_facts(facts.digest)
     host.on_facts(facts)
     if denied := host.credentials.denial(facts.view.error):

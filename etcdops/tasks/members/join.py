@@ -11,9 +11,10 @@ import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from urllib.parse import urlsplit
 
-from etcdops import paths
+from etcdops import host_scripts, paths
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
 from etcdops.errors import HostError, HostsFailed, OpsError, cause
@@ -48,6 +49,9 @@ from etcdops.tolerated import tolerate
 # Seconds to wait for a learner that makes progress but never catches up. An allowance
 # for the size of the database is added.
 MAX_SYNC_TIME = 6 * 3600.0
+# Seconds to wait for the learner to open its ports. If etcdctl finds one closed, it
+# waits a second before it tries again.
+LISTEN_TIMEOUT = 2
 # If the learner's etcd exits, systemd restarts it.
 RESTART_TIMEOUT = 20  # seconds to wait for a restart
 MAX_STARTS = 3  # after this many exits, wait only a second
@@ -336,7 +340,7 @@ class Join:
         name = self.name
         self._add()
         run.ui.step(f"Start {name} and wait until it is in sync")
-        control_members(run, {name: "begin"}, seconds=0)
+        control_members(run, {name: "begin"}, LISTEN_TIMEOUT)
         started_at = last_progress_at = time.monotonic()
         copied = (0, 0)
         exit_count = 0  # polls that found etcd not running
@@ -541,5 +545,14 @@ def _read_learner_host(host: Host) -> tuple[HostFacts, int]:
     size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()
     # A learner rejects logins and the other queries. Before etcd 3.6, etcdctl would
     # retry them until its timeout.
-    _, facts = read_output_and_facts(host, queries="status", user=Credentials())
+    read = partial(
+        read_output_and_facts,
+        host,
+        program=host_scripts.FACTS_WITHOUT_NEXT_START,
+        queries="status",
+        user=Credentials(),
+    )
+    _, facts = read()
+    if facts.view.status and facts.unit.active == "activating":
+        _, facts = read()  # it became ready during the query
     return facts, int(size[0]) << 10 if size else 0

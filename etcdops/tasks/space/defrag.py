@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from etcdops import host_scripts, paths
 from etcdops.errors import Refused
@@ -72,7 +73,9 @@ def _inspect_members(run: Run) -> Facts:
 
     Refuse if the cluster is unhealthy for any reason other than a NOSPACE alarm.
     """
-    facts = run.fleet.try_all(read_facts)
+    facts = run.fleet.try_all(
+        partial(read_facts, program=host_scripts.FACTS_WITHOUT_NEXT_START)
+    )
     views = facts.map(lambda fact: fact.view.without_nospace())
     health = check_health(run.config.names, views)
     if not health:
