@@ -37,13 +37,14 @@ sys.path.insert(0, str(ROOT))
 
 from etcdops import paths  # noqa: E402
 from etcdops.output import MIB  # noqa: E402
+from etcdops.remote.hosts.release_archives import sha256_of  # noqa: E402
 from etcdops.tasks.lab.cgroup import ControlGroup  # noqa: E402
 from tests.support import hosts  # noqa: E402
 from tests.support.clients.writer import b64, context, post  # noqa: E402
 from tests.support.cluster.releases import archives  # noqa: E402
 
-# The upgrade crosses 3.5.26, so etcdops restarts each member twice.
-OLD, NEW = "3.5.16", "3.5.30"
+# The first upgrade crosses 3.5.26, so etcdops restarts each member twice.
+OLD, NEW, NEWEST = "3.5.16", "3.5.30", hosts.OLD
 SMALL_SIZE = 21  # MiB
 KEYS = 200_000  # approximately; the values grow with the database
 PUTS = 100  # per transaction
@@ -55,7 +56,8 @@ TARGETS = {
     "add-member": ("seconds", 1.5),
     "restart": ("cpu", 2.5),
     "defrag": ("cpu", 2.5),
-    "upgrade": ("cpu", 2.5),
+    f"upgrade to {NEW}": ("cpu", 2.5),
+    f"upgrade to {NEWEST}": ("cpu", 2.5),
 }
 
 ADDRESSES = {member["name"]: member["address"] for member in hosts.members()}
@@ -97,9 +99,12 @@ class RoutineBench:
             directory,
             version=OLD,
             members=hosts.members(FIRST, SECOND),
-            release=archives(lab, OLD, NEW),
             ssh={"connect_timeout": 10, "command_timeout": 120},
         )
+        # As by default, add-member finds the release in the download cache.
+        archive = lab.archive(OLD)
+        release = {"url": archive.as_uri(), "sha256": sha256_of(archive)}
+        self._configure(release=release)
         self._project.own_python = True  # a user pays for the interpreter's startup
         lab.bare(releases=False)
         self._task("deploy")
@@ -132,10 +137,18 @@ class RoutineBench:
         defrag()  # so that both ways start with the same file
         yield "defrag", self._measure_task("defrag", "--force"), measure(defrag)
 
-        manual = measure(self._upgrade)
-        self._switch_release(OLD)
-        self._lab.each(f"rm -r /opt/etcd/{NEW} /var/tmp/backup.db || :")
-        yield "upgrade", self._measure_task("upgrade", f"--to={NEW}"), manual
+        release = archives(self._lab, OLD, NEW, NEWEST)
+        self._configure(release=release, members=hosts.members())
+        for old, new in ((OLD, NEW), (NEW, NEWEST)):
+            manual = measure(partial(self._upgrade, new))
+            self._switch_release(old)
+            self._lab.each(f"rm -rf /opt/etcd/{new} /var/tmp/backup.db")
+            ours = self._measure_task("upgrade", f"--to={new}")
+            yield f"upgrade to {new}", ours, manual
+
+    def _configure(self, **sections: object) -> None:
+        self._project.config |= sections
+        self._project.write()
 
     def _measure_task(self, *words: str) -> Cost:
         return measure(partial(self._task, *words))
@@ -163,15 +176,15 @@ class RoutineBench:
         promote = RETRY.format(f"{ETCDCTL} member promote {id_:x}")
         self._ssh(FIRST, f"({promote}) && {WAIT_HEALTHY}")
 
-    def _upgrade(self) -> None:
+    def _upgrade(self, version: str) -> None:
         """Follow etcd's upgrade guide, which starts with a backup."""
         save = (
             f"{ETCDCTL} snapshot save /var/tmp/backup.db >&2 && cat /var/tmp/backup.db"
         )
         (self._directory / "backup.db").write_bytes(self._ssh(SECOND, save))
         with ThreadPoolExecutor(len(ADDRESSES)) as pool:
-            list(pool.map(partial(self._install, version=NEW), ADDRESSES))
-        self._switch_release(NEW)
+            list(pool.map(partial(self._install, version=version), ADDRESSES))
+        self._switch_release(version)
 
     def _install(self, name: str, version: str) -> None:
         self._ssh(name, UNPACK.format(version), self._lab.archive(version).read_bytes())
@@ -233,7 +246,7 @@ def measure(operation: Callable[[], None]) -> Cost:
 
 
 def report(results: dict[str, list[tuple[Cost, Cost]]]) -> None:
-    print(f"\n{'In seconds':<20} etcdops  manual  ratio")
+    print(f"\n{'In seconds':<27} etcdops  manual  ratio")
     for task, rounds in results.items():
         for field, label in (("seconds", "elapsed"), ("cpu", "CPU")):
             ours, manual = (
@@ -241,7 +254,7 @@ def report(results: dict[str, list[tuple[Cost, Cost]]]) -> None:
                 for costs in zip(*rounds, strict=True)
             )
             row = (
-                f"{task:<11} {label:<8} {ours:7.1f} {manual:7.1f} {ours / manual:6.2f}"
+                f"{task:<18} {label:<8} {ours:7.1f} {manual:7.1f} {ours / manual:6.2f}"
             )
             limited_field, limit = TARGETS[task]
             if field == limited_field:
