@@ -165,7 +165,8 @@ waiting_dependents() {
 start_dependents() {
     [ "$(member_property ActiveState)" = active ] || return 0
     for marker in /var/lib/etcd/restore-*/swapping; do
-        [ ! -e "$marker" ] || return 0 # the restored data may not be verified yet
+        # Until a restore is sealed, its data may not be verified.
+        [ ! -e "$marker" ] || [ -e "${marker%/*}/sealed" ] || return 0
     done
     report ready yes
     recorded=$(waiting_dependents "$1")

@@ -146,3 +146,22 @@ def test_leader_that_crashes_as_it_is_stopped_loses_no_write(
     assert IN_DOUBT in run.end().ok().stderr
     undo(ours)
     assert kept.keys(ours) == everything
+
+
+@pytest.mark.slow
+def test_dependent_service_does_not_wait_for_the_rescue_backup(
+    ours: Project, hosts: Hosts
+) -> None:
+    """The restore waits for the applications first, so they must have been started."""
+    unit = "[Unit]\nBindsTo=etcd.service\nAfter=etcd.service\n"
+    unit += "[Service]\nExecStart=/bin/sleep 900"
+    hosts.put(NAMES[0], "/etc/systemd/system/test-binds.service", unit, 0o644)
+    hosts.sh(NAMES[0], "systemctl start test-binds")
+    for name in NAMES:
+        hosts.hold(name, "flock", when=SENDS_DATABASE)
+    run = ours.start("restore", "latest", "--yes")
+    reached(ours, NAMES)
+    state = hosts.sh(NAMES[0], "systemctl show test-binds -p ActiveState --value")
+    let_go(hosts, "flock")
+    run.end().ok()
+    assert state.strip() == "active"
