@@ -174,8 +174,13 @@ def plan_fork(catalog: Catalog, fork: TimelineRecord, damage: Damage) -> Plan:
     parent = Coverage(catalog.timeline(fork.parent).until(fork.began), damage)
     point = RecoveryPoint(fork.fork_revision, fork.began, fork.fork_entry)
     # The rescue backup of a running cluster holds the data that was replaced, whose
-    # users may differ. One without an entry was built from stopped members' data.
-    built = [backup for backup in parent.backups if backup.entry is None]
+    # users may differ. So does a complete one. Any other without an entry was built
+    # from stopped members' data in order to be restored.
+    built = [
+        backup
+        for backup in parent.backups
+        if backup.entry is None and not backup.complete
+    ]
     usable = parent.backups if fork.cause == "recover" else [*parent.bases, *built]
     for backup in reversed(usable):
         is_missing_entries = point.entry and end_of(backup).entry < point.entry

@@ -225,6 +225,16 @@ class TestAfterARestore:
             == NEW
         )
 
+    @pytest.mark.parametrize("is_replaced_data", [True, False])
+    def test_rebuilt_rescue_backup_is_the_fork_unless_it_was_replaced(
+        self, is_replaced_data
+    ):
+        rescue = base(
+            None, 5.5, revision=30, purpose="rescue", complete=is_replaced_data
+        )
+        made = plan(forked(30, rescue), Latest())
+        assert made.base == (NEW if is_replaced_data else rescue)
+
     def test_a_backup_at_the_fork_needs_no_replay(self):
         store = forked(30)
         end = RecoveryPoint(30, ago(5))
