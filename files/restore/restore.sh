@@ -221,6 +221,7 @@ mark_saved() { # ID
 
 drop() { # ID
     [ -d "$home/aside-$1" ] || give_up "there is no $home/aside-$1"
+    [ ! -e "$home/aside-$1/unsaved" ] || give_up "$home/aside-$1 has no rescue backup yet; try again"
     delete_data "$home/aside-$1"
 }
 

@@ -166,6 +166,16 @@ def test_wal_is_deleted_with_its_data_but_not_with_a_copy(
     assert list(host.path("/srv").iterdir()) == [host.path(current)]
 
 
+def test_data_without_a_rescue_backup_is_not_dropped(host: FakeHost, ssh: Host) -> None:
+    """The task misses the marker on a host whose status query fails."""
+    host.put(f"/var/lib/etcd/aside-{ID}/unsaved", "")
+    with pytest.raises(HostError, match="has no rescue backup"):
+        step(ssh, "drop", ID)
+    step(ssh, "mark_saved", ID)
+    step(ssh, "drop", ID)
+    assert not host.path(f"/var/lib/etcd/aside-{ID}").exists()
+
+
 def test_partially_moved_wal_is_deleted_with_its_data(
     host: FakeHost, ssh: Host
 ) -> None:
