@@ -137,6 +137,7 @@ def undo_hint(
     id_: str,
     files: Mapping[str, Manifest] = {},
     set_aside: Collection[tuple[str, str]] = (),
+    age_keys: Collection[str] = (),
 ) -> str:
     """Return how to undo the restore that created timeline ``id_``, or ''.
 
@@ -147,6 +148,7 @@ def undo_hint(
     Args:
         files: The rescue backups outside the store, by path.
         set_aside: The name and timeline of the data that restores have set aside.
+        age_keys: The recipients whose backups this machine can decrypt.
     """
     backups = {**files, **{backup.name: backup for backup in catalog.own_backups}}
     for before, record in pairwise(catalog.history.switches):
@@ -165,11 +167,15 @@ def undo_hint(
         replaced = backups[rescue] if rescue else before
         command = f"`inv restore {shlex.quote(rescue)}`"
         is_own = replaced.cluster_id == before.cluster_id
+        ids = before.cluster_id, replaced.cluster_id
+        aside = max((name for name, owner in set_aside if owner in ids), default="")
         if rescue and backups[rescue].complete and is_own:
-            return f"{UNDO}: {command}"
-        for name, timeline in sorted(set_aside, reverse=True):
-            if timeline in (before.cluster_id, replaced.cluster_id):
-                return f"{UNDO}: `inv restore --from-set-aside={name}`"
+            recipients = {*backups[rescue].recipients}
+            needs_other_key = recipients and recipients.isdisjoint(age_keys)
+            if not (aside and needs_other_key):
+                return f"{UNDO}: {command}"
+        if aside:
+            return f"{UNDO}: `inv restore --from-set-aside={aside}`"
         if rescue:
             return _partial_undo_hint(end_of(backups[rescue]), command)
         previous = catalog.timeline(before.cluster_id)

@@ -19,6 +19,7 @@ from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import start_timeline
 from etcdops.recovery.snapshots.snapshot_ref import Latest
+from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.remote.cluster.query_members import query_members
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.runs import time_args
@@ -102,7 +103,8 @@ def _undo_hint(run: Run, old: OldCluster) -> str:
     with tolerate(OpsError):  # the set-aside data can be restored without the store
         repository = Repository(run, old.recorded_id)
         here = repository.local_rescues()
-        return undo_hint(repository.catalog(), old.recorded_id, here, set_aside)
+        keys = AgeKeys(run.config.backup.age, run.config.resolve).identity_public_keys
+        return undo_hint(repository.catalog(), old.recorded_id, here, set_aside, keys)
     if not set_aside:
         return ""
     name, _ = max(set_aside)

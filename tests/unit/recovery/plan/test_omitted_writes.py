@@ -160,6 +160,25 @@ def test_undo_prefers_the_data_that_was_set_aside(rescues):
 
 
 @pytest.mark.parametrize(
+    ("recipients", "keys", "set_aside", "command"),
+    [
+        ((), (), [("last", ID)], "-r45-rescue`"),
+        (("age1a", "age1b"), ("age1b",), [("last", ID)], "-r45-rescue`"),
+        (("age1a",), (), [("last", ID)], "--from-set-aside=last`"),
+        (("age1a",), (), [], "-r45-rescue`"),
+    ],
+)
+def test_undo_prefers_a_complete_rescue_backup_that_can_be_decrypted(
+    recipients, keys, set_aside, command
+):
+    rescue = base(45, 5.1, purpose="rescue", complete=True, recipients=recipients)
+    store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
+    hint = undo_hint(store, "c2", set_aside=set_aside, age_keys=keys)
+    assert hint.endswith(command)
+    assert "missing" not in hint
+
+
+@pytest.mark.parametrize(
     ("set_aside", "has_rescue", "command"),
     [
         ([("1", ID), ("2", "c2")], True, "`inv restore --from-set-aside=2`"),
