@@ -9,6 +9,13 @@ ENGINE = (
     "The container engine for a new lab: nspawn, podman or docker (default: the first"
     " of these that you can use)."
 )
+# The decorator for a task that acts on one lab host.
+host_task = task(
+    group=Group.LAB,
+    lock=False,
+    runtimes=ANY_RUNTIME,
+    help={"name": "The host, such as etcd02."},
+)
 
 
 @task(
@@ -88,12 +95,7 @@ def demo(run: Run, engine: str = "") -> None:
     demo(run, engine)
 
 
-@task(
-    group=Group.LAB,
-    lock=False,
-    runtimes=ANY_RUNTIME,
-    help={"name": "The host, such as etcd02."},
-)
+@host_task
 def off(run: Run, name: str) -> None:
     """Power off a lab host abruptly.
 
@@ -106,12 +108,7 @@ def off(run: Run, name: str) -> None:
     off(run, name)
 
 
-@task(
-    group=Group.LAB,
-    lock=False,
-    runtimes=ANY_RUNTIME,
-    help={"name": "The host, such as etcd02."},
-)
+@host_task
 def on(run: Run, name: str) -> None:
     """Power on a lab host.
 
@@ -124,12 +121,7 @@ def on(run: Run, name: str) -> None:
     on(run, name)
 
 
-@task(
-    group=Group.LAB,
-    lock=False,
-    runtimes=ANY_RUNTIME,
-    help={"name": "The host, such as etcd02."},
-)
+@host_task
 def cut(run: Run, name: str) -> None:
     """Disconnect a lab host from the network.
 
@@ -142,12 +134,7 @@ def cut(run: Run, name: str) -> None:
     cut(run, name)
 
 
-@task(
-    group=Group.LAB,
-    lock=False,
-    runtimes=ANY_RUNTIME,
-    help={"name": "The host, such as etcd02."},
-)
+@host_task
 def heal(run: Run, name: str) -> None:
     """Reconnect a lab host to the network.
 
