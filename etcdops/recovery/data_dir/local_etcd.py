@@ -8,11 +8,8 @@ from __future__ import annotations
 
 import os
 import platform
-import re
 import shutil
-import subprocess
 import tempfile
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path, PurePosixPath
@@ -28,12 +25,11 @@ from etcdops.formats.etcd.releases import (
     minor,
     parse_version,
 )
+from etcdops.paths import BINARIES
 from etcdops.recovery.replay.etcd_locator import EtcdFailed, EtcdLocator, ReplaySite
 from etcdops.recovery.store import unpack
-from etcdops.remote.hosts.local_binaries import ENVIRONMENT, local_binaries
+from etcdops.remote.hosts.local_binaries import local_binaries, version_of
 from etcdops.remote.hosts.release_archives import ReleaseArchives, sha256_of
-
-BINARIES = ("etcd", "etcdctl", "etcdutl")
 
 
 @dataclass
@@ -92,7 +88,7 @@ class LocalEtcdLocator(EtcdLocator):
         """Find an etcd of the right minor version whose restore tool is also there."""
         for directory in os.get_exec_path():
             binary = shutil.which("etcd", path=directory)
-            actual = _version_of(binary) if binary else ""
+            actual = version_of(binary) if binary else ""
             is_suitable = minor(actual) == minor(version) or not self.is_version_known
             if (
                 binary
@@ -160,7 +156,7 @@ class LocalEtcdLocator(EtcdLocator):
         program = (
             shutil.which(path / "etcd" if local_files.is_dir(path) else argument) or ""
         )
-        return program, program and _version_of(program)
+        return program, program and version_of(program)
 
     def _unpack(self, archive: Path) -> Path:
         """Extract the binaries into the cache, so the user can restore with them."""
@@ -204,21 +200,3 @@ def restore_tool_path(site: ReplaySite, work: Path) -> str:
     """Return the path of a site's restore tool that outlives the directory ``work``."""
     tool = Path(site.bin_dir, releases.restore_tool(site.version))
     return str(tool.readlink() if tool.is_relative_to(work) else tool)
-
-
-def _version_of(binary: str) -> str:
-    """Return the version that ``binary`` reports, or '' if it is not a working etcd."""
-    with suppress(OSError, subprocess.SubprocessError):
-        completed = subprocess.run(
-            [binary, "--version"],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            env=ENVIRONMENT,
-            timeout=60,
-            check=True,
-        )
-        if version := re.search(
-            rb"^etcd Version: (\d+\.\d+\.\d+)", completed.stdout, re.M
-        ):
-            return version[1].decode()
-    return ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -35,11 +36,11 @@ def local_binaries(
     if not arch:
         return None
     directory = cache.absolute() / "programs" / archive_root_dir(version, arch)
-    if _is_runnable(directory, version):
+    if version_of(directory / "etcd") == version:
         return directory
     if archive := obtain(version, arch):
         _unpack(archive, directory)
-    return directory if _is_runnable(directory, version) else None
+    return directory if version_of(directory / "etcd") == version else None
 
 
 def _local_architecture() -> str | None:
@@ -49,18 +50,22 @@ def _local_architecture() -> str | None:
     return architecture(platform.machine()) if is_linux else None
 
 
-def _is_runnable(directory: Path, version: str) -> bool:
-    # A missing, broken or hanging binary simply counts as not runnable.
+def version_of(binary: str | Path) -> str:
+    """Return the version that ``binary`` reports, or '' if it is not a working etcd."""
     with suppress(OSError, subprocess.SubprocessError):
-        process = subprocess.run(
-            [directory / "etcd", "--version"],
+        completed = subprocess.run(
+            [binary, "--version"],
+            stdin=subprocess.DEVNULL,
             capture_output=True,
             env=ENVIRONMENT,
             timeout=60,
             check=True,
         )
-        return version.encode() in process.stdout.split()
-    return False
+        if version := re.search(
+            rb"^etcd Version: (\d+\.\d+\.\d+)", completed.stdout, re.M
+        ):
+            return version[1].decode()
+    return ""
 
 
 def _unpack(archive: Archive, directory: Path) -> None:
