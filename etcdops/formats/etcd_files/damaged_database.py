@@ -453,15 +453,19 @@ class ReadableExtent:
     @property
     def unreadable(self) -> str:
         """The gaps as text, such as 'changes between revisions 5 and 9'."""
-        ranges = [
-            f"between revisions {before} and {after}"
-            if after
-            else f"after revision {before}"
-            for before, after in self.gaps[:3]
-        ]
-        if more := len(self.gaps[3:]):
-            ranges.append(f"in {more:,} more places")
-        return f"changes {', '.join(ranges)}" if ranges else ""
+        return f"changes {describe_gaps(self.gaps, 3)}" if self.gaps else ""
+
+
+def describe_gaps(gaps: list[tuple[int, int | None]], limit: int) -> str:
+    ranges = [
+        f"between revisions {after} and {before}"
+        if before
+        else f"after revision {after}"
+        for after, before in gaps[:limit]
+    ]
+    if more := len(gaps[limit:]):
+        ranges.append(f"and in {more:,} more ranges")
+    return ", ".join(ranges)
 
 
 class _EarlyKeys:

@@ -16,6 +16,7 @@ from etcdops.errors import Refused
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.bbolt_writer import Item, write_database
+from etcdops.formats.etcd_files.damaged_database import describe_gaps
 from etcdops.formats.etcd_files.verify import seal
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.formats.etcd_state import snapshots
@@ -34,11 +35,7 @@ from etcdops.recovery.data_dir.readable_buckets import (
     ReadableBuckets,
     read_buckets,
 )
-from etcdops.recovery.data_dir.readable_history import (
-    Gap,
-    ReadableHistory,
-    open_history,
-)
+from etcdops.recovery.data_dir.readable_history import ReadableHistory, open_history
 from etcdops.recovery.data_dir.repeat_restore import highest_referenced_revision
 from etcdops.recovery.data_dir.source import DataDirSource
 from etcdops.recovery.data_dir.wal_scan import ScannedWal
@@ -260,9 +257,10 @@ def _lost_keys(
                 f" including free ones; any key {outcome}"
             )
         elif history.gaps:
+            gaps = describe_gaps(history.gaps, MAX_RANGES)
             yield (
-                f"could not read the database's records {_describe(history.gaps)}; any"
-                f" key last changed there {outcome}"
+                f"could not read the database's records {gaps}; any key last changed"
+                f" there {outcome}"
             )
         if keys := sorted(history.suspect_keys - changes.keys.keys()):
             yield (
@@ -285,15 +283,3 @@ def _lost_keys(
                 " succeeded"
             )
         yield text
-
-
-def _describe(gaps: list[Gap]) -> str:
-    ranges = [
-        f"between revisions {after} and {before}"
-        if before
-        else f"after revision {after}"
-        for after, before in gaps[:MAX_RANGES]
-    ]
-    if more := len(gaps[MAX_RANGES:]):
-        ranges.append(f"and in {more:,} more ranges")
-    return ", ".join(ranges)
