@@ -40,8 +40,7 @@ def at(name: str, where: str) -> HostFacts:
 def plan(facts: HostResults[HostFacts]) -> Move:
     run, moved = Run(Path("config.yaml")), SWAPPED.member("etcd02")
     run.config = SWAPPED
-    before = moved.model_copy(update={"address": OLD})
-    found = move._find_listed(run, before, moved, facts)
+    found = move._find_listed(run, moved, facts)
     return Move(run, moved, facts, *found, None)
 
 

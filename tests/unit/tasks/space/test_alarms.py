@@ -301,7 +301,7 @@ def test_move_sees_the_quorum_while_the_quota_is_full(
     )
     run: Any = run_of(facts)
     there = run.config.member("etcd03")
-    assert move._find_listed(run, there, there, facts) == (member("etcd03"), False)
+    assert move._find_listed(run, there, facts) == (member("etcd03"), False)
 
 
 def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
