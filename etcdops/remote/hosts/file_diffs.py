@@ -43,6 +43,7 @@ CONTEXT_LINES = 3
 # Neither matches the padding at the end of a line of Base64, as in a pasted key.
 VARIABLE = re.compile(r"([A-Za-z_]\w*)=([^=].*)")
 UNIT_SETTING = re.compile(rf"({redact.UNIT_KEY.pattern})=([^=].*)")
+UNIT_HASH = re.compile(r'(?<=^ETCDOPS_STARTED_WITH=)"\w+"$', re.MULTILINE)
 UNIT_SECTION = re.compile(r"\[(Unit|Service|Install|Timer|Mount)\]")
 
 READ_TEXT_FILES = f"""
@@ -151,8 +152,11 @@ def _rewrites(
 
 
 def _lines(text: str) -> list[str]:
-    """Split ``text`` only at line feeds, which the lines keep."""
-    return re.findall(r".*\n|.+", text)
+    """Split ``text`` only at line feeds, which the lines keep.
+
+    Mask the unit's hash, because its change only repeats the unit's own diff.
+    """
+    return re.findall(r".*\n|.+", UNIT_HASH.sub(HIDDEN, text))
 
 
 def _own_lines(

@@ -68,8 +68,8 @@ def one_file(
 
 def test_hosts_with_the_same_change_share_a_unified_diff() -> None:
     old = {name: rendered(name, unit={"Service": {"Nice": 1}}) for name in NAMES}
-    (conf, unit), _ = review(old, unit={"Service": {"Nice": -5}})
-    assert conf.hosts == unit.hosts == [*NAMES]
+    (unit,), _ = review(old, unit={"Service": {"Nice": -5}})
+    assert unit.hosts == [*NAMES]
     old_name, new_name, hunk, *lines = unit.diff.splitlines()
     assert (old_name, new_name) == (f"--- {paths.UNIT}", f"+++ {paths.UNIT}")
     assert hunk.startswith("@@ -")
@@ -164,7 +164,7 @@ def test_secret_in_the_file_on_the_host_is_never_shown(file: str, text: str) -> 
 
 def test_changed_secret_shows_as_a_change_of_its_variable() -> None:
     old = rendered("etcd01", unit={"Service": {"Environment": ["A=b", "GOGC=50"]}})
-    (conf, unit), _ = review(
+    (unit,), _ = review(
         {"etcd01": old}, unit={"Service": {"Environment": ["A=c", "GOGC=80"]}}
     )
     assert changed_lines(unit) == [
@@ -173,7 +173,6 @@ def test_changed_secret_shows_as_a_change_of_its_variable() -> None:
         "+Environment=A=(hidden)",
         "+Environment=GOGC=80",
     ]
-    assert changed_lines(conf)[1] == "+ETCDOPS_STARTED_WITH=(hidden)"
 
 
 @pytest.mark.parametrize(
