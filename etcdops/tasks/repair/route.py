@@ -28,7 +28,7 @@ NEEDING_START = (
     Fault.HUNG,
 )
 NEW_HOST = "ADDRESS"  # the placeholder for the address of a new host
-SSH_ERROR_HINT = "correct the SSH error above"
+ACCESS_HINT = "correct the SSH or sudo error above"
 STALLED_HINT = "find out why commands do not finish there"
 # etcd purges old files every 30 s, and exits if their directory is missing.
 URGENT_BACKUP = task("backup", label="right now, because etcd may exit within 30 s")
@@ -283,7 +283,7 @@ class Scenario:
     def _inaccessible(self) -> list[Reason]:
         stalled = self.state.stalled
         return [
-            Reason("", STALLED_HINT if name in stalled else SSH_ERROR_HINT, name)
+            Reason("", STALLED_HINT if name in stalled else ACCESS_HINT, name)
             for name in self._having(Fault.INACCESSIBLE)
         ]
 

@@ -384,7 +384,7 @@ PLANS = {
     ),
     "login fails": (
         state(OK, OK, NO_LOGIN),
-        {FIRST: ["etcd03: correct the SSH error above"]},
+        {FIRST: ["etcd03: correct the SSH or sudo error above"]},
     ),
     "quorum without SSH to most hosts": (
         state(OK, AWAY, AWAY),
