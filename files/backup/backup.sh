@@ -124,7 +124,7 @@ prune() {
         id=$(sed -n 's/^ *"cluster_id": "\(.*\)",$/\1/p' "$base.json")
         case $ids in *" ${id:-$cluster_id} "*) ;; *) ids="$ids$id " && continue ;; esac
         [ $((left -= 1)) -lt 0 ] || continue
-        [ ! -e "$base.keep" ] || continue # snapshot.keep, if this directory is also the store
+        [ ! -e "$base.keep" ] && [ ! -L "$base.keep" ] || continue # snapshot.keep, if this directory is also the store
         rm -f -- "$base.json" && rm -f -- "$base.db" && echo "removed ${base##*/}: the newest $ETCDOPS_KEEP stay" || :
     done
 }

@@ -45,6 +45,9 @@ old_data() {
 # A store has files of the same names, and may be mounted there. Only the control
 # machine writes manifests with an entry or a hash.
 is_store() {
+    for marker in "$backups"/*.keep; do
+        [ ! -e "$marker" ] && [ ! -L "$marker" ] || return 0
+    done
     for marker in .gitignore timelines log folder; do
         [ ! -e "$backups/$marker" ] || return 0
     done

@@ -99,6 +99,26 @@ def test_unreadable_protection_counts(
     assert stored(run) == names(backups[0], backups[-1])
 
 
+@pytest.mark.parametrize(
+    "place", ["folder", pytest.param("sftp", marks=pytest.mark.sshd)], indirect=True
+)
+def test_directory_or_broken_link_counts_as_a_protection(place, run: Run) -> None:
+    with patch("etcdops.recovery.repository.repository.store_of") as store_of:
+        store_of.return_value = place.store
+        by_directory, by_link, _, newest = (
+            add(run, base(1, hours, data=b"keys")) for hours in (4, 3, 2, 1)
+        )
+        (place.directory / f"{by_directory.name}.keep").mkdir()
+        (place.directory / f"{by_link.name}.keep").symlink_to("gone")
+        prune(run, keep=1)
+        assert stored(run) == names(by_directory, by_link, newest)
+        release(run, by_link.name)
+        with pytest.raises(OpsError, match=f"{by_directory.name}.keep"):
+            release(run, by_directory.name)
+        prune(run, keep=1)
+        assert stored(run) == names(by_directory, newest)
+
+
 def test_protected_backup_is_not_due_for_upkeep(
     archive: Archive, backups: list[Manifest]
 ) -> None:

@@ -16,7 +16,7 @@ from etcdops import atomic_file, local_files
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import OpsError
 from etcdops.output import Progress
-from etcdops.recovery.store import hung_directory
+from etcdops.recovery.store import hung_directory, protection
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import (
     AccessDenied,
@@ -106,7 +106,9 @@ class LocalStore(Store):
             for entry in entries:
                 self.activity.record()
                 with suppress(FileNotFoundError):  # another run has just renamed it
-                    if entry.is_file():
+                    if entry.name.endswith(protection.SUFFIX):
+                        files[entry.name] = 0
+                    elif entry.is_file():
                         files[entry.name] = entry.stat().st_size
         return files
 

@@ -2,6 +2,7 @@
 
 A file named NAME.keep next to a backup protects it. The file is never read, so the
 listing that shows a backup also shows its protection, and no error can hide it.
+Even a directory or a broken link of that name counts.
 """
 
 from __future__ import annotations

@@ -13,6 +13,7 @@ from etcdops.atomic_file import read_chunks
 from etcdops.config.settings import SftpSection, SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.output import Progress
+from etcdops.recovery.store import protection
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import (
     DeletionRefused,
@@ -50,7 +51,7 @@ class SftpStore(Store):
 
     def files(self, directory: str = "") -> dict[str, int]:
         with self._open() as sftp:
-            files = sftp.listing(self._path(directory))
+            files = sftp.listing(self._path(directory), protection.SUFFIX)
         return {name: file.size for name, file in files.items()}
 
     def exists(self) -> bool:

@@ -65,13 +65,13 @@ class _Responses(dict[int, tuple[int, Message]]):
         self[number] = kind, message
 
 
-def _regular_files_in(page: Message) -> Iterator[tuple[str, RemoteFile]]:
-    """Yield the regular files in one page of a listing, with their names."""
+def _files_in(page: Message, also: tuple[str, ...]) -> Iterator[tuple[str, RemoteFile]]:
+    """Yield the files in one page of a listing, with their names."""
     for _ in range(page.get_int()):
         name = page.get_string().decode(errors="replace")
         page.get_string()  # the entry as `ls -l` would print it
         entry = SFTPAttributes._from_msg(page)  # type: ignore[attr-defined]
-        if stat.S_ISREG(entry.st_mode):
+        if name.endswith(also) or stat.S_ISREG(entry.st_mode):
             yield name, RemoteFile(entry.st_size, entry.st_mtime)
 
 
@@ -128,8 +128,11 @@ class Sftp:
     def close(self) -> None:
         self._connector.close()
 
-    def listing(self, directory: str) -> dict[str, RemoteFile]:
-        """Return the regular files in ``directory``, or {} if it does not exist."""
+    def listing(self, directory: str, *also: str) -> dict[str, RemoteFile]:
+        """Return the regular files in ``directory``, or {} if it does not exist.
+
+        Names that end in one of ``also`` are included whatever their file type.
+        """
         with self._translate_errors(directory):
             try:
                 _, opened = self._client._request(sftp.CMD_OPENDIR, directory)
@@ -142,7 +145,7 @@ class Sftp:
                 requests = [(sftp.CMD_READDIR, handle)] * LISTING_PAGES
                 for kind, page in self._request_all(requests):
                     if kind != sftp.CMD_STATUS:
-                        files.update(_regular_files_in(page))
+                        files.update(_files_in(page, also))
                     elif not is_complete:  # servers differ in what follows the end
                         with contextlib.suppress(EOFError):
                             self._client._convert_status(page)

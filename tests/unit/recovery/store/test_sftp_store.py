@@ -52,7 +52,7 @@ class Server:
     def make_dir(self, path: str) -> None:
         self.directories.add(self._name(path))
 
-    def listing(self, path: str) -> dict[str, RemoteFile]:
+    def listing(self, path: str, *also: str) -> dict[str, RemoteFile]:
         assert self._name(path) == "."
         return {name: RemoteFile(len(data), 0) for name, data in self.files.items()}
 

@@ -434,15 +434,16 @@ def test_last_backup_of_each_earlier_cluster_is_kept(
     )
 
 
+@pytest.mark.parametrize("create", [Path.touch, lambda path: path.symlink_to("gone")])
 def test_protected_backup_stays_if_the_directory_is_also_the_store(
-    tmp_path: Path,
+    tmp_path: Path, create
 ) -> None:
     member = Member(tmp_path)
     protected, expired, *_ = (
         member.add_backup(f"etcd-cluster-2020010{day}T000000Z-r1")
         for day in range(1, 6)
     )
-    (member.dir / f"{protected}.keep").touch()
+    create(member.dir / f"{protected}.keep")
     member.run()
     assert {f"{protected}.db", f"{protected}.json"} <= {*member.files()}
     assert f"{expired}.db" not in member.files()

@@ -53,7 +53,9 @@ def test_files_of_other_clusters_stay(fake_hosts: FakeHosts) -> None:
     assert deleted_by_prod(fake_hosts) == ours
 
 
-@pytest.mark.parametrize("marker", [".gitignore", "timelines/a", "log/a", "folder/a"])
+@pytest.mark.parametrize(
+    "marker", [".gitignore", "timelines/a", "log/a", "folder/a", "a.keep"]
+)
 def test_store_in_the_backup_directory_stays(fake_hosts: FakeHosts, marker) -> None:
     put_backup(fake_hosts["etcd01"], "prod")
     fake_hosts["etcd01"].put(f"{BACKUPS}/{marker}")
