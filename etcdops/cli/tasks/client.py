@@ -8,7 +8,7 @@ from etcdops.task_spec import ANY_RUNTIME, Group
 PROGRAMS = "apisix, calico, coredns, env, kubernetes, milvus, patroni or traefik"
 UNENFORCED = (
     "Leave authentication off, and accept that the certificate has full access until"
-    " you run inv auth-enable."
+    " you run auth-enable."
 )
 
 

@@ -178,6 +178,11 @@ def saves_index_too_early(version: str) -> bool:
     return version in ("3.5.0", "3.5.1", "3.5.2")
 
 
+def has_old_auth_entries(version: str) -> bool:
+    """Return whether later minor releases cannot read its authenticated WAL entries."""
+    return parse_version(version) < (3, 5)
+
+
 def hashes_deleted_keys(version: str) -> bool:
     """Return whether this release's HashKV also covers keys that were deleted."""
     number = parse_version(version)

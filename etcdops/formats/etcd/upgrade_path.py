@@ -15,6 +15,7 @@ from etcdops.formats.etcd.known_bugs import data_loss_bug
 from etcdops.formats.etcd.releases import (
     LATEST_PATCHES,
     SUPPORTED_MINORS,
+    has_old_auth_entries,
     minor,
     parse_version,
     rejects_api_v2,
@@ -78,7 +79,7 @@ class VersionStep:
     @property
     def changes_auth_entries(self) -> bool:
         """Whether the releases cannot read each other's WAL entries about users."""
-        return parse_version(self.start) < (3, 5) <= parse_version(self.end)
+        return has_old_auth_entries(self.start) and not has_old_auth_entries(self.end)
 
     @property
     def rollback_hint(self) -> str:

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.credentials import ROOT
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import has_old_auth_entries
 from etcdops.remote.cluster import auth_state, host_changes
 from etcdops.remote.hosts import preflight, tls_stage
 from etcdops.remote.hosts.facts import Facts
@@ -98,7 +98,7 @@ def setup_obstacles(facts: Facts) -> Iterator[str]:
     if any(tls_stage.of_host(fact) is not tls_stage.TlsStage.TLS for fact in hosts):
         yield "clients can still use plain http"
     versions = [fact.view.status.version for fact in hosts if fact.view.status]
-    if "3.4" in map(minor, versions):
+    if any(map(has_old_auth_entries, versions)):
         yield "with authentication, an upgrade from etcd 3.4 requires downtime"
 
 

@@ -96,14 +96,17 @@ def _salvage_hint(search: Search, choice: DataChoice, trace: Trace) -> str:
     base = f"copy the database of {origin} to BASE"
     if stored not in search.run.names:
         base = f"`inv snapshot.verify {stored} --to=BASE`"
-    rebuild = f"{base}; `inv snapshot.rebuild --data=COPY --base=BASE --to=FILE"
+    rebuild = (
+        f"{base}; `inv snapshot.rebuild --data=COPY --base=BASE --to=FILE"
+        " --allow-damage`"
+    )
     if not choice.chosen.member:  # it was replayed from the empty cluster
-        rebuild = "`inv snapshot.rebuild --data=COPY --to=FILE"
+        rebuild = "`inv snapshot.rebuild --data=COPY --to=FILE --allow-damage`"
     is_refuted = any(candidate.origin == copy.name for candidate in choice.refuted)
     without = ", without member/snap/db," if is_refuted else ""
     hint = (
         f"to keep them, copy the data directory of {copy.name}{without} to COPY;"
-        f" {rebuild} --allow-damage`; `inv restore FILE`"
+        f" {rebuild}; `inv restore FILE`"
     )
     if is_refuted:
         hint += f"; or, if its database is right: `{command} --trust-copy={copy.name}`"

@@ -106,7 +106,7 @@ def test_unsupported_task_is_refused_before_changing_a_host(
     record, said = KINDS[kind]
     fake_hosts["etcd02"].put(paths.ADOPTED, record)
     if task in {"client.revoke", "verify"}:
-        assert (inv("gen-ca"), inv("monitoring")) == (0, 0)
+        assert (inv("gen-ca"), inv("monitoring --unenforced")) == (0, 0)
     before = {name: fake_hosts[name].files() for name in NAMES}
     code = inv(f"{task} {WORDS.get(task, '')}")
     assert said in capsys.readouterr().err
