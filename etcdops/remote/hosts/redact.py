@@ -14,7 +14,7 @@ from etcdops.config.settings import MANAGED_SETTINGS, PLAIN_UNIT_KEYS
 from etcdops.formats.etcd import flags
 
 # A discovery URL has its token in the path.
-SECRET_NAME = re.compile("pass|secret|credential|discovery|token$", re.IGNORECASE)
+SECRET_NAME = re.compile("pass|secret|credential|discovery|input|token$", re.IGNORECASE)
 # The login or query of a URL, or a comment or another assignment after the value.
 SECRET_PART = re.compile(r"[@?#]|\s\S*=")
 UNIT_KEY = re.compile("[A-Z]+[a-z][A-Za-z]*")  # unlike a variable on the wrong line
