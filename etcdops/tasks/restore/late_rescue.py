@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Self
@@ -237,8 +236,9 @@ def _store_chosen_copy(
     overrides = Overrides(accepts_loss=True)  # the hosts keep what it may omit
     snapshot, is_complete = read_set_aside(backups, states, aside, overrides)
     assert snapshot.manifest
-    replaced_at = datetime.fromisoformat(aside.partition("-")[0])
-    update = {"complete": is_complete, "taken": replaced_at}
+    # When the old cluster stopped is unknown. With an earlier date, a restore to a
+    # point in time could take this backup's last writes for older ones.
+    update = {"complete": is_complete, "taken": run.now()}
     manifest = snapshot.manifest.model_copy(update=update)
     backups.repository.add_rescue(snapshot.path, manifest, is_required=True)
     _mark_saved(run, aside, [*states])

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
+from etcdops.errors import HostsFailed, Reason
 from etcdops.recovery.lost_writes import diverged_member
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.remote.cluster import certificates
@@ -45,6 +46,11 @@ from etcdops.tasks.restore.summary import show_summary, swap_plan_lines
 from etcdops.tasks.restore.survivors import store_if_rebuilt
 from etcdops.tasks.restore.swap_data import DataSwap
 from etcdops.tasks.restore.verdict import Overrides
+
+NOT_FINISHED = Reason(
+    "not every host has recorded that the restore is finished",
+    "once they respond, run the same command again",
+)
 
 
 def restore(
@@ -252,8 +258,14 @@ class Restoration:
             lambda: self.cutover.finish(),  # the swap replaces self.cutover
             self.stale.timers,
         )
-        rescue = Step(lines, lambda: self.store_old_data())
+        rescue = Step(lines, self._finish)
         return [check_applications, rescue, *steps, self.firewall.remove]
+
+    def _finish(self) -> None:
+        try:
+            self.store_old_data()
+        except HostsFailed as error:  # the new cluster still needs its backup
+            self.backups.run.warn_and_continue(error.summary, NOT_FINISHED)
 
     def check_access(self) -> None:
         """Fail if applications are locked out, or if Patroni is still paused."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from unittest.mock import MagicMock
 
 import pytest
 
+from etcdops.errors import HostsFailed, Unreachable
 from etcdops.recovery.snapshots.snapshot_ref import Latest
-from etcdops.remote.runs.steps import Step
+from etcdops.remote.runs.steps import Step, run_steps
 from etcdops.tasks.restore import restore
 from etcdops.tasks.restore.verdict import Overrides
 from tests.support.builders.runs import build_run
@@ -49,3 +51,17 @@ def test_revocations_and_firewall_rules_precede_the_new_cluster(
     restore.restore(run, Latest(), Overrides())
     assert sorted(done[:2]) == ["add rules", "revoke"]
     assert done[2:] == ["swap", "applications", "remove old rules"]
+
+
+def test_host_lost_after_the_swap_does_not_prevent_the_new_backup(monkeypatch) -> None:
+    done = []
+    later = [Step([], partial(done.append, name)) for name in ("cutover", "backup")]
+    monkeypatch.setattr(restore.post_restore, "steps", lambda *_: later)
+    monkeypatch.setattr(restore, "can_wait", lambda old: True)
+    run = build_run()
+    restoration = restore.Restoration(MagicMock(run=run), *[MagicMock()] * 6)
+    lost = HostsFailed([Unreachable("no route", host="etcd03")])
+    restoration.store_old_data = MagicMock(side_effect=lost)
+    run_steps(restoration.follow_up())
+    assert done == ["cutover", "backup"]
+    assert run.left_to_do == [restore.NOT_FINISHED]
