@@ -14,11 +14,11 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# A task that counts as making changes, because it has --yes, and that uses every kind
+# A task that counts as making changes, because it takes the lock, and uses every kind
 # of output.
 PROGRAM = """
-import sys, types
-from invoke import Collection
+import sys
+from etcdops.cli.tasks import ns
 from etcdops.cli.program import main
 from etcdops.errors import Refused
 from etcdops.cli.task import task
@@ -36,7 +36,7 @@ def changes(run):
         run.ui.table(["member"], [["etcd01"]])
     raise Refused("the true end", kind="unhealthy")
 
-sys.modules["tasks"] = types.SimpleNamespace(ns=Collection(changes))
+ns.add_task(changes)
 main()
 """
 

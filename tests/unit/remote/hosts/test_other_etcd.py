@@ -79,9 +79,9 @@ def test_deploy_explains_how_to_adopt_it_or_move_it_aside() -> None:
     (refusal,) = preflight.for_deploy(config(), three(fresh, STOPPED))
     assert (refusal.kind, refusal.host) == ("foreign-etcd", "etcd02")
     assert refusal.hint == (
-        "to keep using it, start it, then run `inv adopt`; otherwise make sure that"
-        " nothing starts it again, and move it aside on that host: `systemctl disable"
-        " --now kv.service && mv '/srv/kv store/member' '/srv/kv store/member.old'`"
+        "to keep using it, start it, then run `inv adopt`; otherwise retire"
+        " kv.service (docs/members.md#retire-an-old-member), and move its data aside on"
+        " that host: `mv '/srv/kv store/member' '/srv/kv store/member.old'`"
     )
 
 

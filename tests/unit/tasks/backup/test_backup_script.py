@@ -299,7 +299,8 @@ def test_manifest_has_the_same_fields_as_inv_backup(tmp_path: Path, shell: str) 
     assert db.exists()
     assert {path.stat().st_mode & 0o777 for path in (made, db)} == {0o600}
     of_the_store = {"digits", "entry", "compressed", "accepted", "stored_revision"}
-    fields = set(Manifest.model_fields) - of_the_store - {"trust", "disputed"}
+    optional = {"trust", "disputed", "complete"}
+    fields = set(Manifest.model_fields) - of_the_store - optional
     assert set(json.loads(made.read_text())) == fields
     assert (manifest.size, manifest.sha256) == (
         len(snapshot()),

@@ -577,7 +577,7 @@ def test_plan_is_deterministic(run: Run, tmp_path: Path) -> None:
     conf = {paths.CONF: PathFact("file", 0o640, "root:etcd")}
     old = OldCluster(three(lambda name: serving(name, paths=conf)))
     lines = summary.swap_plan_lines(run, old, snapshot)
-    assert any("CLUSTER_TOKEN" in line for line in lines), lines
+    assert any("cluster-token" in line for line in lines), lines
     assert lines == summary.swap_plan_lines(run, old, snapshot)
 
 
