@@ -110,7 +110,7 @@ class PauseBench:
                 try:
                     post(etcd, "/v3/kv/put", _put(f"/probe/{name}"))
                     failing_since = None
-                except (OSError, HTTPException):
+                except OSError, HTTPException:
                     etcd.close()  # the next request reconnects
                     failing_since = started
                 slowest = max(slowest, time.monotonic() - started)

@@ -28,7 +28,7 @@ def current_commit() -> str:
     try:
         argv = ["git", "rev-parse", "HEAD"]
         digits = subprocess.check_output(argv, cwd=ROOT, stderr=subprocess.DEVNULL)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "0"
     return digits[:8].decode()
 

@@ -143,9 +143,7 @@ def differences(
 def _describe(archive: Path) -> dict[str, set[str]]:
     """Return a release's flags with their defaults, metrics and known messages."""
     with tempfile.TemporaryDirectory() as scratch, tarfile.open(archive) as tar:
-        # Debian 12's Python 3.11.2 has no extraction filters.
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)
-        tar.extractall(scratch)  # noqa: S202
+        tar.extractall(scratch, filter="data")
         (directory,) = Path(scratch).iterdir()
         output = run_program([directory / "etcd", "--help"])
         return {

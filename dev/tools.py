@@ -157,7 +157,7 @@ def _resolve(work: Path, upgrade: bool) -> None:
         f"--directory={work}",
         "--quiet",
         "--universal",
-        "--python-version=3.11",
+        "--python-version=3.15",
         "--generate-hashes",
         "--no-emit-index-url",
         "--no-header",
@@ -188,7 +188,7 @@ def _require_wheels(work: Path) -> None:
         "--only-binary=:all:",
         # This has no wheel for musl, but installs as pure Python without a compiler.
         "--no-binary=google-crc32c",
-        "--python-version=3.11",
+        "--python-version=3.15",
         WITHOUT_AGE_LOCK,
     ]
     for platform in PLATFORMS:

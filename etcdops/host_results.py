@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import TypeVar
 
 from etcdops.errors import HostsFailed, OpsError
 
-T = TypeVar("T")
-U = TypeVar("U")
 
-
-class HostResults(dict[str, T]):
+class HostResults[T](dict[str, T]):
     """The results of the hosts that succeeded, by host name.
 
     Attributes:
@@ -34,7 +30,7 @@ class HostResults(dict[str, T]):
         if self.errors:
             raise HostsFailed([*self.errors.values()], hint=hint)
 
-    def map(self, transform: Callable[[T], U]) -> HostResults[U]:
+    def map[U](self, transform: Callable[[T], U]) -> HostResults[U]:
         """Return a copy with ``transform`` applied to each result. Errors are kept."""
         return HostResults(
             {

@@ -1,8 +1,8 @@
 """Look for files on the control machine without mistaking unreadable for missing.
 
-Since Python 3.14, ``Path.exists``, ``is_file`` and ``is_dir`` return False after any
-error, and ``Path.glob`` has always skipped a directory that it may not list. A task
-would then report data as lost, or replace it. These versions raise the ``OSError``.
+``Path.exists``, ``is_file`` and ``is_dir`` return False after any error, and
+``Path.glob`` skips a directory that it may not list. A task would then report data as
+lost, or replace it. These versions raise the ``OSError``.
 """
 
 from __future__ import annotations

@@ -19,5 +19,8 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      # The runner's PATH has Go, which some slow tests need.
+      - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
+        with:
+          python-version: "3.15"
+      # The runner's PATH has that Python, and Go, which some slow tests need.
       - run: sudo env "PATH=$PATH" .ci/run

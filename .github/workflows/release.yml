@@ -16,6 +16,9 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
+        with:
+          python-version: "3.15"
       - name: Check that the tag matches the version
         run: test "$(./inv --version)" = "etcdops ${GITHUB_REF_NAME#v}"
       - name: Build the executable, the wheel and the source archive

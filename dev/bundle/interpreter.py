@@ -19,6 +19,7 @@ OMITTED = shutil.ignore_patterns(
     *("test", "_test*", "_ctypes_test*", "_xxtest*", "xx*"),
     # These would need additional libraries. The uuid module works without _uuid.
     *("curses", "_curses*", "readline.*", "tkinter", "_tkinter*", "_uuid.*"),
+    *("zstd", "_zstd.*"),
 )
 # Replaces conda-forge's build directory below /home/conda. OpenSSL loads its
 # configuration and modules from this path, so it must be one that only root can create.
@@ -35,11 +36,13 @@ def assemble(packages: Sequence[Path], tree: Path) -> None:
     (tree / "bin").mkdir()
     shutil.copy(python / f"bin/python{PYTHON}", tree / "bin/python")
 
-    needed = {name for file in elf_files(tree) for name in Linkage.read(file).libraries}
-    for package in packages:
-        for name in needed:
-            if (library := package / "lib" / name).exists():
-                shutil.copy(library, tree / "lib")
+    pending = list(elf_files(tree))
+    while pending:  # a library may need further ones
+        for name in Linkage.read(pending.pop()).libraries:
+            copy = tree / "lib" / name
+            for package in packages:
+                if (library := package / "lib" / name).exists() and not copy.exists():
+                    pending.append(Path(shutil.copy(library, copy)))
 
     (settings,) = (tree / STDLIB).glob("_sysconfigdata_*.py")
     with settings.open("a") as file:

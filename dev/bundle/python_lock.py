@@ -13,13 +13,14 @@ from pathlib import Path
 from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError
 
-PYTHON = "3.13"
+PYTHON = "3.15"
 GLIBC = "2.28"  # the version in RHEL 8
 # The conda platform for each value of `uname -m`.
 PLATFORMS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 # Python's other dependencies are needed only by modules that the tree omits.
 PACKAGES = (
     "bzip2",
+    "icu",
     "libexpat",
     "libffi",
     "liblzma",
@@ -29,6 +30,8 @@ PACKAGES = (
     "openssl",
     "python",
 )
+# ICU is huge, so it is accepted only where every suitable build of SQLite needs it.
+WITH_ICU = ("aarch64",)
 CHANNEL = "https://conda.anaconda.org/conda-forge"
 
 
@@ -70,7 +73,7 @@ async def _solve(machine: str) -> str:
                 [f"python={PYTHON}"],
                 platforms=[rattler.Subdir(platform), rattler.Subdir("noarch")],
                 virtual_packages=system,
-                constraints=["icu<0"],  # some builds of SQLite need it, and it is huge
+                constraints=[] if machine in WITH_ICU else ["icu<0"],
                 gateway=rattler.Gateway(cache_dir=Path(cache)),
             )
         except (GatewayError, SolverError) as error:

@@ -47,7 +47,7 @@ def contains(key: str, typed: str) -> bool:
     words = _words(key)
     given = _words(typed)
     return bool(given) and any(
-        all(map(_is_similar, given, words[start:]))
+        all(map(_is_similar, given, words[start:], strict=False))
         for start in range(len(words) - len(given) + 1)
     )
 

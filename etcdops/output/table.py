@@ -105,7 +105,7 @@ def without_header(rows: Sequence[Row], terminal: TerminalInfo) -> list[str]:
     right until the table fits.
     """
     widths = [max(map(width_of, column)) for column in zip(*rows, strict=True)]
-    lines = [GAP.join(map(_padded, row, widths)).strip() for row in rows]
+    lines = [GAP.join(map(_padded, row, widths, strict=False)).strip() for row in rows]
     is_too_wide = terminal.width and any(
         width_of(line) > terminal.width for line in lines
     )
@@ -228,7 +228,7 @@ def _shortened(text: str, width: int) -> str:
 
 
 def _join_cells(texts: Row, widths: Sequence[int]) -> str:
-    return " " + GAP.join(map(_padded, texts, widths))
+    return " " + GAP.join(map(_padded, texts, widths, strict=False))
 
 
 def _padded(text: str, width: int) -> str:

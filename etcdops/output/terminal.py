@@ -58,8 +58,7 @@ class TerminalInfo:
 def _is_legacy_locale() -> bool:
     """Return whether the user chose the C locale, or an encoding such as Latin-1.
 
-    The stream's encoding does not show this if Python is in UTF-8 mode, which is the
-    default in the C locale, and in every locale since Python 3.15.
+    The stream's encoding does not show this because Python defaults to UTF-8 mode.
     """
     ctype = os.environ.get("LC_CTYPE")
     if ctype == "C.UTF-8" and sys.flags.utf8_mode:

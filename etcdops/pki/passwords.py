@@ -67,5 +67,5 @@ def _other_copies_count(pki: Path, name: str) -> int:
     """
     try:
         return int((pki / CLIENTS / name / OTHER_PASSWORDS).read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0

@@ -86,7 +86,7 @@ def _is_read_by_openssl(data: bytes) -> bool:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
         context.load_verify_locations(cadata=normalize_pem(data).decode("ascii"))
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         return False
     return True
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cache
-from typing import Literal, TypeVar
+from typing import Literal
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -27,7 +27,6 @@ from etcdops.pki.pem_file import CERTIFICATE, KEY, explain, normalize_pem
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
-Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
 CURVES = (ec.SECP224R1, ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)  # supported by Go
 PARSE_ERRORS = (
@@ -139,7 +138,9 @@ def to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
     )
 
 
-def extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+def extension[Extension: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[Extension]
+) -> Extension | None:
     """Return the extension of this type or None; raise ``ValueError`` if corrupt."""
     for present in extensions_of(certificate):
         if isinstance(present.value, kind):
@@ -169,7 +170,7 @@ def validity_error(certificate: x509.Certificate, now: datetime) -> str:
 def signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 

@@ -202,7 +202,7 @@ def public_key_of(pem: bytes) -> bytes | None:
     """
     try:
         key = serialization.load_pem_private_key(pem, None)
-    except (TypeError, ValueError, UnsupportedAlgorithm):
+    except TypeError, ValueError, UnsupportedAlgorithm:
         return None
     return key.public_key().public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo

@@ -193,7 +193,7 @@ class Clients:
                 )
                 # Leave CPU time for the code under test.
                 self._stop.wait(self._pause)
-            except (OSError, http.client.HTTPException, ValueError):
+            except OSError, http.client.HTTPException, ValueError:
                 # Faults make writes fail; only acknowledged writes must survive.
                 if connection:
                     connection.close()

@@ -62,7 +62,7 @@ def test_missing_venv_module_is_reported_without_apt_get(debian: Machine) -> Non
     assert err.splitlines()[-1].startswith("error: python3 lacks its venv module")
 
 
-OLD = 'case "$2" in *python_version*) echo 3.10.2 ;; esac'
+OLD = 'case "$2" in *python_version*) echo 3.14.2 ;; esac'
 MAC_WITHOUT_TOOLS = (
     "echo 'xcode-select: note: No developer tools were found, requesting install.' >&2;"
     " exit 1"
@@ -70,36 +70,28 @@ MAC_WITHOUT_TOOLS = (
 
 
 @pytest.mark.parametrize(
-    ("python3", "has", "package"),
-    [
-        (OLD, ", and python3 is 3.10.2", "python3.11-venv"),
-        (MAC_WITHOUT_TOOLS, "", "python3-venv"),
-        ("", "", "python3-venv"),
-    ],
+    ("python3", "has"),
+    [(OLD, ", and python3 is 3.14.2"), (MAC_WITHOUT_TOOLS, ""), ("", "")],
     ids=["old", "mac without developer tools", "none"],
 )
 def test_missing_python_error_lists_install_commands(
-    machine: Machine, python3: str, has: str, package: str
+    machine: Machine, python3: str, has: str
 ) -> None:
     machine.put("python3", python3)
     if not python3:
         (machine.bin / "python3").unlink()
-    ways = (
-        f"brew install python, dnf install python3.12, apt-get install {package}, uv"
-        " python install"
-    )
+    ways = "uv python install 3.15, brew install python@3.15, dnf install python3.15"
     said = (
-        f"error: Python 3.11 or newer is needed{has}; to install it, type one of these:"
+        f"error: Python 3.15 or newer is needed{has}; to install it, type one of these:"
         f" {ways}\n"
     )
     assert machine.inv("x") == (2, "", said)
     assert not machine.venv.exists()
 
 
-@pytest.mark.parametrize("name", ["python3.11", "python3.12", "python3.15"])
-def test_a_newer_python_beside_an_old_one_is_found(machine: Machine, name: str) -> None:
+def test_a_newer_python_beside_an_old_one_is_found(machine: Machine) -> None:
     machine.put("python3", OLD)
-    (machine.bin / name).symlink_to(REAL)
+    (machine.bin / "python3.15").symlink_to(REAL)
     assert machine.inv("x") == (0, "x\n", SET_UP)
 
 
@@ -115,7 +107,7 @@ def test_python_with_wheels_is_preferred_to_a_newer_one(
 ) -> None:
     machine.put("python3", TOO_NEW)
     if source == "installed":
-        (machine.bin / "python3.11").symlink_to(REAL)
+        (machine.bin / "python3.15").symlink_to(REAL)
     else:
         (machine.state / "downloads").touch()
     assert machine.inv("x") == (0, "x\n", SET_UP)
@@ -127,7 +119,7 @@ def test_python_without_wheels_is_the_last_resort(machine: Machine) -> None:
     (machine.state / "fails").touch()
     status, _, err = machine.inv("x")
     assert status == 2
-    assert "wheels only for Python 3.11 to 3.15" in err
+    assert "wheels only for Python 3.15" in err
     (machine.state / "fails").unlink()
     assert machine.inv("x") == (0, "x\n", SET_UP)
 

@@ -1,4 +1,4 @@
-"""The product does not use the checks of pathlib that hide errors on Python 3.14."""
+"""The product does not use the checks of pathlib that hide errors."""
 
 from __future__ import annotations
 

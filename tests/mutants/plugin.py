@@ -153,7 +153,7 @@ def _passes(test: pytest.Function, usual_seconds: float) -> bool:
     test.session._setupstate.setup(test)
     try:
         test.runtest()
-    except (Exception, pytest.fail.Exception):
+    except Exception, pytest.fail.Exception:
         return False
     test.session._setupstate.teardown_exact(None)
     return True

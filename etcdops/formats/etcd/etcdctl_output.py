@@ -405,6 +405,6 @@ def parse_hashkv(encoded: str) -> dict[str, int]:
     """
     try:
         answer: dict[str, int] = json.loads(base64.b64decode(encoded))[0]["HashKV"]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return {}
     return answer

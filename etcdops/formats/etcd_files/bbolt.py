@@ -364,7 +364,7 @@ class Database:
     ) -> Page:
         try:
             parsed = parse_page(read, length, offset)
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             self._raise_damaged(page)
         if parsed.has_bad_elements:
             self._on_bad_elements(page)
@@ -418,7 +418,7 @@ def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) 
 
 
 def _is_strictly_increasing(keys: Sequence[Any]) -> bool:
-    return all(map(lt, keys, islice(keys, 1, None)))
+    return all(map(lt, keys, islice(keys, 1, None), strict=False))
 
 
 def fnv64a(data: bytes) -> int:

@@ -7,7 +7,7 @@ parses three times as fast as protobuf.py, but takes 30 ms to import.
 from __future__ import annotations
 
 from inspect import get_annotations
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast, get_args
 
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
@@ -15,7 +15,6 @@ from google.protobuf.message import DecodeError
 
 __all__ = ["DecodeError", "Message", "field", "protobuf_message"]
 
-T = TypeVar("T")
 _TYPES = {int: FieldDescriptorProto.TYPE_UINT64, bytes: FieldDescriptorProto.TYPE_BYTES}
 _POOL = descriptor_pool.DescriptorPool()
 
@@ -55,7 +54,7 @@ def field(number: int, *, is_kind: bool = False) -> Any:
     return _Field(number, is_kind)
 
 
-def protobuf_message(declaration: type[T]) -> type[T]:
+def protobuf_message[T](declaration: type[T]) -> type[T]:
     """Build a message class from declarations such as ``key: bytes = field(1)``.
 
     A field's type is int, bytes, another declared message, or a list of such messages.

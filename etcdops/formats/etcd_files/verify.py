@@ -242,7 +242,7 @@ def _member(path: Path, key: bytes, value: bytes) -> RecordedMember:
             client_urls=tuple(data.get("clientURLs") or ()),
             learner=data.get("isLearner", False),
         )
-    except (ValueError, AttributeError, TypeError):
+    except ValueError, AttributeError, TypeError:
         raise DamagedFile(
             "is damaged: a member record cannot be decoded",
             path=path,

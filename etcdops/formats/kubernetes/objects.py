@@ -180,7 +180,7 @@ def read_object(key: bytes, value: bytes, revision: int = 0) -> KubernetesObject
     read = _from_protobuf if value.startswith(PROTOBUF) else _from_json
     try:
         return read(key, ref, value)._replace(revision=revision)
-    except (ValueError, LookupError, TypeError, OverflowError, OSError, RecursionError):
+    except ValueError, LookupError, TypeError, OverflowError, OSError, RecursionError:
         kind = KINDS.get(ref.resource, ref.resource)
         why = next((OPAQUE[mark] for mark in OPAQUE if value.startswith(mark)), UNKNOWN)
         return KubernetesObject(

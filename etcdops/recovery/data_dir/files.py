@@ -194,7 +194,7 @@ def _is_locked(file: Path) -> bool:
         for lock in (fcntl.flock, fcntl.lockf):
             try:
                 lock(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):
+            except BlockingIOError, PermissionError:
                 return True
             except OSError:  # etcd cannot run on a file system without locks
                 return False

@@ -460,7 +460,7 @@ class _Tracker:
                 access = WRITE if isinstance(part, Put | Delete) else READ
                 end = b"" if isinstance(part, Put) else part.end
                 users.check(request, access, part.key, end)
-        except (Rejected, UnsupportedRequest):
+        except Rejected, UnsupportedRequest:
             return True
         return False
 

@@ -177,7 +177,7 @@ class Executor:
         """Fetch and verify a backup, raising ``PlanFailed`` if it is unusable."""
         try:
             return self.backups.find(Backup(backup.name))
-        except (HostError, UsageError, DiskFull):
+        except HostError, UsageError, DiskFull:
             raise  # a different backup would not help, as when the store is down
         except OpsError as error:
             self._refuse_if_pruned(backup)

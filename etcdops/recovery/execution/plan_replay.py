@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from etcdops.formats.etcd.releases import saves_index_too_early
 from etcdops.formats.etcd_files.wal import Position
@@ -27,8 +26,6 @@ from etcdops.recovery.store.archive.file_names import entry_of, is_stopped
 from etcdops.recovery.store.archive.segments import RELEASE
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.witnesses import AuthWitness, ReplayMismatch, Witness
-
-T = TypeVar("T")
 
 
 class PlanReplay:
@@ -87,7 +84,7 @@ class PlanReplay:
             )
         return saved
 
-    def replay_with_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
+    def replay_with_etcd[T](self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
         """Call ``work``, possibly more than once, with a replay on a real etcd.
 
         Use this for any data that is written to a cluster or checked by a test restore.
@@ -101,7 +98,7 @@ class PlanReplay:
                 trusts_wal=self._executor.backups.trusts_wal,
             )
 
-    def replay_for_inspection(self, work: Callable[[WalReplay[Replayer]], T]) -> T:
+    def replay_for_inspection[T](self, work: Callable[[WalReplay[Replayer]], T]) -> T:
         """Call ``work``, possibly more than once, with a replay for display only."""
         with self._replay_input(needs_witnesses=not self._later) as replay_input:
             return replay.replay_for_inspection(

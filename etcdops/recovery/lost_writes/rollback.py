@@ -340,5 +340,5 @@ def read_data_mark(host: Host, seconds: int = 0) -> HighWaterMark | None:
         # Metrics may use exponent notation, such as 1.2e+06.
         revision = int(float(values["revision"]))
         return _mark_from_data(host.name, int(values["cluster"], 16), revision)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None

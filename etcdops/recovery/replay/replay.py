@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.wal_entries import Request
@@ -85,10 +85,6 @@ class Replayer(Protocol):
 
     def changes_with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
         """Yield changes under ``prefix``. Each key's last change is current."""
-
-
-R = TypeVar("R", bound=Replayer, covariant=True)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -203,7 +199,7 @@ class Verifier:
             self.mismatch = self.mismatch or mismatch
 
 
-class WalReplay(Generic[R]):
+class WalReplay[R: Replayer]:
     """A replay in progress, with every entry before ``next_entry`` applied.
 
     Methods raise ``ReplayMismatch`` when the replayed state disagrees with a witness.
@@ -367,7 +363,7 @@ class WalReplay(Generic[R]):
             self._run.ui.line(f"replayed up to {reached}")
 
 
-def replay_with_etcd(
+def replay_with_etcd[T](
     locator: EtcdLocator,
     replay_input: ReplayInput,
     work: Callable[[WalReplay[EtcdReplayer]], T],
@@ -416,7 +412,7 @@ def replay_with_etcd(
     raise failed[best]
 
 
-def replay_for_inspection(
+def replay_for_inspection[T](
     locator: EtcdLocator,
     replay_input: ReplayInput,
     work: Callable[[WalReplay[Replayer]], T],

@@ -316,7 +316,7 @@ class TemporaryEtcd:
                     HASH_PATH, [*map(_hash_request, batch)]
                 )
                 hashes.update(zip(batch, map(_parse_hash, responses), strict=True))
-        except (OSError, ValueError, http.client.HTTPException):
+        except OSError, ValueError, http.client.HTTPException:
             # etcd may close a connection on which a request takes several seconds.
             self._peer.close()
         for revision in revisions:

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.output import Progress
@@ -41,8 +40,6 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.archiver_record import ArchiverRecord
 from etcdops.remote.runs.run import Run
-
-T = TypeVar("T")
 
 RESCUE_DIR = ".etcdops/rescues"  # for rescues that could not be stored
 
@@ -158,7 +155,7 @@ class Repository:
             self._listing = read_listing(self.run.config, self.store, backups)
         return self._listing
 
-    def _try_read(self, read: Callable[[], T]) -> T | None:
+    def _try_read[T](self, read: Callable[[], T]) -> T | None:
         if self.failure:  # do not retry: each attempt can take a minute
             return None
         try:

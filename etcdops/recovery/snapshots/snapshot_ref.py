@@ -58,6 +58,6 @@ def parse_snapshot_ref(word: str, *, raw: bool = False) -> SnapshotRef:
         return LocalFile(word, path, raw) if is_file else Backup(word)
     except PermissionError as error:
         raise OpsError(f"{word}: cannot be read: {error.strerror}") from None
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         # The name is too long, or refers to the home directory of an unknown user.
         raise UsageError(f"'{word}' is not a valid file name") from None

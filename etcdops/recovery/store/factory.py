@@ -7,7 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 from etcdops.config.settings import BackupSection, Config, SshSection
 from etcdops.errors import OpsError
@@ -17,8 +17,6 @@ from etcdops.recovery.store.s3 import S3Store
 from etcdops.recovery.store.sftp import SftpStore
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
-
-T = TypeVar("T")
 
 
 def store_of(run: Run, config: Config | None = None) -> Store:
@@ -35,7 +33,7 @@ def store_of(run: Run, config: Config | None = None) -> Store:
     return CompressedStore(cast("Store", run.stores[location]), backup, config.resolve)
 
 
-def wait_for_store(run: Run, work: Future[T], max_silence: float) -> T:
+def wait_for_store[T](run: Run, work: Future[T], max_silence: float) -> T:
     """Return the result of background ``work`` on the run's store.
 
     The work may take any amount of time, but raise ``OpsError`` once the store has not

@@ -11,13 +11,11 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from etcdops.recovery.store.store import NoAccess
 from etcdops.remote.ssh.background import Activity, in_background
 from etcdops.tolerated import tolerate
-
-T = TypeVar("T")
 
 MAX_SILENCE = 15.0  # seconds
 
@@ -28,7 +26,7 @@ class HungDirectory(NoAccess):
     """A directory that does not respond."""
 
 
-def unless_hung(
+def unless_hung[T](
     directory: Path, work: Callable[[], T], activity: Activity | None = None
 ) -> T:
     """Return the result of ``work``, which only reads ``directory``.

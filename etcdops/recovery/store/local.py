@@ -10,7 +10,6 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from etcdops import atomic_file, local_files
 from etcdops.atomic_file import create_private, file_errors, read_chunks
@@ -31,8 +30,6 @@ from etcdops.recovery.store.store import (
 from etcdops.recovery.store.workspace import LOCK_TIMEOUT
 from etcdops.remote.ssh.timeouts import timeout_for_size
 from etcdops.tolerated import tolerate
-
-T = TypeVar("T")
 
 # The errors that indicate that a hard link is impossible, in order: vfat, CIFS, exFAT
 # on macOS (where ENOTSUP differs from EOPNOTSUPP), sshfs, and a link across mounts.
@@ -92,7 +89,7 @@ class LocalStore(Store):
     def files(self, directory: str = "") -> dict[str, int]:
         return self._unless_hung(partial(self._list, directory))
 
-    def _unless_hung(self, work: Callable[[], T]) -> T:
+    def _unless_hung[T](self, work: Callable[[], T]) -> T:
         return hung_directory.unless_hung(self._directory, work, self.activity)
 
     def _list(self, directory: str) -> dict[str, int]:

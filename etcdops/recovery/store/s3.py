@@ -137,7 +137,7 @@ class S3Store(Store):
             # reports success.
             with tolerate(NoSuchObject), translated_errors(self.where):
                 self._client.delete_object(**self._object_params(name))
-        except (HostError, UsageError):
+        except HostError, UsageError:
             raise
         except OpsError as error:
             raise DeletionRefused(
@@ -226,7 +226,7 @@ class S3Store(Store):
         try:
             with translated_errors(self.where):
                 yield
-        except (HostError, UsageError):
+        except HostError, UsageError:
             raise
         except OpsError:
             with tolerate(OpsError):  # report the original error

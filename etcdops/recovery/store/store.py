@@ -16,7 +16,6 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import dropwhile, islice
 from pathlib import Path
-from typing import TypeVar
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import DamagedData, HostError, OpsError, UsageError
@@ -31,8 +30,6 @@ from etcdops.recovery.store.manifest import (
 from etcdops.recovery.store.protection import protected_backups
 from etcdops.remote.ssh.background import Activity
 from etcdops.tolerated import report_tolerated
-
-T = TypeVar("T")
 
 MAX_LISTING_ATTEMPTS = 3  # for a store that changes while it is being listed
 BATCH_BYTES = 16 * MIB  # the most that is read ahead
@@ -245,7 +242,7 @@ class Store(ABC):
         for name in manifest_names:
             try:
                 manifests.append(self._read_manifest(name, reader, files))
-            except (HostError, UsageError):
+            except HostError, UsageError:
                 raise  # a server failure does not mean that the file is damaged
             except AccessDenied as error:
                 self.denied[name] = error
@@ -347,7 +344,7 @@ class ReadAhead:
         return batch
 
 
-def batches(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+def batches[T](items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     for start in range(0, len(items), size):
         yield items[start : start + size]
 

@@ -12,7 +12,6 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from etcdops.config.types import HostPort
 from etcdops.errors import HostError, NoForwarding
@@ -31,8 +30,6 @@ HTTP1_REQUEST = b"GET /version HTTP/1.0\r\n\r\n"
 IGNORE_DATES = 0x200000
 
 CONNECTION_CLOSED = "it closed the connection"
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -197,7 +194,7 @@ class _Tls:
         self._pump(lambda: self.object.write(payload))
         return self._pump(lambda: self.object.read(65536))
 
-    def _pump(self, work: Callable[[], T]) -> T:
+    def _pump[T](self, work: Callable[[], T]) -> T:
         """Retry ``work`` until it completes, moving bytes to and from the stream.
 
         Raise ``EOFError`` if the server closes the connection.

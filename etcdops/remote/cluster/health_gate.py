@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Sequence
-from typing import TypeVar
 
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.formats.etcd import etcdctl_output
@@ -32,8 +31,6 @@ SETTLE = 1.0
 # The settle time for a member that has crashed before. Keep it below RestartSec=5 in
 # etcd.service, or systemd could restart the member before a poll notices the crash.
 SETTLE_AFTER_FAILURE = 4.0
-
-T = TypeVar("T")
 
 
 def alarm_hint(kinds: Collection[str]) -> str:
@@ -68,7 +65,7 @@ def require_quorum(run: Run, error: type[OpsError] = OpsError) -> Views:
     return views
 
 
-def wait_until(
+def wait_until[T](
     run: Run,
     poll: Callable[[], T],
     blockers: Callable[[T], Sequence[Reason]],

@@ -4,18 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from etcdops import host_scripts
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.host_scripts import HostScript
 from etcdops.remote.hosts.script_report import Report
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Probe(Generic[T]):
+class Probe[T]:
     """An extra query and the function that parses its result from the report.
 
     The query is either a host script (``program``) or the name of a query that

@@ -63,14 +63,9 @@ class Interrupts:
                     )
         return self
 
-    def __exit__(self, _type: object, error: BaseException | None, _tb: object) -> None:
+    def __exit__(self, *_: object) -> None:
         for signum, handler in self._previous_handlers.items():
             signal.signal(signum, handler)  # type: ignore[arg-type]
-        # Python 3.11 wraps an exception in __set_name__, which imports often call.
-        if isinstance(error, RuntimeError) and isinstance(
-            error.__cause__, KeyboardInterrupt
-        ):
-            raise KeyboardInterrupt from error
         self.raise_if_swallowed()
 
     def raise_if_swallowed(self) -> None:

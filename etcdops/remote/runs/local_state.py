@@ -32,7 +32,7 @@ class LocalRecord(BaseModel):
         """Return the stored record, or None if it is missing or unreadable."""
         try:
             return cls.model_validate_json(cls.path(config).read_bytes())
-        except (OSError, ValidationError):
+        except OSError, ValidationError:
             return None
 
     def write(self, config: Config) -> None:

@@ -63,6 +63,6 @@ def _systemctl(*args: str) -> str:
     argv = ["systemctl", "--user" if os.geteuid() else "--system", *args]
     try:
         process = subprocess.run(argv, capture_output=True, check=True, timeout=TIMEOUT)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return os.fsdecode(process.stdout)

@@ -43,7 +43,7 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
     """
     try:
         parsed = read_time(text, now or datetime.now(UTC))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         advice = (
             hint for pattern, hint in FORMAT_HINTS.items() if re.search(pattern, text)
         )

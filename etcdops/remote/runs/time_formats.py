@@ -141,7 +141,7 @@ def matches_time_format(text: str) -> bool:
     try:
         with tolerate(UsageError):
             read_time(text, datetime.now(UTC))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return False
     return True
 

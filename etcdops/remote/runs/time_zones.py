@@ -110,7 +110,7 @@ def zone_by_name(name: str) -> Zone:
             if abbreviation in abbreviations.split():
                 return Zone(ZoneInfo(zone_name), abbreviation)
         return Zone(ZoneInfo(name))
-    except (KeyError, OSError):
+    except KeyError, OSError:
         raise ValueError(name) from None
 
 

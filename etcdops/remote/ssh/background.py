@@ -6,12 +6,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def in_background(work: Callable[[], T]) -> Future[T]:
+def in_background[T](work: Callable[[], T]) -> Future[T]:
     """Run ``work`` on a daemon thread and return a future for its result.
 
     Unlike the threads of a thread pool, it does not keep Python from exiting.

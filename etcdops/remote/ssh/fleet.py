@@ -8,7 +8,7 @@ import queue
 import threading
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LockLost, LoginFailed, OpsError, WrongRuntime
@@ -30,7 +30,6 @@ CLUSTER_WIDE_ERRORS = (
     WrongRuntime,
 )
 
-T = TypeVar("T")
 Call = Callable[[], None]
 PASSWORD = "ETCDOPS_SUDO_PASSWORD"  # a variable name  # noqa: S105
 
@@ -108,7 +107,7 @@ class Fleet:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def try_all(
+    def try_all[T](
         self,
         work: Callable[[Host], T],
         names: Collection[str] | None = None,
@@ -169,7 +168,7 @@ class Fleet:
             self.cluster_check.refuse(answers.errors.values())
         return answers
 
-    def all(
+    def all[T](
         self,
         work: Callable[[Host], T],
         names: Collection[str] | None = None,
@@ -179,7 +178,7 @@ class Fleet:
         answers.raise_errors()
         return answers
 
-    def on(self, name: str, work: Callable[[Host], T]) -> T:
+    def on[T](self, name: str, work: Callable[[Host], T]) -> T:
         """Run ``work`` like ``all``, but on one host, and return its result."""
         return self.all(work, [name])[name]
 
@@ -276,7 +275,7 @@ class SudoPasswords:
         return answer.get()
 
 
-def _raise_if_fatal(host: Host, result: T | BaseException) -> T | OpsError:
+def _raise_if_fatal[T](host: Host, result: T | BaseException) -> T | OpsError:
     if isinstance(result, CLUSTER_WIDE_ERRORS):
         result.host = ""
         raise result

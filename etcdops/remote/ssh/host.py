@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdops import host_scripts
 from etcdops.config.settings import Member
@@ -28,7 +28,6 @@ from etcdops.tolerated import report_tolerated
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connection import Relay, SshConnection
 
-T = TypeVar("T")
 
 COMMAND_TIMEOUT_HINT = "ssh.command_timeout in config.yaml sets the limit for a command"
 # The hint for timeouts that are not configurable.
@@ -326,7 +325,7 @@ class Host:
             raise
 
 
-def retry_if_lost(work: Callable[[], T]) -> T:
+def retry_if_lost[T](work: Callable[[], T]) -> T:
     """Call ``work``, and retry once if the connection is lost.
 
     ``work`` must be safe to repeat.

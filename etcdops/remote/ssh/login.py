@@ -381,7 +381,7 @@ def load_key(path: Path) -> PKey:
                 "is of a type that etcdops cannot read; it supports Ed25519, ECDSA and"
                 " RSA"
             ) from None
-        except (ValueError, SSHException):
+        except ValueError, SSHException:
             continue
     raise InvalidKey("is not a valid private key")
 

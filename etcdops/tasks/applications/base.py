@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol, Self, TypeVar
+from typing import Protocol, Self
 
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd.key_format import KeyValue
@@ -13,7 +13,6 @@ from etcdops.remote.runs.client_impact import Effect
 from etcdops.remote.runs.run import Run
 
 KeysByName = Mapping[str, KeyValue]
-T = TypeVar("T")
 POLL_INTERVAL = 1.0  # seconds
 
 
@@ -47,7 +46,7 @@ class KnownApplication(Protocol):
         """
 
 
-def wait_at_most(
+def wait_at_most[T](
     run: Run,
     look: Callable[[], T],
     missing: Callable[[T], Sequence[Reason]],

@@ -7,7 +7,6 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.etcdctl_output import parse_object
@@ -21,7 +20,6 @@ from etcdops.tasks.applications.base import KeysByName
 from etcdops.tasks.clients import application
 from etcdops.tolerated import tolerate
 
-T = TypeVar("T")
 # Matches the state keys by suffix, to filter out the other keys in a snapshot, which
 # may number in the millions.
 STATE_KEY_PATTERN = re.compile(
@@ -90,7 +88,7 @@ def _read(run: Run, script: str, *args: str) -> KeyReading | None:
     return query_any_member(run, lambda host: parse(run_client(host, script, *args)))
 
 
-def query_any_member(run: Run, query: Callable[[Host], T]) -> T | None:
+def query_any_member[T](run: Run, query: Callable[[Host], T]) -> T | None:
     """Return the first successful result of ``query`` on any host, or None.
 
     The other hosts are queried only if the first one fails or is slow.

@@ -119,7 +119,7 @@ class LateRescue:
         run.ui.step(f"Store the old data of {self._leader}")
         try:
             manifest = self._fetch(run, aside, path, clean_stops)
-        except (LockLost, DiskFull):
+        except LockLost, DiskFull:
             raise
         except OpsError as error:
             path.unlink(missing_ok=True)

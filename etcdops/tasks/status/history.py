@@ -66,7 +66,7 @@ def past_run(path: Path) -> PastRun | None:
             exit=code,
             state=state if code is None else "ended",
         )
-    except (OSError, LookupError, TypeError, ValueError):
+    except OSError, LookupError, TypeError, ValueError:
         return None
 
 

@@ -84,7 +84,7 @@ class Application(Background):
             try:
                 post(connection, *self._request())
                 self.acknowledged += 1
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 self.failed += 1
                 connection.close()
                 connection = self._connect()

@@ -59,7 +59,7 @@ def bucket(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[A
 def is_created(bucket: Any) -> bool:
     try:
         bucket.create()
-    except (BotoCoreError, ClientError):  # the server is still starting
+    except BotoCoreError, ClientError:  # the server is still starting
         return False
     return True
 

@@ -19,9 +19,11 @@ from tests.support.machines.newcomer import Newcomer, copy_project
 
 PAGE = (ROOT / "docs/install.md").read_text()
 DOCUMENTED = re.findall(r"(?m)^    ((?:uv tool|pipx) install .*)$", PAGE)
+UV_INSTALL = "uv tool install"
+PIPX_INSTALL = "pipx install --python=python3.15"
 INSTALLS = [
-    f"{tool} install {source}"
-    for tool in ("uv tool", "pipx")
+    f"{command} {source}"
+    for command in (UV_INSTALL, PIPX_INSTALL)
     for source in ("git+URL", "dist/etcdops-*.whl", "'WHEEL[s3,age,verify]'")
 ] + DOCUMENTED
 (BUILD,) = re.findall(r"`(uv build .*?)`", PAGE)
@@ -133,7 +135,6 @@ def test_extras_can_be_installed_with_the_package(
 def test_offline_installation_works(
     user: Newcomer, clone: Path, tmp_path: Path
 ) -> None:
-    install(["python3-pip"])
     section = PAGE.partition("### Without internet\n")[2].partition("\n#")[0]
     collect, install_from_folder = re.findall(r"(?m)^    (.*)$", section)
     online = Newcomer(tmp_path / "online")
@@ -148,11 +149,10 @@ def test_offline_installation_works(
 def test_fab_still_works_in_a_shared_virtualenv(
     user: Newcomer, clone: Path, fabric: str
 ) -> None:
-    install(["python3-venv"])
     (user.home / "fabfile.py").write_text(
         "from fabric import task\n@task\ndef where(c):\n    print(c.host)\n"
     )
-    user.types(f"python3 -m venv v && v/bin/pip install --no-compile {fabric}").ok()
+    user.types(f"python3.15 -m venv v && v/bin/pip install --no-compile {fabric}").ok()
     user.types(f"v/bin/pip install --no-compile {clone} && v/bin/pip check").ok()
     assert "where" in user.types("v/bin/fab --list").ok().stdout
     # This is the call that Invoke 3 breaks. The task does not connect.
@@ -166,18 +166,18 @@ def test_hint_works_after_the_wheel_is_deleted(user: Newcomer, clone: Path) -> N
     assert extras_of(user) == {"age"}
 
 
-@pytest.mark.parametrize("tool", ["uv tool", "pipx"])
+@pytest.mark.parametrize("tool", [UV_INSTALL, PIPX_INSTALL], ids=["uv tool", "pipx"])
 def test_installing_an_extra_does_not_update_etcdops(
     user: Newcomer, clone: Path, tool: str
 ) -> None:
     user.types(
-        f"git clone -q {clone} clone && {tool} install git+file://localhost$PWD/clone"
+        f"git clone -q {clone} clone && {tool} git+file://localhost$PWD/clone"
     ).ok()
     newer = "echo '__version__ = \"9.9.9\"' >etcdops/__init__.py"
     user.types(f"cd clone && {newer} && {COMMIT}").ok()
     user.types(hint_for("age", user)).ok()
     assert "9.9.9" not in user.types("etcdops --version").ok().stdout
-    user.types(f"{tool} install --force git+file://localhost$PWD/clone").ok()
+    user.types(f"{tool} --force git+file://localhost$PWD/clone").ok()
     assert "9.9.9" in user.types("etcdops --version").ok().stdout
 
 

@@ -22,9 +22,6 @@ from tests.support.hosts import Hosts
 from tests.support.process import Done, Process
 from tests.support.projects import NewProject
 
-# The Python that most users have, which may be older than the one running the tests.
-DEBIAN_PYTHON = "/usr/bin/python3"
-
 
 def build(kind: str, source: Path, empty_folder: Path) -> Path:
     command = [sys.executable, "-m", "hatchling", "build", "-t", kind]
@@ -59,22 +56,7 @@ def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def environment(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A virtual environment with etcdops and the packages in requirements.lock."""
     venv = tmp_path_factory.mktemp("package") / "venv"
-    is_new = (
-        subprocess.run(
-            [DEBIAN_PYTHON, "-c", "import sys; assert sys.version_info >= (3, 11)"]
-        ).returncode
-        == 0
-    )
-    subprocess.run(
-        [
-            DEBIAN_PYTHON if is_new else sys.executable,
-            "-m",
-            "venv",
-            "--without-pip",
-            venv,
-        ],
-        check=True,
-    )
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
     install = [
         sys.executable,
         "-m",

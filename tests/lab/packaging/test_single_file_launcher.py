@@ -205,7 +205,7 @@ def test_failure_names_the_cause_and_leaves_no_files(
         PLANT.format("/var/tmp/etcdops-0/{version}"),
         PLANT.format("own/{version}") + "ln -sf ~/own /var/tmp/etcdops-0",
         "ln -s /etc /var/tmp/etcdops-0",
-        "mkdir -p /var/tmp/lib; : >/var/tmp/lib/python313.zip",
+        "mkdir -p /var/tmp/lib; : >/var/tmp/lib/python315.zip",
     ],
     ids=["directory", "link", "link-to-directory-of-root", "standard-library"],
 )

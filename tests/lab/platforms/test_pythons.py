@@ -1,6 +1,6 @@
-"""Other Python versions, dependency versions and platforms for the control machine.
+"""Other dependency versions and platforms for the control machine.
 
-The packages come from PyPI and conda-forge.
+The packages come from PyPI.
 """
 
 from __future__ import annotations
@@ -18,10 +18,9 @@ from tests.support.hosts import Project
 from tests.support.machines.newcomer import Newcomer, copy_project
 from tests.support.projects import NewProject
 from tests.support.scenarios.main_job import encrypt_into_bucket, main_job
-from tests.support.services.conda import conda_programs
 from tests.support.services.s3 import S3Server
 
-OLDEST, NEWEST = "3.11", "3.15"
+PYTHON = "3.15"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 
 pytestmark = pytest.mark.third_party
@@ -33,14 +32,10 @@ def user(tmp_path: Path) -> Newcomer:
     return Newcomer(copy_project(tmp_path / "home"))
 
 
-def python(version: str) -> Path:
-    return conda_programs(f"python-{version}", f"python={version}") / "python3"
-
-
-def install(user: Newcomer, version: str, resolution: str) -> dict[str, Version]:
+def install(user: Newcomer, resolution: str) -> dict[str, Version]:
     """Install etcdops with all extras, ignoring the lock files; return the versions."""
     user.types(
-        f"uv venv --python={python(version)}\n"
+        f"uv venv --python={PYTHON}\n"
         # With -r, the dependencies of etcdops count as direct ones.
         f"uv pip install --resolution={resolution} --all-extras -r pyproject.toml\n"
         "uv pip install --no-deps ."
@@ -59,12 +54,8 @@ def use_all_extras(project: Project, user: Newcomer, server: S3Server) -> None:
     project.inv("verify", "--", "-k", "test_service").ok()
 
 
-def test_main_job_works_with_the_newest_python(
-    project: NewProject, user: Newcomer
-) -> None:
-    """./inv finds this Python first on the PATH, and installs the lock file."""
-    user.types(f"PATH={python(NEWEST).parent}:$PATH ./inv --version").ok()
-    assert f"Python {NEWEST}." in user.types(".venv/bin/python --version").stdout
+def test_main_job_uses_nothing_deprecated(project: NewProject, user: Newcomer) -> None:
+    user.types("./inv --version").ok()
     new = project()
     new.own_python = True
     new.program = user.home / "inv"
@@ -74,7 +65,7 @@ def test_main_job_works_with_the_newest_python(
 
 def assert_lower_bounds(versions: dict[str, Version]) -> None:
     """Assert that each direct dependency is installed at its declared minimum."""
-    assert PROJECT["requires-python"] == f">={OLDEST}"
+    assert PROJECT["requires-python"] == f">={PYTHON}"
     for requirement in map(Requirement, PROJECT["dependencies"]):
         if requirement.marker and not requirement.marker.evaluate():
             continue
@@ -85,17 +76,14 @@ def assert_lower_bounds(versions: dict[str, Version]) -> None:
                 assert installed[: len(lowest)] == lowest, requirement
 
 
-@pytest.mark.parametrize(
-    ("version", "resolution"), [(NEWEST, "highest"), (OLDEST, "lowest-direct")]
-)
+@pytest.mark.parametrize("resolution", ["highest", "lowest-direct"])
 def test_main_job_works_at_the_dependency_bounds(
     project: NewProject,
     user: Newcomer,
     s3: S3Server,
-    version: str,
     resolution: str,
 ) -> None:
-    versions = install(user, version, resolution)
+    versions = install(user, resolution)
     if resolution == "lowest-direct":
         assert_lower_bounds(versions)
     use_all_extras(project(), user, s3)
@@ -114,11 +102,10 @@ def test_locked_packages_have_wheels_for_other_platforms(
     user: Newcomer, platform: str, tag: str
 ) -> None:
     """Every locked package has a wheel for the platform, with a hash in the lock."""
-    for version in (OLDEST, NEWEST):
-        user.types(
-            f"uv pip install --target={version} --python-version={version}"
-            f" --python-platform={platform} --only-binary=:all: --no-deps"
-            " --require-hashes -r requirements.lock -r requirements/extras.lock"
-        ).ok()
-        (wheel,) = user.home.glob(f"{version}/cryptography-*/WHEEL")
-        assert re.search(tag, wheel.read_text())
+    user.types(
+        f"uv pip install --target=wheels --python-version={PYTHON}"
+        f" --python-platform={platform} --only-binary=:all: --no-deps"
+        " --require-hashes -r requirements.lock -r requirements/extras.lock"
+    ).ok()
+    (wheel,) = user.home.glob("wheels/cryptography-*/WHEEL")
+    assert re.search(tag, wheel.read_text())

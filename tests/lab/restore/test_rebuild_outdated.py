@@ -178,7 +178,7 @@ def wait_for_quorum(etcd: Etcd) -> None:
 
 def position(done: Done) -> tuple[int, ...]:
     pattern = rf"{phrase('last entry: term')} (\d+), index (\d+)"
-    return tuple(map(int, *re.findall(pattern, done.stdout)))
+    return tuple(map(int, *re.findall(pattern, done.stdout), strict=False))
 
 
 def test_deposed_leader_ranks_below_its_followers(tmp_path: Path) -> None:

@@ -1,10 +1,11 @@
-"""A new user with a copy of this project, uv, and an empty home directory."""
+"""A new user with a copy of this project, Python, uv, and an empty home directory."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import subprocess
+import sys
 import time
 from contextlib import nullcontext
 from pathlib import Path
@@ -15,6 +16,7 @@ from etcdops.paths import ROOT
 from tests.support.namespaces import outside
 from tests.support.process import Done
 
+PYTHON = Path(sys.executable).resolve()  # such as python3.15, outside the virtualenv
 FOLDERS = ("etcdops", "dev", "docs", "files", "requirements", "templates")
 FILES = ("inv", "tasks.py", "pyproject.toml", "README.md", "LICENSE", "*.lock")
 # These variables would point to the home or the tools of the user who runs the tests.
@@ -42,6 +44,7 @@ class Newcomer:
         programs = home / ".local/bin"
         programs.mkdir(parents=True)
         shutil.copy(find_uv_bin(), programs)
+        (programs / PYTHON.name).symlink_to(PYTHON)
         self.is_given(home)
         kept = {
             name: value

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -16,10 +17,11 @@ OPERATOR = "etcd04"
 HOME = "/home/ops/100% of $HOME"  # the project's location on that host
 INV = f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
 PYTHON = f"python3.{sys.version_info.minor}"
+PREFIX = "/opt/python"  # where that host gets a copy of our Python
 PACKAGES = f".venv/lib/{PYTHON}/site-packages"
 LIBRARIES = (
-    r"find $0 $1 -name '*.so' -exec ldd {} + | sed -n 's/.* => \(\/[^ ]*\) .*/\1/p' |"
-    r" sort -u"
+    r"""{ ldd "$1"; find "$2" "$3" -name '*.so' -exec ldd {} +; } |"""
+    r" sed -n 's/.* => \(\/[^ ]*\) .*/\1/p' | sort -u"
 )
 
 
@@ -64,16 +66,17 @@ def install_on_operators_host(new: Project) -> None:
 def install_program(hosts: Hosts, clone: str) -> None:
     """Install Python, and this project with its .venv in the directory ``clone``."""
     there = set(hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines())
-    libraries = (
-        set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))
-        - there
-    )
-    send(
-        hosts,
-        Path("/"),
-        [f"usr/bin/{PYTHON}", f"usr/lib/{PYTHON}", *libraries],
-        "/",
-    )
+    prefix = Path(sys.base_prefix).resolve()
+    python = [f"bin/{PYTHON}", f"lib/{PYTHON}"]
+    paths = *(prefix / name for name in python), ROOT / PACKAGES
+    needed = {*output("sh", "-c", LIBRARIES, "sh", *paths)} - there
+    libraries = {Path(os.path.normpath(name)) for name in needed}
+    # Python finds the libraries that it brings along relative to its executable.
+    own = {path for path in libraries if path.parent == prefix / "lib"}
+    hosts.sh(OPERATOR, f"mkdir -p {PREFIX}")
+    send(hosts, prefix, [*python, *(path.relative_to(prefix) for path in own)], PREFIX)
+    if libraries - own:
+        send(hosts, Path("/"), [*libraries - own], "/")
     hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{clone}'")
     tracked = output(
         "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
@@ -86,5 +89,5 @@ def install_program(hosts: Hosts, clone: str) -> None:
     )
     hosts.sh(
         OPERATOR,
-        f"cd '{clone}/.venv' && ln -s /usr/bin/{PYTHON} bin/python && : >pyvenv.cfg",
+        f"cd '{clone}/.venv' && ln -s {PREFIX}/bin/{PYTHON} bin/python && : >pyvenv.cfg",
     )

@@ -239,6 +239,6 @@ def descendants(pid: int) -> list[int]:
     """
     try:
         words = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    except (FileNotFoundError, ProcessLookupError):  # the process just exited
+    except FileNotFoundError, ProcessLookupError:  # the process just exited
         return []
     return [each for word in words for each in (int(word), *descendants(int(word)))]

@@ -13,7 +13,7 @@ from dev.bundle.elf import Linkage
 from dev.bundle.licenses import Component
 from etcdops.errors import OpsError
 
-MODULE = "lib/python3.13/lib-dynload/_ssl.so"
+MODULE = "lib/python3.15/lib-dynload/_ssl.so"
 FILES = {MODULE, "lib/libssl.so.3"}
 
 
@@ -72,5 +72,6 @@ def test_libraries_linked_into_a_wheel_are_listed(tmp_path: Path) -> None:
 def test_python_is_pinned_by_hash(machine: str, platform: str) -> None:
     pin = rf"(?m)^{python_lock.CHANNEL}/{platform}/(\w+)-[^/#]+#[0-9a-f]{{64}}$"
     lock = python_lock.lock_path(machine).read_text()
-    assert re.findall(pin, lock) == sorted(python_lock.PACKAGES)
+    unused = set() if machine in python_lock.WITH_ICU else {"icu"}
+    assert re.findall(pin, lock) == sorted({*python_lock.PACKAGES} - unused)
     assert f"/python-{python_lock.PYTHON}." in lock

@@ -7,7 +7,7 @@ import ssl
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from cryptography import x509
@@ -29,7 +29,6 @@ from etcdops.pki.ca import BACKDATE, CA, CertPair, KeyKind, LeafRequest
 from etcdops.pki.read_certificate import PemError, PrivateKey, inspect, read_certificate
 from etcdops.pki.renewal import renew_from
 
-Kind = TypeVar("Kind", bound=x509.ExtensionType)
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 NOW = datetime.now(UTC).replace(microsecond=0)
@@ -159,7 +158,9 @@ def handshake(
     raise AssertionError("the handshake came to no end")
 
 
-def extension(pem: bytes, kind: type[Kind]) -> x509.Extension[Kind]:
+def extension[Kind: x509.ExtensionType](
+    pem: bytes, kind: type[Kind]
+) -> x509.Extension[Kind]:
     return x509.load_pem_x509_certificate(pem).extensions.get_extension_for_class(kind)
 
 

@@ -121,7 +121,9 @@ def hour_of(time: datetime) -> datetime:
 
 def parse_listing(listing: Mapping[str, int]) -> list[ArchiveFile]:
     """Return the archive files in a listing, sorted by cluster and WAL position."""
-    return sorted(filter(None, map(ArchiveFile.parse, listing, listing.values())))
+    return sorted(
+        filter(None, map(ArchiveFile.parse, listing, listing.values(), strict=False))
+    )
 
 
 def is_stopped(files: Iterable[ArchiveFile]) -> bool:

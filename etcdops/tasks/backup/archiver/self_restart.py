@@ -112,6 +112,6 @@ def _passes_trial_run(program: list[str]) -> bool:
             check=True,
             timeout=TRIAL_TIMEOUT,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return True

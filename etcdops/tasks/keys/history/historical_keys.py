@@ -87,7 +87,7 @@ def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
     try:
         pairs = json.loads(content)
         ambiguous = [pair for pair in pairs if may_be_binary(pair)]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         raise UsageError(
             f"{path}: is not the output of get PREFIX --prefix --json"
         ) from None

@@ -53,7 +53,7 @@ def test_predicate_holds_for_all_later_releases(
 
 
 def test_only_the_step_to_a_release_with_a_change_is_affected_by_it() -> None:
-    steps = [*map(VersionStep, VERSIONS, VERSIONS[1:])]
+    steps = [*map(VersionStep, VERSIONS, VERSIONS[1:], strict=False)]
     assert [step.end for step in steps if step.changes_auth_entries] == ["3.5.0"]
     assert [step.end for step in steps if step.drops_api_v2] == ["3.6.0"]
 

@@ -61,15 +61,6 @@ def test_ctrl_c_in_a_finalizer_still_interrupts_the_run() -> None:
         Garbage()
 
 
-def test_ctrl_c_while_a_class_is_created_is_not_a_crash() -> None:
-    class Field:
-        def __set_name__(self, owner, name) -> None:
-            ctrl_c()
-
-    with pytest.raises(KeyboardInterrupt), Interrupts():
-        type("Model", (), {"field": Field()})
-
-
 def test_cleanup_after_ctrl_c_finishes_and_reports_its_error() -> None:
     def task() -> None:
         with Interrupts() as interrupts:

@@ -222,7 +222,7 @@ def test_new_member_must_have_the_minor_of_the_oldest_member(
     versions: tuple[str, ...], wanted: list[str]
 ) -> None:
     """The oldest member sets the cluster version, which a new member must match."""
-    survey = survey_of(*map(on_release, NAMES, versions), fresh("etcd04"))
+    survey = survey_of(*map(on_release, NAMES, versions, strict=False), fresh("etcd04"))
     said = []
     try:
         Join.plan(run_of(), NEW, survey, survey.members, EDIT)
