@@ -16,8 +16,6 @@ All except (f) time entire processes. The measurements are interleaved, and thei
 medians are reported.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import statistics

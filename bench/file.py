@@ -7,8 +7,6 @@ snapshot.verify, and 150 MiB of memory. Listing five million keys should take at
 ten times as long as listing half a million, and 250 MiB of memory.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

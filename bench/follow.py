@@ -9,8 +9,6 @@ and the maximum age of the end of the WAL archive, which is how much a disaster 
 lose.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -7,8 +7,6 @@ machine's speed, so each task runs once. ``ssh`` and ``sftp`` are measured on th
 link. The hosts are those of the tests, in a private network namespace.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

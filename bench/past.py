@@ -14,8 +14,6 @@ Each command is measured once, for the CPU time and memory of all its processes.
 restore is compared with doing the same work with etcd's own binaries.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -9,8 +9,6 @@ follower. Only the first upkeep includes a test restore. The hosts are those of 
 tests, in a private network namespace.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -7,8 +7,6 @@ one bundle per hour. All figures are CPU seconds and include building the catalo
 Planning should take less than 2 s and scale linearly with the number of backups.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -13,8 +13,6 @@ for the control machine and all hosts. The hosts are those of the tests, in a pr
 network namespace.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

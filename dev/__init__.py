@@ -4,8 +4,6 @@ tasks.py loads this package under a name other than ``dev``, so its modules must
 relative imports.
 """
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, exit_on_failure, task
 
 

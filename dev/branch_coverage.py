@@ -6,8 +6,6 @@ environment. A process that is killed, or that runs a copy of etcdops, records n
 The tiers run separately, so their results add up in ``DIRECTORY``.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ This runs as a separate process because rattler's threads never exit, and they w
 keep the test process from switching namespaces.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Build binaries from Go modules, such as etcd releases that cannot be downloaded."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path

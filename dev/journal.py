@@ -4,8 +4,6 @@ Each line has an outcome, a commit and a test ID, separated by tabs. Passing on 
 commit does not cancel a failure, because a flaky test may have found a real race.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Sequence

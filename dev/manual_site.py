@@ -5,8 +5,6 @@ the repository. The build therefore works on a copy of the pages and of every fi
 they link to. The navigation follows the table of pages in the README.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

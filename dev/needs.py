@@ -1,7 +1,5 @@
 """Detect and install the tests' prerequisites, and list the tests that cannot run."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

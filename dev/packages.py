@@ -1,7 +1,5 @@
 """Install requirements/dev.lock into a checkout's virtual environment."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import re

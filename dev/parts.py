@@ -4,8 +4,6 @@ Each part is run separately with `inv test --part=N/M`. A *bundle* is a group of
 from one file that is assigned to a part as a unit.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """dev.pictures: render the terminal images in docs/images from real lab output."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

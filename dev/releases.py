@@ -1,7 +1,5 @@
 """dev.releases: find new etcd releases and report how they affect etcdops."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Generate docs/tasks.md from the tasks' ``--help``."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

@@ -1,7 +1,5 @@
 """dev.bench, dev.mutants, dev.lock and dev.format, which wrap external tools."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The public Python API, for your own Invoke tasks. See docs/invoke.md."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from typing import TYPE_CHECKING, Any

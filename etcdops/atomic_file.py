@@ -5,8 +5,6 @@ and then renamed. The temporary file is created with mode 0600, so a private key
 never readable by other users, even briefly.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

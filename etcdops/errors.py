@@ -3,8 +3,6 @@
 The user sees these without a traceback. Any other exception is a bug in etcdops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 

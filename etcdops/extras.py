@@ -5,8 +5,6 @@ depends on how etcdops was installed. It never requests etcdops itself from a pa
 index: etcdops is not on PyPI, so a package of that name would be someone else's.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -4,8 +4,6 @@ It covers the files that the manual's commands write next to config.yaml. Direct
 such as pki.dir have a .gitignore of their own; see ``atomic_file.create_secret_dir``.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from fnmatch import fnmatchcase

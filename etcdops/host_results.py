@@ -1,7 +1,5 @@
 """The outcome of an operation on several hosts: a result or an error for each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from etcdops.errors import HostsFailed, OpsError

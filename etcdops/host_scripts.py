@@ -4,8 +4,6 @@ A host script is a concatenation of shell files from files/. They share function
 variables, so their order matters.
 """
 
-from __future__ import annotations
-
 import functools
 import shlex
 from dataclasses import dataclass, replace

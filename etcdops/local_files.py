@@ -5,8 +5,6 @@
 lost, or replace it. These versions raise the ``OSError``.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from fnmatch import fnmatchcase

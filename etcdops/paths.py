@@ -3,8 +3,6 @@
 docs/hosts.md describes the file layout of a host.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

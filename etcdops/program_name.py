@@ -8,8 +8,6 @@ The wrapper script is the small ``inv`` script that ``init`` writes into a proje
 directory. It is distinct from the ``./inv`` of a git clone.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ They are defined here rather than in ``cli/`` because the lower layers act on th
 run carries its own task's, and a hint looks up those of the task that it recommends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum

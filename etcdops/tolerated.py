@@ -5,8 +5,6 @@ not fail the task. Someone who wonders why such a step had no effect still needs
 the error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import TracebackType

@@ -1,7 +1,5 @@
 """The marks, order and timeouts of the test tiers, and fixtures shared by all tiers."""
 
-from __future__ import annotations
-
 import gc
 import os
 import random

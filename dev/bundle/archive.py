@@ -1,7 +1,5 @@
 """Join the launcher and the tree into one file."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import math

@@ -1,7 +1,5 @@
 """dev.bundle: build the tree, check it, and write the executable and its SHA-256."""
 
-from __future__ import annotations
-
 import hashlib
 import platform
 import shutil

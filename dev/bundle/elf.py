@@ -1,7 +1,5 @@
 """Check which system libraries the native code in the tree depends on."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import subprocess

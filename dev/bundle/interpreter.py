@@ -1,7 +1,5 @@
 """Assemble a minimal, relocatable Python from extracted conda-forge packages."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Generate the manual page with the licenses of everything in the tree."""
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

@@ -4,8 +4,6 @@ Each processor architecture has a lock file in conda's explicit format: one URL 
 line, with the SHA-256 of the package after a ``#``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find the config.yaml that a task should use."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Add the developer tasks, which exist only in a checkout, to tasks.py."""
 
-from __future__ import annotations
-
 import sys
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path

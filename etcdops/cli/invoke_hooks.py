@@ -10,8 +10,6 @@ global flags that our tasks cannot honor are rejected. A project that nests our 
 under a prefix keeps its own behavior in these cases.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import sys

@@ -1,7 +1,5 @@
 """Show long text in the user's pager."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -4,8 +4,6 @@ Unlike the standard ``inv``, it works in any directory, lists the tasks in group
 completes argument values. Both parse and run tasks the same way; see invoke_hooks.py.
 """
 
-from __future__ import annotations
-
 import atexit
 import copy
 import gc

@@ -4,8 +4,6 @@ The file is imported only if the command line needs it, so that a broken or slow
 never blocks a built-in task. A clone's own tasks.py is treated the same way.
 """
 
-from __future__ import annotations
-
 import copy
 import importlib
 import os

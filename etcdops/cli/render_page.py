@@ -4,8 +4,6 @@ The result has no escape sequences, so it works in any pager. Only ``help`` impo
 module, because Rich is slow to load.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import textwrap

@@ -4,8 +4,6 @@ Text that is pasted from a web page often has them. They are harmless in a comme
 Anywhere else, only the user knows whether one is meant, so it is an error.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

@@ -4,8 +4,6 @@ The keys and secret markers all come from the models in ``settings``, so a new
 key needs no entry here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, get_args, get_origin

@@ -5,8 +5,6 @@ named after another host's IP address would send the operator to the wrong host.
 Existing members may have such a name, so only new ones are checked.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ warns. If the variable were simply optional, such a run would silently remove th
 notifications from the hosts.
 """
 
-from __future__ import annotations
-
 import os
 import re
 

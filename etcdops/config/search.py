@@ -3,8 +3,6 @@
 The descriptions come from docs/config.md, which ships with every installation.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The settings that can weaken security, which are never suggested on a guess."""
 
-from __future__ import annotations
-
 import difflib
 import re
 

@@ -3,8 +3,6 @@
 docs/config.md describes every key.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable

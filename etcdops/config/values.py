@@ -3,8 +3,6 @@
 A key is the dotted name of a value, such as ``backup.keep.last``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from datetime import timedelta

@@ -4,8 +4,6 @@ Hints are shared between tasks, as in "etcd is not running; `inv start`". In the
 of `inv start` itself, that hint would send the operator in circles.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -8,8 +8,6 @@ A command in a cell is hard to copy, and rows often need the same one::
     [1] use a faster disk
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import takewhile
 

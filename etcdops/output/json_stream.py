@@ -1,7 +1,5 @@
 """Print a JSON document whose lists are too long to hold in memory."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterable, Iterator

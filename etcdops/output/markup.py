@@ -10,8 +10,6 @@ output. A terminal shows each command on its own line (message.py), and everythi
 gets ``plain()`` text.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

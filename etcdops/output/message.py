@@ -7,8 +7,6 @@
         ./inv defrag
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from itertools import groupby

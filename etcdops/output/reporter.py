@@ -1,7 +1,5 @@
 """The ``Reporter``, through which a task prints its messages and results."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -3,8 +3,6 @@
 It looks like this: "⠹ 12 s  Restart etcd02".
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

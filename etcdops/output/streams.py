@@ -1,7 +1,5 @@
 """Keep running when stdout or stderr can no longer be written."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -11,8 +11,6 @@ contains a status word such as "ok" or "failed", which determines the cell's col
 the row's position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 

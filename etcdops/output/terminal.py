@@ -1,7 +1,5 @@
 """Detect the capabilities of an output stream: width, color and Unicode."""
 
-from __future__ import annotations
-
 import locale
 import os
 import re

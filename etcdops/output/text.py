@@ -1,7 +1,5 @@
 """Format errors, counts, sizes, durations and untrusted text for display."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from datetime import timedelta

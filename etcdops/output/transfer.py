@@ -1,7 +1,5 @@
 """Compute and format the progress, rate and remaining time of transfers."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import dataclass

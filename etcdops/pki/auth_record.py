@@ -4,8 +4,6 @@ The setting itself is part of etcd's data, so restoring an older snapshot revert
 and it is lost with the hosts. This record tells a restore what to return to.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Self
 

@@ -4,8 +4,6 @@ A ca.pem that was copied from a host also has the CAs that `inv trust-ca` added.
 they are in pki.dir/trusted as well, a rotation drops them.
 """
 
-from __future__ import annotations
-
 from cryptography import x509
 
 from etcdops.pki.ca import CA

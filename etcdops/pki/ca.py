@@ -7,8 +7,6 @@ a separate key pair for each role, server and peer certificates are also valid f
 127.0.0.1, and no certificate outlives its CA.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -15,8 +15,6 @@ The current stage is derived from the contents of these directories:
     retired-20261128T151200Z/    old/, renamed when the rotation is complete.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from dataclasses import replace

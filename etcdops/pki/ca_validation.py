@@ -5,8 +5,6 @@ accept. Without these checks, the problem would surface only at the first connec
 after every host has been changed.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 

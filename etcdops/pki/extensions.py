@@ -4,8 +4,6 @@
 the empty list of names that OpenSSL writes for ``issuerAltName = issuer:copy``.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from cryptography import x509

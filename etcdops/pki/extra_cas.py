@@ -7,8 +7,6 @@ They are kept out of ca.pem because `inv rotate-ca` replaces that entire file, a
 because ca.pem also applies to peers if there is no peer-ca.pem.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from pathlib import Path

@@ -9,8 +9,6 @@ of a replaced one. A certificate therefore counts as inherited unless there is e
 that it is ours.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from cryptography import x509

@@ -5,8 +5,6 @@ returns the decision and its reason as a ``FileAction``. A dry run reports the s
 actions without writing anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime

@@ -19,8 +19,6 @@ A ca.pem without a peer-ca.pem is a user-supplied CA that signs for both clients
 peers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The history determines which of two passwords is newer. Modification times canno
 because they differ in every copy of pki.dir.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from etcdops import atomic_file, local_files

@@ -5,8 +5,6 @@ restores the form that etcd reads. If a file is in a different format altogether
 ``explain`` identifies the format and suggests a conversion.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import ssl

@@ -3,8 +3,6 @@
 A run inspects the same certificates several times, so the slow functions are cached.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

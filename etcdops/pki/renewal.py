@@ -1,7 +1,5 @@
 """Determine when a certificate stops working, and when it is due for renewal."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from etcdops.pki.extra_cas import certificates_in

@@ -14,8 +14,6 @@ member must cover every certificate it ever had. The ``serials`` and ``other-ser
 files in its directory keep track of them.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Collection
 from datetime import UTC, datetime, timedelta

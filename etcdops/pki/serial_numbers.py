@@ -5,8 +5,6 @@ number consists of a fixed marker, a generation counter and random bits. Each
 certificate gets a higher generation than all the certificates it replaces.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 

@@ -7,8 +7,6 @@ The operator saves the signed certificate next to its request, as STEM.pem. Unti
 the old certificate and key stay in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import nullcontext
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Set up the built-in checks, whether the verify task or plain pytest runs them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Both testinfra's commands and the requests to etcd use etcdops's own SSH connections.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Generator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The pytest plugin through which the verify task sets up its pytest process."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

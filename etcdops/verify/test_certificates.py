@@ -1,7 +1,5 @@
 """Check the served certificates, TLS access control, and the keys on the hosts."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Callable

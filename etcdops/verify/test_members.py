@@ -1,7 +1,5 @@
 """Check the files, service, ports and sandbox on each member's host."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """An emulated arm64 machine on the test hosts' network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

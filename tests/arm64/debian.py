@@ -4,8 +4,6 @@ The packages are only unpacked. What their scripts would write to /etc does not 
 on the CPU, so it is copied from the lab's image.
 """
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

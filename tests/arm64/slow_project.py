@@ -1,7 +1,5 @@
 """A project with a member on the emulated arm64 machine."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

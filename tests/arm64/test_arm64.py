@@ -1,7 +1,5 @@
 """Data is portable between arm64 and x86_64 in both directions."""
 
-from __future__ import annotations
-
 import base64
 import json
 

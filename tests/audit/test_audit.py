@@ -1,7 +1,5 @@
 """Audit the dependencies that users install for known vulnerabilities."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

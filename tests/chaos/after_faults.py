@@ -1,7 +1,5 @@
 """The state after each fault in matrix.py, and what status recommends in it."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 from collections.abc import Callable

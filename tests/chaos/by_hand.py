@@ -1,7 +1,5 @@
 """The moves in which an operator uses systemctl or reboots a host between tasks."""
 
-from __future__ import annotations
-
 from etcdops import paths
 from tests.chaos.side_effects import SETTING, UNITS
 from tests.chaos.walk import PATIENCE, Move, Walk

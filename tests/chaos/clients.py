@@ -5,8 +5,6 @@ restore creates a new cluster from a known revision of an earlier one, which det
 exactly which writes it must keep and which it must discard.
 """
 
-from __future__ import annotations
-
 import base64
 import bisect
 import contextlib

@@ -1,7 +1,5 @@
 """Fixtures for the fault tests, some of them shared with the lab tier."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

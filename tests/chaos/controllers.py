@@ -4,8 +4,6 @@ A run is interrupted, two operators work at once, the project directory is stale
 lost, a clock is wrong, or a copy of the directory renews certificates.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from collections.abc import Callable, Sequence

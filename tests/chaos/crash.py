@@ -5,8 +5,6 @@ renamed, linked or removed in the project directory. hook/sitecustomize.py logs 
 boundaries and performs the kill.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

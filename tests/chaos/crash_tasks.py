@@ -1,7 +1,5 @@
 """The tasks of the crash matrix, and the states from which they start."""
 
-from __future__ import annotations
-
 import functools
 import os
 import random

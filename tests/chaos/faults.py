@@ -1,7 +1,5 @@
 """Temporary faults of a single host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

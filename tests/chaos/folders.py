@@ -1,7 +1,5 @@
 """Other operators' project directories, made by copying config.yaml and pki/."""
 
-from __future__ import annotations
-
 import copy
 import shutil
 

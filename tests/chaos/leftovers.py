@@ -3,8 +3,6 @@
 Once a run has succeeded, nothing may remain of it or of an earlier, killed run.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import time

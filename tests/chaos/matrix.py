@@ -5,8 +5,6 @@ test in the chaos/ files that it references. after_faults.py builds the state th
 fault leaves.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Run a task while one host has a fault, and again after the fault has cleared."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

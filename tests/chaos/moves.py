@@ -1,7 +1,5 @@
 """The moves of the random walk: ordinary tasks, permanent failures and their table."""
 
-from __future__ import annotations
-
 import copy
 import threading
 from collections.abc import Callable

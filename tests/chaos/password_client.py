@@ -1,7 +1,5 @@
 """An application that logs in like Patroni and keeps its original credentials."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

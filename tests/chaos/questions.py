@@ -1,7 +1,5 @@
 """Change the cluster while a confirmation prompt waits; answering must be safe."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Rehearse a total loss on a spare host while the cluster keeps serving."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from tempfile import mkdtemp

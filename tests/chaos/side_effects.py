@@ -1,7 +1,5 @@
 """Detect what a task does to the operator's own units and settings."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

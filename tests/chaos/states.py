@@ -1,7 +1,5 @@
 """Save host states, return to them within seconds, and compare them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Faults during the first start of a cluster."""
 
-from __future__ import annotations
-
 from tests.support.cluster.deployment import settled
 from tests.support.hosts import NAMES, Hosts
 from tests.support.projects import NewProject

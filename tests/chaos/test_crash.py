@@ -8,8 +8,6 @@ ETCDOPS_CRASH_SAMPLE (default 40) limits the boundaries tried per task. They are
 at random; set ETCDOPS_CRASH_SEED to the printed seed to repeat a run.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 

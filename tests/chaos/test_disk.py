@@ -1,7 +1,5 @@
 """Lost or corrupted data, and full disks."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.clients.writer import Writer

@@ -1,7 +1,5 @@
 """Certificates that expire while the cluster is serving."""
 
-from __future__ import annotations
-
 import itertools
 
 from tests.support.clients.writer import Writer

@@ -1,7 +1,5 @@
 """A member frozen by SIGSTOP: its connections stay open, but it never responds."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Power cuts and full or one-way network partitions while clients are writing."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Two operators who work on one cluster at once, from separate directories."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

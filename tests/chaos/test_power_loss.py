@@ -7,8 +7,6 @@ the command must reach the same state as an undisturbed run.
 ETCDOPS_CRASH_SAMPLE and ETCDOPS_CRASH_SEED apply as in test_crash.py.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Callable, Iterator

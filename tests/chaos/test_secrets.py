@@ -1,7 +1,5 @@
 """No task leaks the sudo or etcd password, the S3 secret or the age identity."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -5,8 +5,6 @@ threads must not grow, and at the end the store alone must have every write.
 ETCDOPS_SOAK_SECONDS sets the duration; by default, each fault occurs twice.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """After each fault in the matrix, status recommends commands that are not refused."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

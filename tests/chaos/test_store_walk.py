@@ -8,8 +8,6 @@ The cluster has one member, so that more moves fit in a run. The seed and the du
 come from the same variables as in test_walk.py.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Third-party applications that use the files from client.add unchanged."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.hosts import Hosts

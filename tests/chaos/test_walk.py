@@ -13,8 +13,6 @@ ETCDOPS_WALK_SECONDS sets the duration. ETCDOPS_WALK_SEED selects the walk; set 
 the printed seed to repeat one.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -4,8 +4,6 @@ moves.py lists the possible moves. At most one member is down at a time, so the 
 must keep serving, except during a restore or a deliberate loss of quorum.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

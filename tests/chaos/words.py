@@ -1,7 +1,5 @@
 """Build the ./inv arguments for the walk's tasks from its current state."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.chaos.walk import NEW, OLD, Walk

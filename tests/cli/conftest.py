@@ -1,7 +1,5 @@
 """Fixtures that run ./inv as a separate process, with an empty home and no terminal."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """./inv sets up .venv on the first run, and again whenever it is broken."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

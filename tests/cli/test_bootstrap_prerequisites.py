@@ -1,7 +1,5 @@
 """./inv on machines without Python, its venv module, a home directory or file modes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.machine import REAL, SET_UP, UV, Machine

@@ -1,7 +1,5 @@
 """The config task responds to a wrong key by describing the related settings."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dev.* tasks: which tools they run, and how they report failures."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
@@ -243,9 +241,7 @@ def test_host_tests_fail_with_one_line_without_root(tmp_path: Path) -> None:
     )
     (tmp_path / "tests" / "conftest.py").write_text(
         "import os\nos.geteuid = lambda:"
-        f" 1000\n{(ROOT / 'tests' / 'conftest.py').read_text()}".replace(
-            "from __future__ import annotations\n", ""
-        )
+        f" 1000\n{(ROOT / 'tests' / 'conftest.py').read_text()}"
     )
     argv = [
         sys.executable,

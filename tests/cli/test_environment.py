@@ -1,7 +1,5 @@
 """Running without a user name, a home directory or a writable cache directory."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Each inference of what an older release did not record works on a real sample."""
 
-from __future__ import annotations
-
 import lzma
 import re
 import shutil

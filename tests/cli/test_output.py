@@ -3,8 +3,6 @@
 Results go to stdout and everything else to stderr. A traceback is never printed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A project's own tasks.py, run through the ./inv that init writes."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

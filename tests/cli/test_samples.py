@@ -4,8 +4,6 @@ tests/compatibility/README.md describes the samples. The expected keys were read
 the running cluster with etcdctl.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

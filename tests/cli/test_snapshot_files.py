@@ -1,7 +1,5 @@
 """The tasks that read a snapshot file without a config.yaml."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

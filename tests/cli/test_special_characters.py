@@ -7,8 +7,6 @@ tests/lab/across_tasks/test_everyday.py for keys and values on real hosts, and
 tests/lab/across_tasks/test_special_characters.py for the worst cases.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import os

@@ -1,7 +1,5 @@
 """The `inv` that pip installs, in the root of a clone and in other projects."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The program on a real terminal."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A path that the user may not read is neither reported as missing nor replaced."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A task that makes changes completes even if its output becomes unwritable."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """An invalid command line or config file gives a one-line error and exit code 2."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable

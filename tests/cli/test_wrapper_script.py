@@ -1,7 +1,5 @@
 """The ./inv wrapper script that init writes, and init's prompt for the cluster name."""
 
-from __future__ import annotations
-
 import os
 import pty
 import subprocess

@@ -1,7 +1,5 @@
 """Run the current tasks in the project directory of a sample, without any host."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

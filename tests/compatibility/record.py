@@ -7,8 +7,6 @@ This writes interface-NAME.json and stored-NAME/ next to this file; see README.m
 takes a minute, and creates its own hosts as the tests do.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import socket

@@ -5,8 +5,6 @@ the checkout. It runs the code of COMMIT on real hosts, and saves the resulting 
 samples/KIND-COMMIT/. README.md describes each kind.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Save and restore tar archives of a release's project directory and host files."""
 
-from __future__ import annotations
-
 import json
 import lzma
 import re

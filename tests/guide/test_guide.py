@@ -1,7 +1,5 @@
 """The steps of the guide on real hosts, run by the unmodified Invoke in the clone."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from itertools import pairwise

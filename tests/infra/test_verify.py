@@ -1,7 +1,5 @@
 """``verify`` on a correct cluster and on a misconfigured one."""
 
-from __future__ import annotations
-
 from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.support.hosts import Hosts, Project
 

@@ -1,7 +1,5 @@
 """Fixtures for the scenarios on real hosts."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 from collections.abc import Callable, Iterator

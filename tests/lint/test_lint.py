@@ -1,7 +1,5 @@
 """Run the linters, the type checker and the import checks on the entire code base."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

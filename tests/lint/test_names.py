@@ -1,7 +1,5 @@
 """Naming rules for the code in etcdops/."""
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The product does not use the checks of pathlib that hide errors."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

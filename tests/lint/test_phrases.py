@@ -1,7 +1,5 @@
 """The message fragments that tests on real hosts rely on (see support/phrases.py)."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Code shared by test files is defined once, in a module named after its subject."""
 
-from __future__ import annotations
-
 import ast
 from collections import defaultdict
 from functools import cache

@@ -1,7 +1,5 @@
 """Shell scripts pass ShellCheck and fit in 88 columns, unless listed in ``OLDER``."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

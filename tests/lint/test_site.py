@@ -1,7 +1,5 @@
 """The manual builds as a site in strict mode (dev.docs)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

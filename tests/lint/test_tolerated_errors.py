@@ -1,7 +1,5 @@
 """No code discards one of our own errors without showing it to --echo."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """The areas of the code that are mutation-tested, one per file in areas/."""
 
-from __future__ import annotations
-
 import tomllib
 from dataclasses import dataclass
 from pathlib import Path

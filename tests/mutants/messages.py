@@ -1,7 +1,5 @@
 """Recognize mutants that change only the wording of a message, not a decision."""
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Generate mutants with mutmut, and apply them to the running process."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import textwrap

@@ -4,8 +4,6 @@
 running them. This plugin collects once, and forks for each mutant.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Decide whether dev.mutants passes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 GOAL = 90  # percent of all mutants; one with a reason does not count as caught

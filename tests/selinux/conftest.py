@@ -4,8 +4,6 @@ It runs in an isolated network namespace of this process. It has no firewalld, b
 firewall-cmd may time out under emulation.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A project whose only member is on the emulated SELinux machine."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A member's life cycle on a machine that enforces SELinux."""
 
-from __future__ import annotations
-
 from etcdops import paths
 from tests.selinux.machine import NEW, Machine
 from tests.support.phrases import phrase

@@ -1,7 +1,5 @@
 """A fake sudo script, and a fake user who types the password."""
 
-from __future__ import annotations
-
 import threading
 
 from etcdops.remote.ssh import Fleet

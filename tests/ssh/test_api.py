@@ -1,7 +1,5 @@
 """``etcdops.api.connections`` with a real sshd."""
 
-from __future__ import annotations
-
 import json
 
 import fabric

@@ -1,7 +1,5 @@
 """Connecting to a host: settings, keys, jump hosts and error messages."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

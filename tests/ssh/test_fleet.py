@@ -1,7 +1,5 @@
 """Fleet runs work in parallel, orders results, collects errors and stops on Ctrl-C."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Host keys are checked as ~/.ssh/config says, unless config.yaml overrides it."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """init turns aliases from ~/.ssh/config into members that log in as ssh does."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from pathlib import Path

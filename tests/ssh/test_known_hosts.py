@@ -1,7 +1,5 @@
 """Tests of known_hosts that need OpenSSH or several processes."""
 
-from __future__ import annotations
-
 import fcntl
 import subprocess
 import sys

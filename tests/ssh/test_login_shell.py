@@ -1,7 +1,5 @@
 """Login shells that print at startup, are not POSIX shells, or run no commands."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Host.run through a real sshd: arguments, streams, timeouts and errors."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import random

@@ -3,8 +3,6 @@
 These tests put a fake sudo first on the user's PATH. The lab tests use the real one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import random

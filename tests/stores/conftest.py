@@ -3,8 +3,6 @@
 The servers listen on 127.0.0.1.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

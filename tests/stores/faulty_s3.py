@@ -3,8 +3,6 @@
 It simulates errors, lost responses, latency, object locks and cold storage.
 """
 
-from __future__ import annotations
-
 import http.client
 import re
 import threading

@@ -1,7 +1,5 @@
 """A real store with synthetic backups and segments, and the tasks that use it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The value of the ``place`` fixture."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

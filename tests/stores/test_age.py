@@ -1,7 +1,5 @@
 """Encrypted stores: which keys can read a backup, and the errors if none can."""
 
-from __future__ import annotations
-
 import resource
 import sys
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 ETCDOPS_ARCHIVE_SEEDS sets the number of seeds for the randomized test.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import random

@@ -3,8 +3,6 @@
 The store must also be readable with this machine's keys.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace

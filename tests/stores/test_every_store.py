@@ -1,7 +1,5 @@
 """Behavior that all stores must share, tested against real servers."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

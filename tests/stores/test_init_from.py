@@ -1,7 +1,5 @@
 """``init --from`` works on real servers with the address that status prints."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The control machine's memory use does not grow with the snapshot size."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Protect, release and delete single backups."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

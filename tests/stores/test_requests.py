@@ -1,7 +1,5 @@
 """The number of round trips to a store does not grow with the number of its files."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """Backups on an S3 server: errors, and servers that differ from Amazon's."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import subprocess

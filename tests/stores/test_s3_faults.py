@@ -1,7 +1,5 @@
 """S3 servers with transient errors, object locks or cold storage."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import ssl

@@ -1,7 +1,5 @@
 """Backups on an SFTP server: logins, servers with few features, and errors."""
 
-from __future__ import annotations
-
 import os
 import signal
 import stat

@@ -1,7 +1,5 @@
 """Transfers that take much longer than any timeout succeed while data flows."""
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import threading

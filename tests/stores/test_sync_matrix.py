@@ -5,8 +5,6 @@ the store must keep the change. tests/lab/init/test_stale_directory.py runs the 
 themselves on real hosts.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

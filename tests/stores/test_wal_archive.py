@@ -1,7 +1,5 @@
 """The WAL archive in every store: segments, bundles, and damage."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every store's writes, after a late interruption and beyond its internal limits."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

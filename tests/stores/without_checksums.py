@@ -1,7 +1,5 @@
 """A fault that simulates a bucket with Object Lock that accepts only MD5 checksums."""
 
-from __future__ import annotations
-
 import hashlib
 from base64 import b64encode
 

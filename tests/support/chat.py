@@ -1,7 +1,5 @@
 """A chat webhook on 127.0.0.1 that, like Mattermost, accepts only JSON."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

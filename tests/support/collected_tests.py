@@ -1,7 +1,5 @@
 """Listing of the tests that pytest collects."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -4,8 +4,6 @@ Killing a host keeps the page cache, so it loses nothing. Each disk here is an X
 system on a loop device, which is shut down as in the file system test suite xfstests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

@@ -4,8 +4,6 @@ A machine is a directory that holds ``vmlinuz``, ``initrd.img``, ``disk`` and th
 key ``id``.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator, Sequence

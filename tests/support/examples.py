@@ -1,7 +1,5 @@
 """Extract the examples from a task's help text."""
 
-from __future__ import annotations
-
 import re
 
 

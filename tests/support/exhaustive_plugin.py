@@ -1,7 +1,5 @@
 """Mark the tests in exhaustive.txt, and provide the options --quick and --cpu-times."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

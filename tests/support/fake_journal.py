@@ -1,7 +1,5 @@
 """Pass a log through the host script and the parser that status uses."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

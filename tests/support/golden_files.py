@@ -4,8 +4,6 @@ After an intentional change, run ``ETCDOPS_GOLDEN=write .venv/bin/pytest tests/u
 and review the diff.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

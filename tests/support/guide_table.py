@@ -1,7 +1,5 @@
 """Read the README's table that maps the guide to the code."""
 
-from __future__ import annotations
-
 import re
 
 from etcdops.paths import ROOT

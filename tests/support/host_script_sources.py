@@ -1,7 +1,5 @@
 """Access to the host scripts, for tests that run them locally."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from etcdops import host_scripts, paths

@@ -5,8 +5,6 @@ affect a developer's lab on the same machine, and no packet leaves it. They are 
 on first use and deleted at the end of the session.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

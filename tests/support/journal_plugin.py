@@ -1,7 +1,5 @@
 """The pytest option --journal, which records results and omits tests that passed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

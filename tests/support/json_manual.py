@@ -1,7 +1,5 @@
 """Access to the sections of docs/json.md, for comparison with actual output."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -5,8 +5,6 @@ run thousands of tasks. The server imports everything once and forks a separate 
 for each run.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """Fake tools that simulate the machines on which ./inv may first be started."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

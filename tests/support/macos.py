@@ -1,7 +1,5 @@
 """Simulate Python on macOS by removing Linux-only functions and constants."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -4,8 +4,6 @@ Commands are matched reliably. Advice in words is matched by its verb, so the re
 includes some text that is not advice, and may miss a new wording.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

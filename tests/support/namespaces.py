@@ -1,7 +1,5 @@
 """Private network and mount namespaces for this thread and its children."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

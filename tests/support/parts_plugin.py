@@ -1,7 +1,5 @@
 """The pytest options --part and --rotation, which select slow tests, and --measure."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 

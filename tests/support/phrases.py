@@ -7,8 +7,6 @@ into a check that always passes. tests/lint/test_phrases.py therefore verifies i
 quick run that the product still contains each marked fragment.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

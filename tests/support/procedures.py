@@ -1,7 +1,5 @@
 """Extract the commands of a procedure from the manual, so that a test can run them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Run ./inv as a subprocess and inspect the result."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Marks for tests that need a program that a minimal system does not have."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

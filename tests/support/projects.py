@@ -1,7 +1,5 @@
 """Fixtures that give a test on real hosts a project of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The etcd versions that change when etcdops supports a new minor release."""
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.releases import (
     LATEST_PATCHES,
     SUPPORTED_MINORS,

@@ -1,7 +1,5 @@
 """A FUSE mount of an empty directory, which responds slowly or not at all."""
 
-from __future__ import annotations
-
 import errno
 import os
 import select

@@ -1,7 +1,5 @@
 """Run the unmodified Invoke. The `inv` in .venv/bin is our own launcher instead."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A pseudo-terminal for tests, and the text that a user would see on it."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

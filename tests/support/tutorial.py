@@ -1,7 +1,5 @@
 """The commands of docs/tutorial.md, each with the output that the page shows."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ the watched mounts, or it would deadlock. It exits when its standard input is cl
 and therefore with its parent.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

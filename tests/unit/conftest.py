@@ -1,7 +1,5 @@
 """Fixtures shared by all unit tests."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """File operations on macOS, WSL drives and network shares, with simulated errors."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Helpers of the chaos tests: expected writes, client wait times and kill points."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Ubuntu ships uutils since 25.10.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """dependents.sh, run against a systemctl that answers from a table."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import host_scripts

@@ -1,7 +1,5 @@
 """The steps in DESIGN.md's "The path of ..." sections are the calls in the code."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

@@ -1,7 +1,5 @@
 """The manual's tasks, settings, defaults, links and examples match the code."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

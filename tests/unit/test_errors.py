@@ -1,7 +1,5 @@
 """The lines of an error: its merged reasons, its details and its procedures."""
 
-from __future__ import annotations
-
 from etcdops.errors import OpsError, Reason, reason_lines
 from etcdops.output import Reporter, error_lines
 

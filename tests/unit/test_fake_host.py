@@ -1,7 +1,5 @@
 """Running task code on fake hosts, and their isolation from the local machine."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Portability and consistency checks for the host scripts and templates."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """find-wal-file.sh, which the archiver and restores use to open a member's WAL."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

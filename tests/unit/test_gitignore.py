@@ -1,7 +1,5 @@
 """`git add .` in a new project directory stages no snapshot or secret."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

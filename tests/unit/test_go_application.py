@@ -1,7 +1,5 @@
 """Every task that can change something runs under the Go application, or is exempt."""
 
-from __future__ import annotations
-
 from etcdops.task_spec import BUILT_IN
 from tests.support.scenarios.under_go_application import EXEMPT, SCENARIOS
 

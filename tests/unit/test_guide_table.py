@@ -1,7 +1,5 @@
 """tasks.py, the README's table and ``--list`` present the same steps of the guide."""
 
-from __future__ import annotations
-
 import re
 
 import tasks

@@ -1,7 +1,5 @@
 """hung-data.sh tells a hung disk from one that is slow, or missing."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Tests for telling missing paths from unreadable ones."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from unittest.mock import Mock

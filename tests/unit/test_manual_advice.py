@@ -1,7 +1,5 @@
 """Advice to make a manual change is harmless, or a test on real hosts follows it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """The fault matrix: every scenario has its tests, they are there, and none of chaos/ is
 without a scenario."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """member-wals.sh, run on a fake host."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import host_scripts

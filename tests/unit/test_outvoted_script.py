@@ -1,7 +1,5 @@
 """Tests for outvoted.sh, which compares a member with the others on its own host."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """The executable that the systemd units run, and that the archiver restarts with."""
 
-from __future__ import annotations
-
 import sys
 import sysconfig
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands in hints start the single-file executable, whatever its name."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

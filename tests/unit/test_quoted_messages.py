@@ -4,8 +4,6 @@ A quotation contains example values, so it is split at everything but plain word
 remaining run of words must occur in the product's strings, or join two of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Refusal kinds, which tests on real hosts assert instead of message text."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

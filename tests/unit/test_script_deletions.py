@@ -4,8 +4,6 @@ Each table maps a path on a fake host to whether it is deleted. The tests of bac
 old-wal.sh and host-remains.sh are next to those of their tasks.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

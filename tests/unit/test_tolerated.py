@@ -1,7 +1,5 @@
 """Tests for what --echo shows of the errors that a task ignores."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Boot the Vagrantfile's machines, and manage them with the shipped config.yaml."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ private directories mounted over those of a system-wide libvirtd. It also has it
 PID namespace, so the kernel kills all of its processes at once.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Vagrantfile's machines, and the project that manages them."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

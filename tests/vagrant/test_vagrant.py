@@ -1,7 +1,5 @@
 """The README's claims about `vagrant up` and the shipped config.yaml."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -3,8 +3,6 @@
 Neither VirtualBox nor libvirtd is contacted.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

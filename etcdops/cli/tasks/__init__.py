@@ -7,8 +7,6 @@ The docstring of a task is its ``--help`` text, and the first line appears in
 docs/invoke.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tasks that enable and disable etcd authentication and TLS."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.task_spec import UNITS, Group
 

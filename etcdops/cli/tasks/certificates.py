@@ -1,7 +1,5 @@
 """Tasks that create, list and rotate the cluster's certificates and CAs."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.task_spec import ANY_RUNTIME, Group

@@ -1,7 +1,5 @@
 """The ``client.*`` tasks, which manage applications' access to the cluster."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.task_spec import ANY_RUNTIME, Group
 

@@ -4,8 +4,6 @@ The guide's steps come first. Steps 1 and 2 are in certificates.py, and step 7 i
 health.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Tasks that inspect the cluster's health, logs and history, and the ``ssh`` task."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, exit_on_failure, task
 from etcdops.task_spec import ANY_RUNTIME, UNITS, UNITS_AND_PODS, Group
 

@@ -1,7 +1,5 @@
 """The ``lab.*`` tasks, which manage practice hosts on the control machine."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.task_spec import ANY_RUNTIME, Group
 

@@ -1,7 +1,5 @@
 """Tasks that change the membership or the leader, or destroy the cluster."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.errors import UsageError
 from etcdops.recovery.project_dir.policy import Sync

@@ -1,7 +1,5 @@
 """Tasks that set up monitoring with Prometheus and Grafana."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.cli.tasks.client import UNENFORCED
 from etcdops.task_spec import ANY_RUNTIME, NO_ADOPTED_UNIT, Group

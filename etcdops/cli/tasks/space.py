@@ -1,7 +1,5 @@
 """Tasks that reclaim database space."""
 
-from __future__ import annotations
-
 import sys
 
 from etcdops.cli.task import Run, task

@@ -1,7 +1,5 @@
 """Tasks that change the etcd version."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.task_spec import Group
 

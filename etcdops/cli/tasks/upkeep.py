@@ -1,7 +1,5 @@
 """Tasks that run and schedule upkeep, the cluster's routine maintenance."""
 
-from __future__ import annotations
-
 from etcdops.cli.task import Run, task
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.task_spec import ANY_RUNTIME, Group

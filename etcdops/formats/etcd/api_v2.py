@@ -1,7 +1,5 @@
 """Warn about etcd's v2 API, whose keys are stored separately and not in snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from etcdops.errors import Reason

@@ -1,7 +1,5 @@
 """A member's port that the port test has found closed; see ``remote.firewall``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

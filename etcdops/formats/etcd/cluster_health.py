@@ -4,8 +4,6 @@ Checking one member is not enough, because it can be healthy while another membe
 never started, is lagging, or has no leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from urllib.parse import urlsplit

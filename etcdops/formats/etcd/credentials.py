@@ -8,8 +8,6 @@ The password never appears in an argument, a file or a log. Scripts that run etc
 read it from stdin and pass it on in the environment (see client.sh).
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """The etcd settings that a new cluster gets unless config.yaml overrides them."""
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.releases import parse_version
 
 

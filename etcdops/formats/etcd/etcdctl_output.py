@@ -5,8 +5,6 @@ The JSON output of etcdctl has some pitfalls. Zero values are omitted, such as
 in hexadecimal. A command that fails may still print a response.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

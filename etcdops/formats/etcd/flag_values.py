@@ -1,7 +1,5 @@
 """Convert the units of etcd settings, and detect values that etcd would reject."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

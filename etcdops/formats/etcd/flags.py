@@ -8,8 +8,6 @@ Patch releases newer than ``LATEST_PATCHES`` may have additional flags. For thos
 releases, each host checks the settings against its own etcd binary.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from etcdops.formats.etcd.releases import LATEST_PATCHES, minor, parse_version

@@ -1,7 +1,5 @@
 """A member's data directory that does not respond, as hung-data.sh reports it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from etcdops.errors import HostError

@@ -1,7 +1,5 @@
 """Format keys and values for etcdctl transactions, the command line and display."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from typing import NamedTuple

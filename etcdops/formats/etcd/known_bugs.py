@@ -3,8 +3,6 @@
 The sources are etcd's CHANGELOG, README, blog and security advisories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 

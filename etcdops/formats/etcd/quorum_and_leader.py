@@ -1,7 +1,5 @@
 """Derive the quorum, leader, membership and alarms from the views of all members."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from etcdops.formats.etcd.etcdctl_output import (

@@ -1,7 +1,5 @@
 """Compare a member's database size with its quota, and decide when to defragment."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Other packages never compare against an etcd version. They call a predicate from
 package, which is written as a range, so that it also covers future releases.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ restore.sh records the progress of a restore on the hosts themselves, so that a 
 run can finish or undo it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

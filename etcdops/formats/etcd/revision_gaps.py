@@ -9,8 +9,6 @@ etcd does not read its revision and its index atomically, so confirm a result wi
 later query.
 """
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum, statuses_of
 

@@ -5,8 +5,6 @@ a timeline that is not in the store yet. The usual advice for those faults is to
 restore, which would be wrong while a restore is in progress.
 """
 
-from __future__ import annotations
-
 from etcdops.errors import Locked, Reason
 from etcdops.formats.etcd.quorum_and_leader import Views
 

@@ -5,8 +5,6 @@ stopped and started. `inv adopt` records it in adopted.conf on the host, where m
 derives the same information from it. Each task declares which runtimes it supports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 

@@ -7,8 +7,6 @@ each host creates single-member clusters that all have the same cluster ID and m
 ID. `--force-new-cluster` also preserves the IDs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import combinations

@@ -4,8 +4,6 @@ Between releases, flags are renamed, removed, or replaced by feature gates. The 
 are etcd's CHANGELOG and ``etcd --help`` of each release.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

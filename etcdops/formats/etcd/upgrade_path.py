@@ -4,8 +4,6 @@ The sources are etcd's upgrade and downgrade guides, its CHANGELOG, and tests on
 clusters (docs/etcd.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise

@@ -5,8 +5,6 @@ failure in the same words. It knows only what to correct on that host. Whether a
 is then started or replaced depends on the others; see tasks/repair/plan.py.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import shlex

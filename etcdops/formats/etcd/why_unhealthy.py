@@ -4,8 +4,6 @@ why_down.py finds the causes on the member's own host. This module adds the resp
 etcd, including those of the other members.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

@@ -11,8 +11,6 @@ are read instead of memory-mapped, so that a bad disk raises an error instead of
 the process, and memory use stays low for large files.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """Write a new bbolt file from sorted keys and values. bbolt.py describes the format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO

@@ -3,8 +3,6 @@
 Only the exact requests of canary.sh qualify. Anything in doubt is a real write.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

@@ -8,8 +8,6 @@ directory and close together in revisions. A directory here is a key prefix that
 a slash. A group's weight approximates the number of keys whose values were lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby

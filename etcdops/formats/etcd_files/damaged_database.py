@@ -5,8 +5,6 @@ could have written it at that position, and a changed byte inside a value goes
 unnoticed.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

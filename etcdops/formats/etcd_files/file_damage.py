@@ -4,8 +4,6 @@ The file that was checked is often a temporary copy whose path means nothing to 
 user, so callers need to report the same problem under a different name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

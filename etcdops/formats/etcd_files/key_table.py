@@ -1,7 +1,5 @@
 """Sort and aggregate a snapshot's keys on disk, to keep memory use bounded."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager

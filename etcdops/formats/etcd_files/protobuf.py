@@ -3,8 +3,6 @@
 Only varints and byte strings are supported.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 MAX_VARINT_SIZE = 10  # bytes

@@ -8,8 +8,6 @@ immediately, and the client logs in again.
 The modified data looks as if the member had received a Raft snapshot at that index.
 """
 
-from __future__ import annotations
-
 import io
 
 from etcdops.formats.etcd_files import wal

@@ -3,8 +3,6 @@
 They are defined in raft.proto and in etcd's raft_internal.proto.
 """
 
-from __future__ import annotations
-
 from etcdops.formats.etcd_files.schema import (
     DecodeError,
     Message,

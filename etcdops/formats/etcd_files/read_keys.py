@@ -5,8 +5,6 @@ before the compaction, it holds only the last revision of each key. In ``Snapsho
 ``compact_revision`` and ``revision`` give the range of this history.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path

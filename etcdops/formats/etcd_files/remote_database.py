@@ -1,7 +1,5 @@
 """Read a few pages of a database that is on another machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path

@@ -4,8 +4,6 @@ Use this for the few message types that occur millions of times in a WAL. The li
 parses three times as fast as protobuf.py, but takes 30 ms to import.
 """
 
-from __future__ import annotations
-
 from inspect import get_annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast, get_args
 

@@ -1,7 +1,5 @@
 """What the disk of a member that is not serving shows, and what a restore needs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from etcdops.formats.etcd_files.verify import RecordedMember

@@ -4,8 +4,6 @@ A snapshot is a bbolt database followed by the 32-byte SHA-256 of that database 
 server/etcdserver/api/v3rpc/maintenance.go in etcd).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

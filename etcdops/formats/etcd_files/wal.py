@@ -6,8 +6,6 @@ the length of its padding. The record is a protobuf message that includes a runn
 CRC-32C of all content so far. The last file is filled with zeros after its last record.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

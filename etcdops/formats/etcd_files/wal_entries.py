@@ -8,8 +8,6 @@ The WAL is as sensitive as the data. It contains every value written, and etcd 3
 writes passwords to it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass

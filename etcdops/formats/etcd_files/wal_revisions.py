@@ -10,8 +10,6 @@ runs backward from the last revision to find the last candidate for each revisio
 other candidates lie between the two.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby

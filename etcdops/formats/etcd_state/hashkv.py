@@ -4,8 +4,6 @@ HashKV is the CRC-32C of the keys that have not changed since the last compactio
 followed by all changes since then.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator

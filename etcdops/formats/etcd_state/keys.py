@@ -5,8 +5,6 @@ The keys are stored in an SQLite file to keep memory use bounded. Each row holds
 record. Rows are in the same order as in the bucket.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Read which keys each lease of a snapshot holds, and give leases new IDs."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Decode the requests that change keys. etcd's rpc.proto defines their fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from operator import eq, gt, lt, ne
 from typing import Any

@@ -1,7 +1,5 @@
 """Load a ``State`` from a snapshot, and compare states and snapshots."""
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 from collections.abc import Iterator

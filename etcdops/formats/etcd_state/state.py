@@ -1,7 +1,5 @@
 """Apply WAL requests to a member's keys, leases, users, roles and alarms."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import chain
 

@@ -1,7 +1,5 @@
 """Model etcd's users and roles: permission checks, and the requests that edit them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

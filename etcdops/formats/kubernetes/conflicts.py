@@ -5,8 +5,6 @@ address twice. Controllers rely on both guarantees. They delete anything that re
 a nonexistent UID, including a volume and its data.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping

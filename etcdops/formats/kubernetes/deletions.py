@@ -9,8 +9,6 @@ the request, and the request itself may be a put rather than a delete.
 objects.py defines "noise" and "routine" objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby

@@ -4,8 +4,6 @@ The API server encodes an object as protobuf, JSON or CBOR. It may then compress
 result, and may then encrypt it.
 """
 
-from __future__ import annotations
-
 import zlib
 
 from etcdops.formats.etcd_files.protobuf import read_varint

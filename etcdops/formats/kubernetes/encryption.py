@@ -5,8 +5,6 @@ ciphertext (pkg/storage/value/encrypt in k8s.io/apiserver). The keys come from t
 server's EncryptionConfiguration, so error messages must never quote that file.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Convert a stored object to a manifest that `kubectl apply` accepts."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """Parse the etcd keys under which Kubernetes stores its objects."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 REGISTRY = b"/registry/"

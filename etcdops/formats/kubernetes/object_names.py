@@ -1,7 +1,5 @@
 """Derive kubectl-style names, such as secret/db, for stored objects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

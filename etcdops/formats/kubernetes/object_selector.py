@@ -1,7 +1,5 @@
 """Select a Kubernetes object with the --namespace and --object flags."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

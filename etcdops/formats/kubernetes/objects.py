@@ -9,8 +9,6 @@ automatically. "Routine" objects are noise, plus objects such as Pods that their
 replaces in normal operation.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 The order matters because controllers see each write immediately and act on it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 

@@ -5,8 +5,6 @@ valid. Comparing two starting points cannot reveal such a page if they share it.
 often can, because it has checksums and contains the recent writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from copy import deepcopy

@@ -9,8 +9,6 @@ the latest was only partly written. However, an unfinished commit after the late
 have overwritten it. The two share every page that the latest did not change.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Compare a replay's result with a member's database or with a second result."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

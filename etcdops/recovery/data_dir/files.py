@@ -1,7 +1,5 @@
 """Locate the database and WAL files in a data directory or an archive of one."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -10,8 +10,6 @@ deleted since. A key without any trace of that is *hidden*. The traces can disap
 too, when their pages are reused and the WAL is purged, so this is only ever a doubt.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from pathlib import Path

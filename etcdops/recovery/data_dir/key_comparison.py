@@ -5,8 +5,6 @@ only in how far they reach and in what their compactions have removed. A compact
 keeps every live key, which is how a missing key is told apart from a compacted one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -10,8 +10,6 @@ The output is used to check a database against the WAL, and to fill in what a da
 database has lost. A *record* is one version of a key in the database's `key` bucket.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

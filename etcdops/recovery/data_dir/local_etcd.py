@@ -4,8 +4,6 @@ In order of preference, use the one passed as --etcd, a cached release, one on t
 or a fresh download.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

@@ -5,8 +5,6 @@ older ones often survive among the free pages, so a bucket that is damaged in th
 commit may still be readable in an earlier version.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

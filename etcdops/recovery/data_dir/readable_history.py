@@ -5,8 +5,6 @@ damaged commit, an earlier snapshot, and a scan of all leaf pages, including fre
 The last two supply only revisions that the tree may have lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from heapq import merge

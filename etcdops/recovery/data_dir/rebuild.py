@@ -6,8 +6,6 @@ the database's readable records and, if possible, against a second replay from t
 latest commit. It is *confirmed* if no doubts remain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial

@@ -6,8 +6,6 @@ be guessed. The revisions that clients refer to in their requests can disprove a
 but not confirm it.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ it. A later one is *rewound*: its key history is truncated at the revision, whic
 only if that revision has not been compacted away.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from etcdops.recovery.data_dir.start_points import StartPoint

@@ -5,8 +5,6 @@ last change to each key on top of them. Transactions are not replayed as they we
 because one missing key could change every later revision.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A snapshot records the index of its last entry, but indexes repeat when a cluste
 recreated or restored, so the index alone does not show which WAL it refers to.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ That includes its files, a scan of its WAL, the starting points, and a way to fi
 etcd binary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ candidate is checked against the WAL. If the check is inconclusive, the candidat
 kept but marked as unverified.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -4,8 +4,6 @@ Unlike etcd, the scan skips damaged regions and resumes at the next intact recor
 WAL can therefore consist of several ranges of entries with gaps between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile

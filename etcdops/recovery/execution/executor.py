@@ -4,8 +4,6 @@ Callers plan and execute inside ``Executor.attempt`` in a loop. Each failed atte
 to the known damage, so the next plan avoids it. plan_replay.py replays the WAL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Resolve `latest` on the command line, and warn if it may not be the newest data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import chain

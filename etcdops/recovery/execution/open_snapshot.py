@@ -3,8 +3,6 @@
 A local, unencrypted file can be opened without config.yaml. Anything else needs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

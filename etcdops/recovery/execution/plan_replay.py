@@ -1,7 +1,5 @@
 """Replay the WAL for a recovery plan, and report how the result was verified."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -4,8 +4,6 @@ There is one entry point for each kind of recovery target. Those that replay the
 replan until an attempt succeeds or the planner refuses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime

@@ -5,8 +5,6 @@ revision. Comparing WALs keeps working after that, because Raft guarantees that 
 members with the same entry also share all earlier entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Refuse to set aside a member's data if it may be the last copy of some writes."""
 
-from __future__ import annotations
-
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd.revision_gaps import minority_behind
 from etcdops.recovery.lost_writes import diverged_member, rollback

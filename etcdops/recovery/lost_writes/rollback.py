@@ -9,8 +9,6 @@ a new cluster with a different ID. Neither is a minority that has skipped writes
 because the other members still serve them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter

@@ -4,8 +4,6 @@
 the backups, WALs and running members on the hosts.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

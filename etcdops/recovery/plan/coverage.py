@@ -1,7 +1,5 @@
 """Work out how far the WAL extends from each backup, given the known damage."""
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Evidence of the highest revision that a cluster has reached."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

@@ -13,8 +13,6 @@ A backup with an unreadable manifest counts as stored writes if the revision in 
 is above 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 

@@ -5,8 +5,6 @@ damaged database. It can also have the WALs of data that was *set aside*, meanin
 renamed instead of deleted, for example by a restore.
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import re

@@ -1,7 +1,5 @@
 """Report the stored writes that a restore omits, and how to restore them instead."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import pairwise

@@ -5,8 +5,6 @@ disagree about what is recoverable. It depends only on its arguments, so the sam
 gives the same plan on any machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter

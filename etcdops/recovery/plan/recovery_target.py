@@ -6,8 +6,6 @@ store/revision_times.py), and ``oldest`` and ``newest`` are the first and last r
 of the available history.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Compute the recovery window: the times to which the cluster can be restored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import pairwise

@@ -5,8 +5,6 @@ timeline, a snapshot contains the keys at every revision since its last compacti
 replaying the WAL on top of a backup reaches every later revision.
 """
 
-from __future__ import annotations
-
 from bisect import bisect, bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

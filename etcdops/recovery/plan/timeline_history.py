@@ -10,8 +10,6 @@ copy of the store cannot stop production, so later files on a replaced timeline 
 ``latest`` ambiguous, but never select that timeline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

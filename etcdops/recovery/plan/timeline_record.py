@@ -1,7 +1,5 @@
 """The record that ``deploy``, ``restore`` and ``recover`` leave in the store."""
 
-from __future__ import annotations
-
 import re
 from datetime import timedelta
 

@@ -5,8 +5,6 @@ and add-member apply settings along the way, and a failed deploy may leave them 
 members.
 """
 
-from __future__ import annotations
-
 from etcdops.config.load import load_config
 from etcdops.errors import OpsError
 from etcdops.remote.cluster import host_changes

@@ -4,8 +4,6 @@ This module only reads. It decides whether the store's newest copy may be merged
 and leaves the merge to update.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Self

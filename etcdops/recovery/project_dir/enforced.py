@@ -4,8 +4,6 @@ Both backups and records include what the hosts enforced (``HostTrust``). A chan
 therefore detected even if the directory that made it was never stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

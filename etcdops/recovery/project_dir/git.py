@@ -1,7 +1,5 @@
 """Query Git about config.yaml."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Read a cluster's records from the store, and decide which are authentic."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Self

@@ -4,8 +4,6 @@ Tasks replace a certificate or a secret, or move it within pki.dir, instead of d
 it. The files alone therefore show a loss, even while a task is running.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 

@@ -1,7 +1,5 @@
 """Summarize pki.dir without secrets, in enough detail to detect a stale directory."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from typing import Self
 

@@ -1,7 +1,5 @@
 """Sync policies, which tasks declare with ``@task(sync=...)``."""
 
-from __future__ import annotations
-
 from enum import Flag, auto
 
 

@@ -1,7 +1,5 @@
 """Sync the project directory periodically for the long-running WAL archiver."""
 
-from __future__ import annotations
-
 from etcdops.errors import OpsError
 from etcdops.recovery.project_dir.policy import Sync
 from etcdops.recovery.project_dir.records import RECORDS_DIR

@@ -4,8 +4,6 @@ Each host reports its record when it is locked, so reading costs no round trip. 
 is ever taken from a record: it can only show that a directory is stale.
 """
 
-from __future__ import annotations
-
 from pydantic import TypeAdapter, ValidationError
 
 from etcdops import host_scripts, paths

@@ -5,8 +5,6 @@ Each has two lines: a ``ProjectRecord`` and its seals. See docs/store-format.md 
 format.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

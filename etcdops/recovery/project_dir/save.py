@@ -1,7 +1,5 @@
 """Add a record to the store when the project directory or the hosts have changed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 

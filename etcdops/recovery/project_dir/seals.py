@@ -7,8 +7,6 @@ case, and from an X25519 key agreement in the second. See docs/store-format.md f
 format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from hmac import compare_digest

@@ -4,8 +4,6 @@ Most settings are *shared* by all project directories of a cluster. The rest are
 *per-machine* settings, which are never synced.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

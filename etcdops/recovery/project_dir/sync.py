@@ -11,8 +11,6 @@ update.py) are stored only after the task, since it may yet roll them back. Its
 ``Outcome`` decides which of them are shared.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import (

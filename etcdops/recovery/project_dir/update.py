@@ -4,8 +4,6 @@ Before any local file is replaced or deleted, the directory's files are copied t
 ``replaced-TIME`` directory.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

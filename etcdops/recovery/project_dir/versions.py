@@ -9,8 +9,6 @@ As in Git, *ours* is the local directory and *theirs* is the store's copy. This 
 performs no I/O.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

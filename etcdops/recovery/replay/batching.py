@@ -6,8 +6,6 @@ that no stride can pass, to stop at the target, to switch etcd releases, or to w
 a compaction.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ This lets the code that drives the temporary etcd work the same way wherever it 
 ``host`` of None means the control machine.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

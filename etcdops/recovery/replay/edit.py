@@ -1,7 +1,5 @@
 """Edit the keys or users in a snapshot with a temporary etcd, and save a copy."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The combination is called a *site*. The control machine is preferred, and the cl
 hosts are the fallback.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Apply WAL entries with a real etcd, ideally of the release that wrote them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Requests are encoded by hand as (protobuf field number, value) pairs.
 """
 
-from __future__ import annotations
-
 import re
 
 from etcdops.formats.etcd_files.protobuf import all_strings, message

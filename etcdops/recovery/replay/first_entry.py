@@ -5,8 +5,6 @@ accurate. etcd 3.4 saves it only when keys or users change, so it may be too low
 3.5.0 to 3.5.2 save it before applying the entry, so it may be one too high.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import takewhile

@@ -7,8 +7,6 @@ It also knows which request caused each change. A real etcd would have to stop b
 clients to reveal that, which makes ``snapshot.changes`` about eight times slower.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ state with each one, either because a batch ends there or after a stride has pas
 HashKV or a later snapshot.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

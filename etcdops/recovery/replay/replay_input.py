@@ -1,7 +1,5 @@
 """The input to a replay: a snapshot, the entries after it, and their witnesses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ appends to its history, so the later part can be truncated in the database file.
 etcd then writes a clean database from that file.
 """
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

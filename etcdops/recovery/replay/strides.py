@@ -15,8 +15,6 @@ If any of this fails, the replay is repeated and stops at each witness after the
 verified point, which finds the last good revision.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence

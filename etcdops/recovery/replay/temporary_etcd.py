@@ -5,8 +5,6 @@ follower makes no decisions of its own, so no lease expires during the replay. I
 no clients: its progress is read from its metrics, and its HashKV from its peer port.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import http.client

@@ -3,8 +3,6 @@
 Every task that deletes a backup from the store does so through ``expire``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Resolve a snapshot argument to a local file or a backup in the store or on a host."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Record the store's recovery point on the hosts, which export it as a metric."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from etcdops.config.settings import Config

@@ -6,8 +6,6 @@ WAL archive looks as if it was started recently. These records are therefore kep
 project directory, under .etcdops/.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import datetime

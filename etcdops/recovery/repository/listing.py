@@ -1,7 +1,5 @@
 """List the contents of the store: backups, the WAL archive and timeline records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Take a verified snapshot of the cluster, and add it to the store as a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

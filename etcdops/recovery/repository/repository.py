@@ -5,8 +5,6 @@ task calls ``require_store``, so that a restore can still use its other sources.
 store is listed on first use, and again only after a write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

@@ -5,8 +5,6 @@ is a base for the retained part of the WAL archive. This module only plans; expi
 deletes the files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

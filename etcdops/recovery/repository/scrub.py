@@ -7,8 +7,6 @@ If they were kept in the store, one machine with the wrong key could make all ot
 skip intact files.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Each backup records the settings of the directory that stored it, so that a dire
 can avoid deleting what another one wants to keep.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 

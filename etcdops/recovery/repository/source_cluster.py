@@ -4,8 +4,6 @@ The *source* is the cluster whose backups are restored, and this cluster becomes
 *copy*. The source's store is only read, and its hosts are never contacted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

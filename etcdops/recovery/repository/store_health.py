@@ -4,8 +4,6 @@ The assessment covers how much data would be lost if all hosts failed now, and a
 problems with the backups, the WAL archive or the choice of timeline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta

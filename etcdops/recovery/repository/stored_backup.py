@@ -1,7 +1,5 @@
 """Resolve an argument to one backup in the store, without fetching it."""
 
-from __future__ import annotations
-
 from etcdops.errors import UsageError
 from etcdops.recovery.plan import planner
 from etcdops.recovery.repository.repository import Repository

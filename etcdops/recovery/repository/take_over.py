@@ -5,8 +5,6 @@ one that wrote the backups. If that cluster is still alive, its backups stop. To
 this, the restore briefly watches whether the old WAL archive is still growing.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from datetime import datetime, timedelta

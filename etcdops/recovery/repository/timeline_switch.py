@@ -5,8 +5,6 @@ new timeline. The store's timeline records determine which one is *chosen*, that
 backed up and restored. A record that cannot be stored yet is queued on this machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
 from operator import attrgetter

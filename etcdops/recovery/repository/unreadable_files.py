@@ -3,8 +3,6 @@
 They are either encrypted for a different age key or in cold storage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping
 from itertools import takewhile
 from math import inf

@@ -5,8 +5,6 @@ ends, reading continues from another. Hosts only send their WAL files. The contr
 machine parses them, and keeps only one on disk at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """List the scheduled backups on the hosts, and copy one to the control machine."""
 
-from __future__ import annotations
-
 import shlex
 from functools import partial
 from pathlib import Path

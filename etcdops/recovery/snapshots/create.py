@@ -1,7 +1,5 @@
 """Take a verified snapshot of the cluster from the most suitable member."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

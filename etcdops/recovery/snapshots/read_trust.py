@@ -1,7 +1,5 @@
 """Read the trusted CAs and the revocation list from the members' hosts."""
 
-from __future__ import annotations
-
 import base64
 from collections import Counter
 from collections.abc import Sequence

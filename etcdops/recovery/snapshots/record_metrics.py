@@ -1,7 +1,5 @@
 """Record backups, test restores and upkeep runs on the hosts, for their metrics."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Literal
 

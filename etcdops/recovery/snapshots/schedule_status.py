@@ -1,7 +1,5 @@
 """Summarize the hosts' scheduled backups, and detect when a backup is overdue."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

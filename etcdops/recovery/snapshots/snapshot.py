@@ -1,7 +1,5 @@
 """A snapshot that is ready for use on the control machine."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from pathlib import Path

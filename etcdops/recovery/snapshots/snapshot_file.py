@@ -1,7 +1,5 @@
 """Open a snapshot file that the user has specified. This works without config.yaml."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

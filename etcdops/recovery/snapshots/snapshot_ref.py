@@ -1,7 +1,5 @@
 """The three ways to specify a snapshot: a file, a backup name, or "latest"."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The member's host saves the snapshot and sends it to the control machine, and bo
 verify it.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from datetime import UTC, datetime

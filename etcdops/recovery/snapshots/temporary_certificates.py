@@ -6,8 +6,6 @@ etcd checks client certificates, because it treats a client with the CN root as 
 user.
 """
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, timedelta
 

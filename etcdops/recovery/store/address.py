@@ -10,8 +10,6 @@ For example::
     s3://bucket/prod?endpoint=https://s3.example.net:9000&region=eu
 """
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ In age's terms, a *recipient* is a public key to encrypt for, and an *identity* 
 secret key to decrypt with.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cached_property

@@ -3,8 +3,6 @@
 Manifests are not encrypted, so listing and pruning need no key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 

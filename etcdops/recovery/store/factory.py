@@ -1,7 +1,5 @@
 """Open the store that config.yaml describes: a directory, SFTP or S3."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait

@@ -1,7 +1,5 @@
 """Copy a snapshot or a WAL file from a host to the control machine."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

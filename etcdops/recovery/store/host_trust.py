@@ -1,7 +1,5 @@
 """The certificates that the hosts accept, as saved in manifests and records."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Annotated

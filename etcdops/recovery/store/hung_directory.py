@@ -4,8 +4,6 @@ A system call on such a mount never returns, so it is made on another thread. Un
 call does return, every later use of the directory fails at once.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from concurrent.futures import Future, wait

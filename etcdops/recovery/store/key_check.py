@@ -1,7 +1,5 @@
 """Check that this machine's age keys match each other and the stored backups."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Infer what the manifests written by older etcdops releases do not record."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from functools import partial
 

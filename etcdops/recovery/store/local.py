@@ -1,7 +1,5 @@
 """A store in a directory on the control machine."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

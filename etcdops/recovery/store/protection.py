@@ -5,8 +5,6 @@ listing that shows a backup also shows its protection, and no error can hide it.
 Even a directory or a broken link of that name counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 SUFFIX = ".keep"

@@ -1,7 +1,5 @@
 """The retention settings of a project directory, as recorded in its backups."""
 
-from __future__ import annotations
-
 import platform
 
 from pydantic import BaseModel, ConfigDict

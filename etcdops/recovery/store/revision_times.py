@@ -9,8 +9,6 @@ Lists of records are ordered by revision, and this module merges those from diff
 sources.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A store in a bucket on Amazon S3 or an S3-compatible server."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

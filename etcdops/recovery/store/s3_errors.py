@@ -4,8 +4,6 @@ The error's type indicates whether the failure may be transient (``HostError``),
 problem with the configuration, the credentials or the object.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

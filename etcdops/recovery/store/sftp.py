@@ -1,7 +1,5 @@
 """A store in a directory on a remote host, which needs only SFTP access."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ backup. The WAL archive and the timeline records are ordinary files in subdirect
 the store.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from abc import ABC, abstractmethod

@@ -5,8 +5,6 @@ and stores both with directory paths. The snapshot is therefore recognized by it
 content, and names in an archive are never used as paths.
 """
 
-from __future__ import annotations
-
 import gzip
 import shutil
 import tarfile

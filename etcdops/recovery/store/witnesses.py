@@ -8,8 +8,6 @@ etcd does not read its revision and its index atomically, so a single sample tha
 differs from the replay is inconclusive.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

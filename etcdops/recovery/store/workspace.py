@@ -4,8 +4,6 @@ A run holds a lock on its workspace. An unlocked workspace was left by a killed 
 the next run deletes it.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Detect whether etcd's authentication is enabled."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 from dataclasses import dataclass

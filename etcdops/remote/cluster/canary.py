@@ -6,8 +6,6 @@ with the endpoints of all members, so the control machine needs only SSH: no for
 port and no network path to etcd.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import threading

@@ -1,7 +1,5 @@
 """Issue and renew the certificates in pki.dir as one step of a larger task."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

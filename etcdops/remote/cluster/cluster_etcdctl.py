@@ -3,8 +3,6 @@
 To query only a host's own member, use ``hosts.run_etcdctl``.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from typing import Any

@@ -5,8 +5,6 @@ healthy and serves that byte. However, a member applies no writes while it compu
 hash, so routine tasks compare hashes only if a member ``stays_behind``.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace

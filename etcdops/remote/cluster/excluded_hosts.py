@@ -4,8 +4,6 @@ An excluded host remains a member, so it still counts toward the cluster size th
 determines the quorum. A later ``deploy`` brings it up to date.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

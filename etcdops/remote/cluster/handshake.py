@@ -5,8 +5,6 @@ may load its certificate from a different path. Connections are tunneled through
 originate on the member's host, so only the SSH port needs to be open.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from collections.abc import Callable

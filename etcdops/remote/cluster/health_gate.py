@@ -4,8 +4,6 @@ This keeps a rolling operation from taking down a second member while the first 
 recovering. The health criteria are in ``formats.etcd.cluster_health``.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Sequence
 

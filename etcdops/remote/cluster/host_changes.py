@@ -4,8 +4,6 @@ This covers building the desired state of each host, downloading the etcd releas
 having etcd validate a new configuration, and pushing the files.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

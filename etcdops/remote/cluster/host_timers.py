@@ -1,7 +1,5 @@
 """Install a systemd timer on every host, for example for scheduled backups."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 

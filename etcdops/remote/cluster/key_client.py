@@ -1,7 +1,5 @@
 """Read and write arbitrary binary keys and values through etcdctl on a host."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Transfer the Raft leadership to another member."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from etcdops.errors import Reason, Refused, Unhealthy

@@ -4,8 +4,6 @@ Only the cluster knows the IDs, and they change when a member is replaced or the
 is restored. The hosts are queried only for a word that looks like one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

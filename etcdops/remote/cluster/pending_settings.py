@@ -6,8 +6,6 @@ a run leaves them pending, as ``configure`` does, it saves the previous files in
 restart by the operator or a reboot counts too.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Query the status of members, each on its own host and in a single round trip."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 

@@ -11,8 +11,6 @@ copy did not issue. Those are revoked too, but inherited ones never are; see
 ``pki.inherited``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from pathlib import Path

@@ -8,8 +8,6 @@ apply.sh notes a host's open connections when it changes the CRL. A member is th
 restarted at most once, and a later task can finish what an earlier one could not.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ that member is first returned to its old release or configuration, provided that
 is safe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Tasks use this instead of ``apply.control_etcd``, so that none can forget the se
 that depend on etcd (see runs/dependents.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from etcdops.remote.hosts import apply

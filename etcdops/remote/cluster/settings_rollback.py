@@ -8,8 +8,6 @@ An operator's drop-in is left in place: its previous content is unknown, and rem
 could change the data directory or drop a restriction.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Start existing members, and roll back pending settings that they fail with."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops.remote.cluster.settings_rollback import starting

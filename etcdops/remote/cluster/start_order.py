@@ -3,8 +3,6 @@
 Starting them all at once takes many seconds longer (see ``start_first``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from etcdops import host_scripts

@@ -4,8 +4,6 @@ A running etcd may still use older files than those on its host, so the tests op
 connections. They are tunneled through SSH and originate on the member's host.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping

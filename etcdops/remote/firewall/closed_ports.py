@@ -4,8 +4,6 @@ A member with closed ports can look healthy, because it opens connections to its
 itself. But no client can reach it, and two such members cannot reach each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from etcdops.config.settings import Config, Member

@@ -4,8 +4,6 @@ Each rule is added to both the runtime and the permanent configuration. Adding i
 to the permanent one and reloading would discard other people's runtime rules.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

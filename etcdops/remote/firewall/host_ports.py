@@ -1,7 +1,5 @@
 """Query a host for the member ports it can reach and for its firewall rules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_network

@@ -1,7 +1,5 @@
 """Test the members' ports, and plan the changes to their firewall rules."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The interface to firewalld and ufw, and the rules that a member needs."""
 
-from __future__ import annotations
-
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ An open connection survives the removal of its rule, so the client would fail on
 it next connects, long after the task has succeeded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from ipaddress import ip_network

@@ -3,8 +3,6 @@
 Every ufw rule takes effect immediately and is also permanent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A single run of apply.sh makes all the changes for a host. New files are sent as
 stream on standard input, so that secrets never appear in command-line arguments.
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@
 and backup.sh then decides which member takes the backup.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 from datetime import UTC, datetime, timedelta

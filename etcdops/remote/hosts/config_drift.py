@@ -4,8 +4,6 @@ Such drift arises when a setting is added on the host by hand or removed from
 config.yaml. The next run that writes etcd.conf and the unit removes it from the host.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

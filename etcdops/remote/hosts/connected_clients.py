@@ -1,7 +1,5 @@
 """Find the remote addresses that are connected to the members' client ports."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Container

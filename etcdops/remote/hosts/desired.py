@@ -5,8 +5,6 @@ step of a deploy has a function of the same name that returns its resources:
 ``install``, ``distribute``, ``configure`` and ``start``.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Mapping, Sequence

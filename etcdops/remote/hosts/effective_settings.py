@@ -5,8 +5,6 @@ configuration file, etcd ignores flags and variables. Without one, a flag overri
 variable, and an empty variable counts as unset.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ host-facts.sh and etcd-status.sh report all of them in a single round trip. The
 preflight checks and the desired state are computed from these facts.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import ipaddress

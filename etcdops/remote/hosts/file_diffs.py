@@ -5,8 +5,6 @@ line, which may come from config.yaml, a manual edit or another tool, redact.py 
 on the value of a setting, and everything else is hidden.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

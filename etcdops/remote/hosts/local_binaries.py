@@ -1,7 +1,5 @@
 """Cache etcd's binaries on the control machine, for test restores and replays."""
 
-from __future__ import annotations
-
 import platform
 import re
 import shutil

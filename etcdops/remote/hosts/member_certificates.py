@@ -1,7 +1,5 @@
 """Read the certificates and CAs that a member uses, wherever its host keeps them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

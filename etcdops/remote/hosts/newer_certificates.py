@@ -4,8 +4,6 @@ They were issued from another copy of pki.dir and must be kept. Otherwise a depl
 a stale copy would reinstate keys that `inv rotate-certs` has replaced.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from pathlib import Path
 

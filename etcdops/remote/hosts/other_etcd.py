@@ -4,8 +4,6 @@ Data that a unit or its settings name belongs to an installation. Any other is *
 it may be a mere copy, or belong to a container or to an etcd that is started by hand.
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import re

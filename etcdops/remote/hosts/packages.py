@@ -3,8 +3,6 @@
 etcdops never runs the command itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 # The Debian package for each required command that is not in coreutils.

@@ -1,7 +1,5 @@
 """Probes: extra queries sent in the same round trip as a member's status query."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ of pipelines. Anyone may have edited a host's copy, so a value is shown only if 
 of setting is known to hold no secret.
 """
 
-from __future__ import annotations
-
 import re
 
 from etcdops.config.keys import HIDDEN, redact_secrets

@@ -9,8 +9,6 @@ The cache stores each archive as ``SHA256/NAME``. Its ``sums`` directory records
 checksum for each URL, so that later runs work offline.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import http.client

@@ -1,7 +1,5 @@
 """Render the Jinja templates in templates/."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import TYPE_CHECKING
 

@@ -10,8 +10,6 @@ A resource is one item that a host should have, such as a file or a user. Each h
 ``apply.push`` applies it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ They can differ from those of the running process. next-start.sh reports them, a
 ``preflight.restart_safety`` decides whether a restart is safe.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping

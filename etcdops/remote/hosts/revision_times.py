@@ -5,8 +5,6 @@ and every backup includes these records, so that `inv restore --at` can map a ti
 revision.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from etcdops import host_scripts, paths

@@ -4,8 +4,6 @@ client.sh finds the endpoint and the certificates, and defines the shell functio
 ``client``, which calls etcdctl with them.
 """
 
-from __future__ import annotations
-
 from etcdops.errors import HostError
 from etcdops.formats.etcd.etcdctl_output import reason
 from etcdops.remote.ssh import Host

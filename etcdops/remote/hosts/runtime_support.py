@@ -5,8 +5,6 @@ static pods, or another container. Each task declares those that it supports, an
 are checked whenever it reads the host facts.
 """
 
-from __future__ import annotations
-
 import re
 
 from etcdops.errors import WrongRuntime

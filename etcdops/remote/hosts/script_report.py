@@ -5,8 +5,6 @@ Files are sent line by line, each line prefixed with "line", a kind and a name, 
 their content cannot be mistaken for other facts.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from contextlib import suppress

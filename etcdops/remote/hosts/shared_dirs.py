@@ -4,8 +4,6 @@ The previous installation may keep its own certificates in them. Applications mu
 be able to read those, and a directory that protects old keys must not be opened.
 """
 
-from __future__ import annotations
-
 import stat
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Read the disks of members that cannot report their member list and size."""
 
-from __future__ import annotations
-
 import struct
 from base64 import b64decode
 from collections.abc import Mapping

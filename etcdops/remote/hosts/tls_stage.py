@@ -8,8 +8,6 @@ rolling restart. Clients can switch schemes at any time while both are served.
 the switch can reach the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum

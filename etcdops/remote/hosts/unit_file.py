@@ -1,7 +1,5 @@
 """Parse systemd unit files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ apply.sh records the digest of every file that it writes. Earlier etcdops releas
 not, so CAs and certificates are also recognized by their content.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterable, Iterator, Sequence

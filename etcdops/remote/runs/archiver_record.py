@@ -1,7 +1,5 @@
 """The last status that the WAL archiver (``backup --follow``) saved on this machine."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import ClassVar
 

@@ -4,8 +4,6 @@ Tasks announce these effects before they happen, and ``tasks.applications`` work
 what they mean for each known application.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 

@@ -20,8 +20,6 @@ A host reports each dependent with one of these states:
                      ``Restart=``. `stop` tells the operator to stop such a unit.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

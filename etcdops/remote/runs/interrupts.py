@@ -8,8 +8,6 @@ nothing has changed, so even the first Ctrl-C stops the run immediately.
 SIGTERM and SIGHUP are treated like Ctrl-C.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -3,8 +3,6 @@
 Different processes write these records, so each kind has its own file.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import ClassVar, Self
 

@@ -1,7 +1,5 @@
 """The systemd units that run upkeep and the WAL archiver on the control machine."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex

@@ -23,8 +23,6 @@ A run needs the lock on every reachable host, so it can work when only a minorit
 left.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import random

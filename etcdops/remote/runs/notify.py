@@ -3,8 +3,6 @@
 Backups that are scheduled on the hosts use notify.sh instead.
 """
 
-from __future__ import annotations
-
 import http.client
 import platform
 import subprocess

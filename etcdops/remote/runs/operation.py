@@ -1,7 +1,5 @@
 """The lock, the record and the Ctrl-C handling of a run that makes changes."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """What a task has done, which decides what the project directory sync shares."""
 
-from __future__ import annotations
-
 from collections.abc import Set as Keys
 from dataclasses import dataclass
 from typing import Self

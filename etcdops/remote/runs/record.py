@@ -9,8 +9,6 @@ The record contains no secrets. They are never passed as command arguments, whic
 can see with ``ps``, and standard input and output are not recorded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

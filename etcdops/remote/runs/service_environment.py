@@ -1,7 +1,5 @@
 """Determine the environment that a local systemd service will get at its next start."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ A dry run prints the same steps that a real run executes. A task whose steps dep
 an earlier change, such as stopping a member to read its data, can only outline them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager

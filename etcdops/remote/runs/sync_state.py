@@ -1,7 +1,5 @@
 """What a run knows about its project directory after comparing it with the store."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -3,8 +3,6 @@
 The accepted formats are defined in ``time_formats``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta

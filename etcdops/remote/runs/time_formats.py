@@ -5,8 +5,6 @@ as ``datetime.fromisoformat``, misread common input: they take "14.31" as a mome
 after 14:00, and "10:00-10:30" as a time with the UTC offset -10:30.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime, time, timedelta

@@ -1,7 +1,5 @@
 """Resolve the time zone in a typed time, and convert wall-clock times to UTC."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone, tzinfo

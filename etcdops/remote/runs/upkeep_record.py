@@ -5,8 +5,6 @@ job may include *advice*, a command for the operator to run. Such a failure is d
 from the record once the advice has been followed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime

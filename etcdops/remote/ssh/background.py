@@ -1,7 +1,5 @@
 """Helpers for background threads and for long-running remote commands."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

@@ -6,8 +6,6 @@ thread's data can therefore be sent after another thread's close message
 next command.
 """
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tell the time by the hosts' clocks rather than the control machine's."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

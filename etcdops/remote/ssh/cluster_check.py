@@ -12,8 +12,6 @@ The task's *policy* determines what happens on a host of another cluster:
     warn    The script runs, and a warning names the real cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Literal

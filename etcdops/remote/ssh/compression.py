@@ -12,8 +12,6 @@ Each block starts with a header line such as "gzip 4096" or "plain 4096":
   block that the control machine already has, it sends a line such as "same 4096".
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import threading

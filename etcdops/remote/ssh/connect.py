@@ -6,8 +6,6 @@ dead network. It also disables Nagle's algorithm, which would otherwise make eac
 command four times slower.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import logging

@@ -4,8 +4,6 @@ Commands use paramiko channels directly, because Fabric's ``Connection.run`` tak
 quadratic in the size of the output and sends only about 100 bytes of stdin per second.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -5,8 +5,6 @@ typed by the user can put a secret into an argument, so the tasks that forward s
 wrap it in ``HiddenArgument``.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Run work on the hosts of a cluster in parallel."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import queue

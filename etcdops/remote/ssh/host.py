@@ -1,7 +1,5 @@
 """Run shell scripts as root on the host of one member."""
 
-from __future__ import annotations
-
 import copy
 import threading
 import time

@@ -7,8 +7,6 @@ ignored, because host certificates are not supported. Invalid lines are skipped,
 one of them does not invalidate the whole file.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import errno

@@ -1,7 +1,5 @@
 """Authenticate with SSH keys, from files or from an agent."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import io

@@ -5,8 +5,6 @@ connection times out. It also never reads the command's stderr, which explains t
 failure and can fill its pipe.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import select

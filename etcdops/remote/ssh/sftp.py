@@ -5,8 +5,6 @@ created with a mode, cannot be synced, need a thread for fast reads, and ignore 
 errors of pipelined writes and of closing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import shlex

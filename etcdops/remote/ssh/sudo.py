@@ -1,7 +1,5 @@
 """Run commands as root over an SSH connection, in a fixed environment."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Timeouts for host commands that allow for large data and slow links."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Self
 

@@ -1,7 +1,5 @@
 """Subclasses of paramiko's transport and of the socket beneath it."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Convert an adopted cluster's CAs, certificates and keys to the layout of pki.dir."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta

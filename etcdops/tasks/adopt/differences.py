@@ -4,8 +4,6 @@ adopt prints the list so that the operator sees every difference in advance. Cha
 of access belong in ``deploy.client_access`` instead, where deploy also sees them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

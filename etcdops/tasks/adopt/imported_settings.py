@@ -1,7 +1,5 @@
 """Derive etcd settings and systemd limits for config.yaml from running members."""
 
-from __future__ import annotations
-
 import re
 import statistics
 from collections.abc import Mapping, Sequence

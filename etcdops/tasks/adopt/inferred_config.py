@@ -3,8 +3,6 @@
 This lets adopt recreate a lost config.yaml for a cluster that etcdops deployed.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

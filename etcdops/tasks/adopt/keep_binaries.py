@@ -4,8 +4,6 @@ A restore then needs no download, which matters because many Kubernetes clusters
 reach only an image mirror.
 """
 
-from __future__ import annotations
-
 from etcdops import host_scripts, paths
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run

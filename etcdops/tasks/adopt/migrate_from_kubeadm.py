@@ -6,8 +6,6 @@ other API servers keep serving. If a member or its API server does not come back
 member is rolled back to its pod.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

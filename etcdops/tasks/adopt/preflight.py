@@ -4,8 +4,6 @@ The checks run in three stages: each host before its member is queried, then eac
 member, and then the cluster as a whole.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

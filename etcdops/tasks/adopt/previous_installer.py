@@ -1,7 +1,5 @@
 """Detect the tool that set up an adopted cluster, and explain how to disable it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 Only the --json document lists etcdops's default settings and the files of the deploy.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

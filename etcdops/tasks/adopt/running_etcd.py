@@ -4,8 +4,6 @@ The first script finds the etcd processes on a host (``EtcdHost``, ``EtcdProcess
 second queries one of them and reads its files (``RunningMember``).
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import posixpath

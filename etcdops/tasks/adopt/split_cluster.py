@@ -5,8 +5,6 @@ and keeps it when the setting is corrected. Both sides then accept writes. Its m
 list looks complete, while the others list it as a member that has never started.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Inspect the etcd credentials of a Kubernetes API server on a member's host."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ cli/task.py creates an ``ApplicationHooks`` when a run first announces a relevan
 effect.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Scripts call ``put`` and ``del`` in loops. Loading and detecting the application
 take longer than the write itself, so it is skipped for unrelated keys.
 """
 
-from __future__ import annotations
-
 from etcdops.remote.runs.client_impact import Effect, KeyEdit
 
 KNOWN_PREFIXES = (b"/service/", b"/registry/")

@@ -5,8 +5,6 @@ ten seconds. These keys therefore show which API servers work, even on hosts tha
 etcdops cannot reach.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Read the keys in which applications store their state, from etcd or a snapshot."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@
 DESIGN.md. No backup is deleted until the new one is verified and stored.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Copy scheduled backups from the hosts into the store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from etcdops.errors import HostsFailed, OpsError, raise_local_error

@@ -4,8 +4,6 @@ The snapshot is loaded into a temporary etcd, whose data is then compared with t
 manifest and, if possible, with the running cluster.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any

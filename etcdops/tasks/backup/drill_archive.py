@@ -1,7 +1,5 @@
 """The part of a test restore that tests the WAL archive."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -4,8 +4,6 @@ A member's WAL can only be replayed on top of a backup, so point-in-time recover
 possible until the first one exists.
 """
 
-from __future__ import annotations
-
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host

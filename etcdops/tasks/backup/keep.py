@@ -1,7 +1,5 @@
 """The ``snapshot.keep`` task: protect one backup from deletion, or release it."""
 
-from __future__ import annotations
-
 from etcdops.errors import OpsError
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.stored_backup import name_of_backup, stored_backup

@@ -1,7 +1,5 @@
 """The ``snapshot.list`` task: show the backups in the store and on the hosts."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime

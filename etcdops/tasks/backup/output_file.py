@@ -3,8 +3,6 @@
 The file is created atomically, only its owner can read it, and Git ignores it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

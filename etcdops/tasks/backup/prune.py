@@ -3,8 +3,6 @@
 ``backup.keep`` controls the backups, and ``backup.continuous.keep`` the WAL archive.
 """
 
-from __future__ import annotations
-
 from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.recovery.plan.catalog import Catalog

@@ -4,8 +4,6 @@
 the revision, and reports how far the result can be trusted.
 """
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

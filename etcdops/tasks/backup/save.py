@@ -4,8 +4,6 @@ A plain backup requires the store. A backup that is also written to a file, or t
 precedes a repair, is saved on the control machine if the store fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Scheduled backups are taken on the hosts, by a systemd timer. All timers fire at
 same times, and backup.sh decides which member takes the backup.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The ``snapshot.sizes`` task: show which keys use the space in a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import islice

@@ -1,7 +1,5 @@
 """The ``snapshot.verify`` task: verify a stored backup or any snapshot file."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any

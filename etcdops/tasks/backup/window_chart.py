@@ -3,8 +3,6 @@
 A cell of a bar can stand for a week, so the legend gives the exact times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The certs task: list when the certificates in pki.dir and of API servers expire."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from operator import itemgetter

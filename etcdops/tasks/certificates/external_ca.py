@@ -1,7 +1,5 @@
 """Load and validate an external CA that rotate-ca should use as the new client CA."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Both write only to pki.dir on the control machine, and never to a host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from etcdops.errors import UsageError

@@ -7,8 +7,6 @@ trusting the old CAs. Each stage ends with a test of every port.
 The files in pki.dir determine the current stage, so a later run can resume from it.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Iterator, Mapping, Sequence

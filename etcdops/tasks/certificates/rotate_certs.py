@@ -1,7 +1,5 @@
 """The rotate-certs task: replace certificates regardless of age, without a restart."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 

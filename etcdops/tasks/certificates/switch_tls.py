@@ -8,8 +8,6 @@ The plan is based on the members' current stages, so running the task again cont
 interrupted switch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The trust-ca task: add an extra CA to pki.dir from a file or a member's host."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

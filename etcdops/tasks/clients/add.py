@@ -1,7 +1,5 @@
 """The ``client.add`` task: set up an application's files, etcd user and role."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@
 next to the endpoints, password and configuration snippet that are derived from it.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -6,8 +6,6 @@ advance. Instead, ``auth-enable`` tests its own access on every member immediate
 afterward, and turns authentication off again if the test fails.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

@@ -1,7 +1,5 @@
 """Issue and renew applications' certificates, including the ``client.renew`` task."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime

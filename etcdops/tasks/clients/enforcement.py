@@ -4,8 +4,6 @@ While authentication is off, every certificate has full access. ``client.add`` a
 ``monitoring`` therefore enable it first if that locks nobody out, and otherwise refuse.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

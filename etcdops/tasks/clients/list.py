@@ -1,7 +1,5 @@
 """The ``client.list`` task: list the applications and compare them with etcd."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -4,8 +4,6 @@ This covers etcdops itself, scheduled backups, and the applications that use the
 cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 A client that only reads and is not connected leaves no trace, so it cannot be found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from etcdops import host_scripts

@@ -1,7 +1,5 @@
 """``client.renew --password``: replace an application's password."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from etcdops import atomic_file

@@ -1,7 +1,5 @@
 """The ``client.revoke`` task: permanently remove an application's access."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ Each application has a user and a role with its own name. An application that ne
 unrestricted access gets the root role instead.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """List the settings in config.yaml, or show, change or remove one of them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Compute and format the effective settings: the file's values plus the defaults."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple

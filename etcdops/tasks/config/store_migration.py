@@ -4,8 +4,6 @@ The suggested commands use the same credentials as etcdops: scp reads ~/.ssh/con
 rclone finds the AWS credentials.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 No suggested command contains a value, because operators paste what we print.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

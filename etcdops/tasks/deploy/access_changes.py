@@ -5,8 +5,6 @@ an adopted member, the old unit's address filter and the certificates and keys t
 other accounts can read. ``adopt`` and ``deploy`` report the same findings.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

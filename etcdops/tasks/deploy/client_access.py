@@ -10,8 +10,6 @@ These checks apply to every task that writes etcd.conf, not only to deploy: conf
 may have changes that have not been deployed yet.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping

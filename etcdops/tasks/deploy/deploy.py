@@ -5,8 +5,6 @@ deploy" in DESIGN.md. No host changes until every host has been checked and the 
 plan is known.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Each is a deployment of one group of files that starts and restarts no member.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from pathlib import PurePosixPath

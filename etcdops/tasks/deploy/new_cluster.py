@@ -1,7 +1,5 @@
 """Check and update the backup store when a task creates a new cluster."""
 
-from __future__ import annotations
-
 import sys
 
 from etcdops.errors import OpsError, Refused

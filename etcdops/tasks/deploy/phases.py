@@ -4,8 +4,6 @@ The guide's single steps (guide_steps.py), ``start`` and the tasks that send
 certificates each run some of these phases.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence

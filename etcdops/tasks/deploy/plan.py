@@ -5,8 +5,6 @@ runs, so an interrupted run can be repeated and reaches the same result. Nothing
 changes a host or pki.dir; phases.py carries the plan out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

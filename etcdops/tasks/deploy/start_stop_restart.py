@@ -1,7 +1,5 @@
 """The ``start``, ``stop`` and ``restart`` tasks, which control the etcd service."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Collection, Iterator, Sequence

@@ -5,8 +5,6 @@ directory could lock out clients or readmit revoked ones. An unattended run ther
 changes them only if it can confirm that the change is intended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Find settings in config.yaml that have no effect, for deploy and doctor."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ completes an interrupted run. config.yaml and pki.dir are kept, and nothing is d
 from the store.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ The backup is stored before any data is set aside, so an interruption at any poi
 leaves either the backup or the members' data in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Find and remove what a member leaves on its host: releases, a mount and old data."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from etcdops import host_scripts

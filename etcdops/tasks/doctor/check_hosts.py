@@ -3,8 +3,6 @@
 The rules and JSON fields that ``doctor`` shares with this task are also defined here.
 """
 
-from __future__ import annotations
-
 from statistics import median_high
 
 from etcdops import paths

@@ -4,8 +4,6 @@ The task inspects all hosts in parallel, reads the applications' keys and the ba
 store, and then applies the rules to the results.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from etcdops import paths

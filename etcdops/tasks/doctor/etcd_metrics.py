@@ -1,7 +1,5 @@
 """Parse the etcd metrics that doctor uses, such as disk and peer latency."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

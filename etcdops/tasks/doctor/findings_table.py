@@ -1,7 +1,5 @@
 """Apply the rules of doctor or check, and print the findings as a table or as JSON."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -8,8 +8,6 @@ are then read through the same SSH connection, because not every host has an HTT
 client. The certificate that etcd serves may differ from the one on disk.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

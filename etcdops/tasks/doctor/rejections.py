@@ -1,7 +1,5 @@
 """Parse the rejected connections that rejected.sh extracts from a member's log."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

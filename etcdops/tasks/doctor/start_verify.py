@@ -1,7 +1,5 @@
 """The verify task: run the checks in ``etcdops.verify`` with pytest."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

@@ -1,7 +1,5 @@
 """Adapt a config.yaml from the store to this machine and to new hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePath
 from typing import Any

@@ -4,8 +4,6 @@ The other members and the clients cannot resolve an alias, so it becomes the mem
 ``ssh`` setting instead of its ``address``.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ The copy inherits the original's etcd settings, except those that may point to t
 original. It has its own hosts, CAs and store, and only reads from the original's store.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Add a ``firewall`` section to a new config.yaml if its hosts run a firewall."""
 
-from __future__ import annotations
-
 import json
 
 from etcdops import atomic_file

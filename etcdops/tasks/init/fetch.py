@@ -4,8 +4,6 @@ Changes on both sides are kept. If both sides changed the same thing, the operat
 one, and any replaced files are set aside.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import shlex

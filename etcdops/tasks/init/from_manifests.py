@@ -3,8 +3,6 @@
 This is the fallback for a store that has no copy of the project directory.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any

@@ -5,8 +5,6 @@ if it is *authentic*, that is, sealed with a key that this machine trusts, or if
 operator reviews and accepts it.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import unicodedata

@@ -1,7 +1,5 @@
 """Write an initial config.yaml, and the files that go with it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

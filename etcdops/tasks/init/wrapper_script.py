@@ -3,8 +3,6 @@
 It makes ``./inv`` work there regardless of how etcdops was installed.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

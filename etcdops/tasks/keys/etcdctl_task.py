@@ -1,7 +1,5 @@
 """The ``etcdctl`` and ``watch`` tasks: run etcdctl on a host and relay its output."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

@@ -1,7 +1,5 @@
 """The ``keys``, ``get``, ``put`` and ``del`` tasks, for a running cluster."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

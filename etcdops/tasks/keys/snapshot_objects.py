@@ -1,7 +1,5 @@
 """Print Kubernetes objects in a snapshot as YAML, for --object and --namespace."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable

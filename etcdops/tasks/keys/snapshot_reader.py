@@ -1,7 +1,5 @@
 """Read the keys of a snapshot as of a given revision, and load decryption keys."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The ``keys`` and ``get`` tasks with --snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

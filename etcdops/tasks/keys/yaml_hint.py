@@ -1,7 +1,5 @@
 """Hints that show a user of ``get`` how to print a Kubernetes object as YAML."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

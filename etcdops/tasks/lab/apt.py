@@ -3,8 +3,6 @@
 A private apt configuration and separate package lists leave the system's apt untouched.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ A box is a tar file that contains a disk image, its metadata and a Vagrantfile. 
 cached under a hash of this source file, so any edit here causes a rebuild.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import platform

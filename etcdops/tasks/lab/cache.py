@@ -1,7 +1,5 @@
 """The lab's cache of base images, etcd archives and package lists."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ starts in. Two hosts started in the same group would share those subgroups, and 
 host's systemd would stop the other's services.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import time

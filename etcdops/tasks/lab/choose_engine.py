@@ -4,8 +4,6 @@ If a lab already exists, its engine is used. Otherwise, the choice is the engine
 the user requested, or else the first one that works.
 """
 
-from __future__ import annotations
-
 import platform
 import shutil
 

@@ -4,8 +4,6 @@ With rootless containers and on macOS, the control machine has no route to a con
 Each host therefore publishes its SSH port on 127.0.0.1.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -4,8 +4,6 @@ This module installs the packages that the lab needs, and chooses the Debian rel
 the mirror for the hosts.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

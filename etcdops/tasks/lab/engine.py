@@ -4,8 +4,6 @@ nspawn.py and machine.py implement it for systemd-nspawn, and containers.py for 
 and Docker.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from abc import ABC, abstractmethod

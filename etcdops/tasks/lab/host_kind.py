@@ -4,8 +4,6 @@ Real hosts are rarely as clean as a fresh Debian installation, so only the "plai
 is. Each other kind is a set of files that is added to a host when it is created.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -6,8 +6,6 @@ changed recipe produces a new directory. All images can be deleted while the lab
 down.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import platform

@@ -5,8 +5,6 @@ has a ``lab/`` directory with its SSH key, the host keys, and a config.yaml for 
 cluster.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import time

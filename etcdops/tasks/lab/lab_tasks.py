@@ -1,7 +1,5 @@
 """The lab.* tasks, which manage practice hosts and run a demonstration on them."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

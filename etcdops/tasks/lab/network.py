@@ -4,8 +4,6 @@ The IPv4 subnet is part of 198.18.0.0/15, which is reserved for benchmarking (RF
 and unlikely to be in use. The IPv6 prefix is a unique local address range (RFC 4193).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import shutil

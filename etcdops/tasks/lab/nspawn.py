@@ -3,8 +3,6 @@
 It requires root on Debian or Ubuntu, and installs any other packages that it needs.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

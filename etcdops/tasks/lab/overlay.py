@@ -3,8 +3,6 @@
 The lower layer is a read-only base image that the hosts share.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Run commands on the control machine."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -3,8 +3,6 @@
 config.yaml is updated last, so that the same command completes an interrupted run.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The data is not deleted. It is set aside in /var/lib/etcd/aside-ID on the host.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from etcdops import host_scripts, paths

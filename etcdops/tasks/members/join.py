@@ -5,8 +5,6 @@ caught up. If anything fails before it is promoted, the learner is removed and i
 is cleaned up.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Sequence

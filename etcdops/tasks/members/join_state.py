@@ -4,8 +4,6 @@ These also show how far an interrupted run got: it may have left a learner, or a
 that has never started.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ An etcdctl command can fail and still take effect, for example after a timeout o
 loss of the leader. So only the member list determines whether a change was applied.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence

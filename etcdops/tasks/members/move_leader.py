@@ -4,8 +4,6 @@ Unlike ``etcdctl move-leader``, it finds the leader's endpoint and can choose th
 target.
 """
 
-from __future__ import annotations
-
 from etcdops.errors import Refused
 from etcdops.formats.etcd import quorum_and_leader, why_unhealthy
 from etcdops.formats.etcd.cluster_health import check_health

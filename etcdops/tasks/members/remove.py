@@ -4,8 +4,6 @@ The plan is derived from the state of the cluster and the hosts, and config.yaml
 updated last, so the same command completes an interrupted run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ empty under its old ID loses writes that the cluster has acknowledged.
 config.yaml is updated last, so that the same command completes an interrupted run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ status, doctor, upkeep and restore all query the members with ``PROBES``, list t
 certificates with ``in_use``, and report what ``expiring`` returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

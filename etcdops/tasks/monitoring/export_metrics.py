@@ -5,8 +5,6 @@ collector. The script discovers how to reach etcd on each run, so it needs no up
 when the cluster's configuration changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Determine whether Prometheus scrapes a separate listener or the client port."""
 
-from __future__ import annotations
-
 import re
 
 from etcdops.config.settings import Config

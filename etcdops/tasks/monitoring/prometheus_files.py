@@ -4,8 +4,6 @@ The files are written to a local directory. The hosts are contacted only before
 Prometheus gets its first certificate, whose limit requires authentication.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from functools import partial
 from pathlib import Path

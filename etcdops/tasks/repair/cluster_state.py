@@ -1,7 +1,5 @@
 """The state of a whole cluster, from which its repair is planned."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

@@ -4,8 +4,6 @@ The repair plan advises ``recover`` only if it cannot, and ``recover`` refuses i
 can, so both use this rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

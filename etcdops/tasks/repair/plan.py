@@ -8,8 +8,6 @@ Some facts cannot be observed, such as whether an unreachable host will come bac
 plan therefore has a *route* for each assumption that matters, the most hopeful first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

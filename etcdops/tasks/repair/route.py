@@ -1,7 +1,5 @@
 """Order the steps of one route of a repair plan; see plan.py."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -4,8 +4,6 @@ plan.py decides which steps are needed, and in which order. Where a task does no
 support the runtime, the step names the manual procedure instead.
 """
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections import Counter

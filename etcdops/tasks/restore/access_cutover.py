@@ -5,8 +5,6 @@ too much of it. Once the cluster runs, it is compared again, and what is missing
 added. That second step alone is sufficient if the snapshot could not be edited.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -7,8 +7,6 @@ Patroni's keys before the restore, and afterward repairs the users, resumes Patr
 waits for Kubernetes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ They are read from a watch on the cluster's history. A revision that cannot be r
 time, or has been compacted, counts as a real write.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import threading

@@ -6,8 +6,6 @@ point, whether or not a candidate includes them. A *lead* is a candidate that ha
 been read yet, because reading it takes as long as fetching or replaying a database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum

@@ -13,8 +13,6 @@ A database has no checksums, so it can be wrong without any error. The rules are
 candidates.py for the terms, and search.py for the reading itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """``restore --from-member``: use one member's data as the snapshot for all members."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

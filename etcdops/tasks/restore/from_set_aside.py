@@ -4,8 +4,6 @@ It is needed if the rescue backup is missing, or was taken while a degraded clus
 still accepted writes. Only the set-aside data has the last of them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Wrappers for restore.sh, which stages, swaps and rolls back data on one host."""
 
-from __future__ import annotations
-
 import sys
 from base64 import b64decode
 from collections.abc import Iterable, Sequence

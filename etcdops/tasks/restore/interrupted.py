@@ -5,8 +5,6 @@ completed. Any other is undone, either by the ``restore-undo`` task or as the fi
 of the next restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from etcdops import paths

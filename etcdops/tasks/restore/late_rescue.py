@@ -8,8 +8,6 @@ Usually it is a copy of the old leader's database (``LateRescue``). If anything 
 that copy is in doubt, the data is chosen as for ``restore --from-set-aside``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

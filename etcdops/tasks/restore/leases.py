@@ -10,8 +10,6 @@ staged. Its client finds out at its next renewal, and its keys last for one more
 The new cluster never has the old ID, even if the run is killed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from pathlib import Path

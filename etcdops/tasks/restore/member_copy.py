@@ -5,8 +5,6 @@ the database is checked, and the WAL that follows it is replayed. Damage elsewhe
 the WAL therefore costs nothing.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace

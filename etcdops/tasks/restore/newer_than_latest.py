@@ -4,8 +4,6 @@ On a serving cluster, `latest` is a deliberate rollback. On a dead one, it is a 
 for the newest data.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from etcdops.formats.etcd_files.canary_writes import MAX_REVISIONS

@@ -3,8 +3,6 @@
 This covers what runs on each host and what interrupted restores left there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

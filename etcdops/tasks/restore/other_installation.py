@@ -4,8 +4,6 @@ Such an etcd cannot be adopted, so nothing has imported its CA, settings or data
 are only warnings, because a migration may be meant to leave all of that behind.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Compare the application passwords in a snapshot with those in pki.dir."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from pathlib import Path
 

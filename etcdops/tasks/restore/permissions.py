@@ -4,8 +4,6 @@ A snapshot has those of its own time, which may allow more than the project dire
 does today. This module performs no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 

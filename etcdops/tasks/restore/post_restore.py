@@ -4,8 +4,6 @@ The new cluster has a different ID, and no WAL connects it to an older backup.
 Point-in-time recovery is therefore impossible until it has a backup of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 

@@ -4,8 +4,6 @@ A firewall may block the client port between members. A member that is running b
 one is *shielded*: it accepts connections on its peer port, but cannot be queried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

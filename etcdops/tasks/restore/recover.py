@@ -9,8 +9,6 @@ cluster runs alongside the new one. This cannot be prevented from here, so the o
 is warned never to start them again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Turn what the operator asked to restore into a snapshot on the control machine."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 

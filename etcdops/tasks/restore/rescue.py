@@ -3,8 +3,6 @@
 It is stored as a rescue backup, so that the old data outlives the hosts' copies.
 """
 
-from __future__ import annotations
-
 from etcdops.errors import (
     CommandTimeout,
     ConnectionLost,

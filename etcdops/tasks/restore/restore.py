@@ -5,8 +5,6 @@ DESIGN.md. The old cluster keeps serving until the snapshot is staged on every h
 is started again with its old data if the new one fails.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Preflight checks for a restore. Some are shared with recover and destroy."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from etcdops import paths

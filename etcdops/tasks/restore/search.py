@@ -4,8 +4,6 @@ The caller adds what the hosts have. The store, the hosts' backups and replays o
 WAL are added here, as leads. Any of them may fail, as the others may be enough.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial

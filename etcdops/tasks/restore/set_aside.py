@@ -3,8 +3,6 @@
 This implements snapshot.list --set-aside and snapshot.drop.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from etcdops.errors import UsageError

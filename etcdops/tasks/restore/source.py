@@ -1,7 +1,5 @@
 """Parse the command-line arguments that select the source of a restore."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from pathlib import Path
 

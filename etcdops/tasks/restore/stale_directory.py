@@ -6,8 +6,6 @@ and new hosts have nothing to compare pki.dir with, so it is compared with the s
 the snapshot instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -5,8 +5,6 @@ that index (see formats/etcd_files/raft_index.py). This module raises the index 
 staged data on each host, before it replaces the old data.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 
 from etcdops.formats.etcd_files import raft_index

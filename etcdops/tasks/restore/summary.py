@@ -1,7 +1,5 @@
 """What a restore shows before it asks: the snapshot, the losses and the plan."""
 
-from __future__ import annotations
-
 from itertools import filterfalse
 
 from etcdops.formats.etcd.releases import BUMP

@@ -4,8 +4,6 @@ A member's own data is never modified. Instead, etcd is started on a copy. If th
 impossible, because of damage or on a learner, the data is read as a ``MemberCopy``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial

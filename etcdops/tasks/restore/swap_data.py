@@ -7,8 +7,6 @@ renamed on each host, and the new cluster is started. If that fails, the old dat
 back and the old cluster is started again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

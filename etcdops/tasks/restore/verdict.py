@@ -1,7 +1,5 @@
 """Show the choice of data to the operator, or refuse it with a way forward."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

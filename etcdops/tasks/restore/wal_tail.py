@@ -4,8 +4,6 @@ The first read happens while the member is serving. The read after it has stoppe
 transfers only the remainder, which keeps the downtime short.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial

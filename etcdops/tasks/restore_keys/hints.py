@@ -1,7 +1,5 @@
 """Build the commands that restore-keys suggests for objects it did not restore."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ that respect their dependencies, and those that would not survive are omitted. K
 are not Kubernetes objects are written first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

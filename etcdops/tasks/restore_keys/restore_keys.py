@@ -1,7 +1,5 @@
 """The restore-keys task: restore deleted or changed keys in a running cluster."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace

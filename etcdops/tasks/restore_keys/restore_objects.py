@@ -3,8 +3,6 @@
 This implements restore-keys with --namespace or --object.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,6 @@
 A key that a client changes after the comparison is not overwritten.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

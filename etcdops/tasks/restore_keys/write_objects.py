@@ -5,8 +5,6 @@ objects are read back after a delay. An object is called opaque if its value is
 encrypted or cannot be decoded.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

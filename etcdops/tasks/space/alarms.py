@@ -1,7 +1,5 @@
 """The alarms task: `etcdctl alarm list` for the whole cluster."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from etcdops.errors import Unhealthy

@@ -3,8 +3,6 @@
 The database files do not shrink until they are defragmented.
 """
 
-from __future__ import annotations
-
 import time
 
 from etcdops.errors import UsageError

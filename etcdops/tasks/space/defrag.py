@@ -5,8 +5,6 @@ gigabyte, and it continues even if etcdctl times out. Members are therefore defr
 one at a time. The leader goes last, after transferring its leadership.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ the NOSPACE alarm. If the alarm is cleared first, the next write raises it again
 of this helps if the current keys alone fill the quota.
 """
 
-from __future__ import annotations
-
 from etcdops.errors import HostError, Refused, Unhealthy
 from etcdops.formats.etcd.cluster_health import ALARM_HINTS
 from etcdops.formats.etcd.etcdctl_output import CORRUPT, Alarm

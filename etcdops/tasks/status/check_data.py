@@ -1,7 +1,5 @@
 """The check-data task: verify that all members have the same data."""
 
-from __future__ import annotations
-
 from etcdops.errors import Unhealthy
 from etcdops.formats.etcd.split_brain import find_split_brain
 from etcdops.remote.cluster import compare_data

@@ -4,8 +4,6 @@ All members are queried in parallel, each on its own host, so that one host bein
 does not hide the others. The store is listed in the background at the same time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The health task: report whether each member can commit a proposal."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from etcdops.errors import LoginFailed, Reason

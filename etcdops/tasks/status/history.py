@@ -3,8 +3,6 @@
 A run's record is a JSON Lines file with one event per line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

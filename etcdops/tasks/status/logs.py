@@ -3,8 +3,6 @@
 The logs come from the journal, or from /var/log/pods for a static pod.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

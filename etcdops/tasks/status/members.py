@@ -1,7 +1,5 @@
 """The members task: show etcd's member list."""
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.quorum_and_leader import member_list
 from etcdops.formats.etcd.why_unhealthy import no_member_error

@@ -3,8 +3,6 @@
 These need the facts of its host, or a test of the ports between the hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 etcd itself reports a full quota only after it has rejected a write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The end of the output of status, health and doctor: the problems, then the plan."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from etcdops.errors import HostsFailed, LoginFailed, OpsError, Reason, Unhealthy

@@ -1,7 +1,5 @@
 """Parse the output of slow-requests.sh: the requests that took more than 300 ms."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from etcdops import host_scripts

@@ -3,8 +3,6 @@
 The task uses the same SSH settings as all other tasks.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

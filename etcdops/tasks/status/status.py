@@ -1,7 +1,5 @@
 """The status task: summarize the state of the whole cluster on one screen."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any

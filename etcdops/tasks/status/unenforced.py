@@ -1,7 +1,5 @@
 """Find limited certificates that have full access because authentication is off."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from etcdops.errors import OpsError, Reason

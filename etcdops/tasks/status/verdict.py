@@ -1,7 +1,5 @@
 """Evaluate the state that status has collected, without doing any I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

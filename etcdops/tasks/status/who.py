@@ -6,8 +6,6 @@ request appears only in the journal of the member that received it, which identi
 client by address alone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

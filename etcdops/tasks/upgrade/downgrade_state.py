@@ -4,8 +4,6 @@ While a downgrade is enabled, the members write only what the older release can 
 and etcd does not raise the cluster version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from etcdops.errors import Reason

@@ -3,8 +3,6 @@
 They describe what will happen, which settings will change, and how to roll back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

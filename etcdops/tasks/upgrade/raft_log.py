@@ -6,8 +6,6 @@ restarted with their old release to force a new snapshot. raft-snapshot.sh does 
 on the hosts.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ As much as possible is checked before the first member stops. If a member fails 
 new release, it is rolled back to the old one where etcd allows that, and the run stops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial

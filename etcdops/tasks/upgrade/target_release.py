@@ -1,7 +1,5 @@
 """Derive the configuration and host state for a different etcd release."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from etcdops import paths

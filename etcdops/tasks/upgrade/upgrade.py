@@ -1,7 +1,5 @@
 """The upgrade and downgrade tasks, which move one minor version at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial

@@ -9,8 +9,6 @@ no version, so the cluster keeps the old one. While the pin exists, the new rele
 writes what the old one can read, as in any rolling upgrade.
 """
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.etcdctl_output import VERSION_PIN_URL
 from etcdops.formats.etcd.releases import minor
 from etcdops.remote.cluster.query_members import query_members

@@ -6,8 +6,6 @@ have no action. ``JOBS`` lists all of them in the order in which they run: first
 ``CLUSTER_JOBS``, which need the cluster lock, and then the ``STORE_JOBS``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta

@@ -8,8 +8,6 @@ Only the control machine is tested, with the caller's environment. The hosts sen
 own notifications for scheduled backups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from etcdops.errors import OpsError, UsageError

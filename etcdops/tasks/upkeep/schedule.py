@@ -4,8 +4,6 @@ They manage two things on the control machine: a systemd timer for upkeep, and a
 for the WAL archiver. Root gets system units, and anyone else user units.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The ``upkeep`` task: inspect the cluster, run the jobs that are due, and report."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator, Sequence

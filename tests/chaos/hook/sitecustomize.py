@@ -10,8 +10,6 @@ it, and "within 2 0.25 apply.push" means 0.25 s into it. Commands are counted pe
 because the number of polls varies between runs.
 """
 
-from __future__ import annotations
-
 import functools
 import importlib.abc
 import importlib.util

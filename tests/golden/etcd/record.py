@@ -8,8 +8,6 @@ responses and errors that files/etcd-status.sh would return, in the form that
 ``parse_view`` accepts. Only loopback addresses are used.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

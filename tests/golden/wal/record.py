@@ -6,8 +6,6 @@ Each WAL is stored without its trailing zeros. The JSON file next to it holds wh
 `endpoint status` reported before the member was killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import lzma

@@ -1,7 +1,5 @@
 """Following the commands that messages recommend leads to a healthy cluster."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import NamedTuple

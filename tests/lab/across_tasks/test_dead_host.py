@@ -1,7 +1,5 @@
 """Routine tasks wait only once for a host that drops all packets."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 tests/unit/remote/runs/test_dependent_services.py checks that no task is missing.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 

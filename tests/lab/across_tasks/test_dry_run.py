@@ -4,8 +4,6 @@ The dry run must change nothing, the real run must record the same plan, and the
 must show the planned changes.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

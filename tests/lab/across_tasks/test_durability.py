@@ -3,8 +3,6 @@
 tests/chaos/test_power_loss.py also cuts the power within tasks.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyrage

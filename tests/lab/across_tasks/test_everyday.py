@@ -1,7 +1,5 @@
 """Everyday tasks on a real cluster: health, the service, keys and reboots."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

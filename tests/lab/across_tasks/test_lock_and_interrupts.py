@@ -1,7 +1,5 @@
 """The cluster lock, the run record, and interrupted runs, on real hosts."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

@@ -1,7 +1,5 @@
 """Advice to change a host by hand is followed, and the result survives a reboot."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tables and the chart of the recovery window in a terminal of 80 columns."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """A config.yaml whose hosts belong to a cluster with a different name."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -5,8 +5,6 @@ depend on the real clock, so only a run of two hours or more checks them. Pass -
 see the commands and the archiver's memory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Hosts with slow logins, and clusters with many users or connections."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections import Counter

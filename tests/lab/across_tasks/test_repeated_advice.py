@@ -1,7 +1,5 @@
 """When all hosts fail alike, a terminal shows each command once, at the end."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

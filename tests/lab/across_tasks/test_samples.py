@@ -3,8 +3,6 @@
 tests/compatibility/README.md describes the samples.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -4,8 +4,6 @@ The test records every opened file and every command, on the hosts and on the co
 machine.
 """
 
-from __future__ import annotations
-
 import itertools
 import mmap
 import os

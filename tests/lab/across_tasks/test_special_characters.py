@@ -1,7 +1,5 @@
 """Text that is special to a shell or systemd passes through all tasks unchanged."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

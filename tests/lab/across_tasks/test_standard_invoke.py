@@ -1,7 +1,5 @@
 """Tasks beyond the guide's steps, run on real hosts by the unmodified Invoke."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The commands that messages and --help suggest work as printed."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

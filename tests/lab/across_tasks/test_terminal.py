@@ -1,7 +1,5 @@
 """Terminal output: copying from a narrow window, colors, completion and prompts."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

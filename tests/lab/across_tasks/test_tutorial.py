@@ -3,8 +3,6 @@
 Pass -s to see the output of each command.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Adoption of manually built clusters, and the first deploy that takes them over."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

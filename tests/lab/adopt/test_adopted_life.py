@@ -1,7 +1,5 @@
 """The life of an adopted cluster whose Patroni shares its hosts and certificate."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

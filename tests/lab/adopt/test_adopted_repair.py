@@ -1,7 +1,5 @@
 """The repair plan for an etcd that another tool runs, before and after its adoption."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Services that systemd stops together with etcd."""
 
-from __future__ import annotations
-
 import re
 import signal
 from dataclasses import replace

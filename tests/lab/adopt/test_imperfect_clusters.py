@@ -1,7 +1,5 @@
 """Adopting clusters that have an alarm, or that run several patch releases."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from dataclasses import replace

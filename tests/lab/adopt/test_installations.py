@@ -1,7 +1,5 @@
 """adopt and deploy on common installations, and reruns of their original tools."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -4,8 +4,6 @@ adopt leaves running processes alone, reads and backups work afterwards, and a
 restore stops and starts the static pods.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

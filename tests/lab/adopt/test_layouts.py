@@ -1,7 +1,5 @@
 """Takeovers of hand-built installations, as their own clients experience them."""
 
-from __future__ import annotations
-
 import math
 import re
 import subprocess

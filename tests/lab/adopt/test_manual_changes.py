@@ -1,7 +1,5 @@
 """The manual changes that adopt's refusals advise, followed on running clusters."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace

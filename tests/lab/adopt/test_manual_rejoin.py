@@ -1,7 +1,5 @@
 """Hand-built clusters that the operator must repair before the first deploy."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The takeover of a default Pigsty, whose Patroni sends a password and a CN."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

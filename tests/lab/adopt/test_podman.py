@@ -1,7 +1,5 @@
 """etcd in a container of Debian's Podman."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

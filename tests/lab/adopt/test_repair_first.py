@@ -1,7 +1,5 @@
 """The manual's repairs for a cluster that is broken before its adoption."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -3,8 +3,6 @@
 test_patroni.py covers PostgreSQL.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

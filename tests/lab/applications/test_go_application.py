@@ -4,8 +4,6 @@ Run with -s to see the failed operations and the longest gap between writes for 
 task, first with a certificate and then with a password.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Restored objects must keep their UIDs, run their pods, and still exist two minut
 later.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

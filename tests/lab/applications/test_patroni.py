@@ -1,7 +1,5 @@
 """PostgreSQL under Patroni keeps its primary and its writes while etcd changes."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Replacing the age key during continuous backup, when the old key is lost."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

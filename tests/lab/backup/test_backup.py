@@ -3,8 +3,6 @@
 The store must contain only verified backups, whatever fails during a run.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

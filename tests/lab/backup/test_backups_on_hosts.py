@@ -1,7 +1,5 @@
 """Scheduled backups that are not in the store yet."""
 
-from __future__ import annotations
-
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.advice import advice
 from tests.support.cluster.findings import findings

@@ -1,7 +1,5 @@
 """Continuous backup: archiving the WAL, and restoring from the store alone."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Backups avoid a member that has skipped writes, without hashing healthy members."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The production setup with a month-old store, 80 ms away from the control machine."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A test restore notices damage that a backup shares with the member it came from."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.cluster.adoption import unwrapped

@@ -1,7 +1,5 @@
 """Scheduled backups on real members: one per period, even if a member is down."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """SeaweedFS as the S3 server."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A store on a file system that rejects chmod, as many SMB and WebDAV mounts do."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

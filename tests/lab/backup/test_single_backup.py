@@ -1,7 +1,5 @@
 """Protect and delete one backup from the command line."""
 
-from __future__ import annotations
-
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.advice import advice
 from tests.support.hosts import Hosts, Project, members

@@ -1,7 +1,5 @@
 """Transfers over a slow link move few bytes and time out only on a stall."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

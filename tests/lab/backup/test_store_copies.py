@@ -1,7 +1,5 @@
 """The commands in docs/stores.md that move and mirror a store."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """``backup FILE`` and ``space`` on real hosts while the store is down."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The backup setup that docs/security.md recommends, with its policy and command."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

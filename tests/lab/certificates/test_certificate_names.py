@@ -1,7 +1,5 @@
 """DNS names in config.yaml reach the served certificates without a restart."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

@@ -1,7 +1,5 @@
 """What the tasks report about expiring certificates, and whether their advice works."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

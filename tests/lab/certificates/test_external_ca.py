@@ -1,7 +1,5 @@
 """Certificates from an external CA, with openssl signing the requests."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The certificates of an adopted cluster, which its applications may share."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

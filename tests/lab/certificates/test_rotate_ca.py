@@ -1,7 +1,5 @@
 """CA rotation: its effect on clients, the resulting trust, and interrupted runs."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import ssl

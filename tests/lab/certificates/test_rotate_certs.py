@@ -1,7 +1,5 @@
 """Rotation of leaf certificates, in healthy and in unavailable clusters."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager

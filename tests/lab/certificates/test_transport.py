@@ -1,7 +1,5 @@
 """Switching from plain HTTP to TLS and back while clients write over both."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

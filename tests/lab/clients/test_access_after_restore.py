@@ -1,7 +1,5 @@
 """A restore or recovery never grants more than the project directory does."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.clients.certificate_login import HOST, may

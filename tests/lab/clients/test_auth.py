@@ -1,7 +1,5 @@
 """Tasks on clusters with authentication, by certificate and by password."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The access that applications get from the files that client.add writes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

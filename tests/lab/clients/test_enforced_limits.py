@@ -1,7 +1,5 @@
 """A limited certificate is issued only if etcd enforces its limit."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

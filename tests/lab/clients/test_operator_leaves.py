@@ -4,8 +4,6 @@ SSH accounts and the store's credentials are not managed by etcdops, so their st
 omitted, and the former operator can still read the store.
 """
 
-from __future__ import annotations
-
 import json
 
 import pyrage

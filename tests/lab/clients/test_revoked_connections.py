@@ -1,7 +1,5 @@
 """A revoked certificate loses the connections that it already has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Firewall blocklists, connection rate limits, and the penalties of newer sshd."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A healthy cluster that an application cannot use, and settings without effect."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import socket

@@ -1,7 +1,5 @@
 """Manual changes on a host survive upkeep, and can be kept permanently."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from datetime import UTC, datetime, timedelta

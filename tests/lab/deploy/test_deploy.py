@@ -1,7 +1,5 @@
 """The first deploy and its individual steps, across accounts, releases and TLS."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.tasks.lab.image import SUDO_PASSWORD

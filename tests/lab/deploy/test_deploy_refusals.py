@@ -1,7 +1,5 @@
 """Unsafe deployments exit with 3, report every reason, and change no host."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import subprocess

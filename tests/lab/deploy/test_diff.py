@@ -1,7 +1,5 @@
 """Reviewing a change with --diff on real hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Separate disks for the data directory and the WAL."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Hosts with RHEL's defaults, especially firewalld, and the same hosts with ufw."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path

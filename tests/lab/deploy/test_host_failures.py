@@ -1,7 +1,5 @@
 """Unreachable hosts, failed logins, full disks, bad archives and interrupted runs."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

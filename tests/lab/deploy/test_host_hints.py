@@ -1,7 +1,5 @@
 """The manual changes that a host's preflight checks advise, followed on real hosts."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

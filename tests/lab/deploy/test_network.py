@@ -1,7 +1,5 @@
 """Custom ports and addresses, set initially or changed while a client writes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

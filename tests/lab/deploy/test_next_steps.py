@@ -1,7 +1,5 @@
 """The steps that messages recommend work on a cluster with a single member."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tasks other than deploy that write etcd.conf, while config.yaml has new settings."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.cluster.held_commands import kill_at_restart

@@ -1,7 +1,5 @@
 """Rolling reboots of real hosts."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Rolling restarts of real hosts, and the canary that monitors writes."""
 
-from __future__ import annotations
-
 import json
 import signal
 

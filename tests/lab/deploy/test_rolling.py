@@ -3,8 +3,6 @@
 The hosts are containers on one kernel, so they share a monotonic clock.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.clients.writer import Writer

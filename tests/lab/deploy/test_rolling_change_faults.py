@@ -4,8 +4,6 @@ The run must stop, report the cause, and take no other member down. After the
 repair, the same command must finish the change.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Settings that deploy refuses, and configuration drift that it reports."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Every task that starts a member rolls back pending settings that it fails with."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """No task creates an empty cluster unasked while the store has the cluster's data."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """destroy on real hosts: what it removes, what it keeps, and restoring afterward."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

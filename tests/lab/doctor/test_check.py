@@ -1,7 +1,5 @@
 """check on bare hosts: each test causes a real fault, finds it, and repairs it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """doctor on a real cluster: each test causes a fault, finds it, and repairs it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime, timedelta

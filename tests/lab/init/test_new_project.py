@@ -1,7 +1,5 @@
 """A new project directory whose host is known only to the user's SSH configuration."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -3,8 +3,6 @@
 The tests run real tasks from directories that represent laptops and a server.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The store restores the project directory, and outdated copies are detected."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

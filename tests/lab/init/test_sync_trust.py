@@ -1,7 +1,5 @@
 """Which stored copies of the project directory are trusted, and what they change."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads that take several requests, while a client changes the keys."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

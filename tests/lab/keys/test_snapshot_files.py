@@ -3,8 +3,6 @@
 The API server must accept the results. It runs on loopback with etcd, without hosts.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """The lab on rootless Podman and on Docker, run by an ordinary user."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ These tests need root. They use their own network namespace, mount namespace and
 host directory, so they do not interfere with a lab that runs on this machine.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

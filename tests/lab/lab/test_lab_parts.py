@@ -1,7 +1,5 @@
 """Parts of the lab that can be tested without changing this machine."""
 
-from __future__ import annotations
-
 import platform
 import signal
 import time

@@ -1,7 +1,5 @@
 """A clone in which both its owner and root run ./inv, as with `sudo ./inv lab.demo`."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterator

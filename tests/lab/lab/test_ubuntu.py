@@ -1,7 +1,5 @@
 """The lab and the test hosts on a machine that simulates Ubuntu."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

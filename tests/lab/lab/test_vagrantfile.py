@@ -3,8 +3,6 @@
 tests/vagrant/ verifies that Vagrant accepts the file and starts the machines.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

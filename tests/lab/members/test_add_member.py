@@ -1,7 +1,5 @@
 """add-member on real hosts: growth, failures, and unfinished earlier attempts."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

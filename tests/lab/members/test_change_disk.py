@@ -1,7 +1,5 @@
 """The manual's steps for changing a member's disk."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

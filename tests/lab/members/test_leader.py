@@ -1,7 +1,5 @@
 """move-leader on real hosts."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A member's ID works in place of its name, even if its cluster or host is down."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """remove-member on real hosts: followers, leaders, dead members and killed runs."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 

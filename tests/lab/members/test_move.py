@@ -1,7 +1,5 @@
 """move-member on real hosts: a member changes its address and keeps its data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Members that are named after IP addresses, on real hosts."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

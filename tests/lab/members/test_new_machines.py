@@ -1,7 +1,5 @@
 """The manual's procedure for moving a cluster to new machines (docs/members.md)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

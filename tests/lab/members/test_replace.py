@@ -1,7 +1,5 @@
 """The replace-member task on real hosts, while clients write."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd.runtime import RETIRE_MEMBER

@@ -1,7 +1,5 @@
 """The manual's steps for restoring etcd that runs in containers."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The alerts of `inv monitoring` fire for faults, and not during maintenance."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """`inv monitoring` and `inv export-metrics` with Prometheus and node-exporter."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What works in a fresh clone, with only the packages that ./inv installs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Each test runs in a new home directory. The packages come from PyPI.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Follow the manual after pipx, as a user without root and with a sudo password."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import tempfile

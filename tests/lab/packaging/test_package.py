@@ -1,7 +1,5 @@
 """A wheel built from the source archive and installed outside the checkout."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

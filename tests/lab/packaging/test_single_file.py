@@ -3,8 +3,6 @@
 The node is hardened: /tmp, /var/tmp and /dev/shm are mounted noexec.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

@@ -1,7 +1,5 @@
 """The first and the later runs of the single-file executable on unusual hosts."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import signal

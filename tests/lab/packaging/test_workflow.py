@@ -1,7 +1,5 @@
 """The GitHub workflows are valid. No test can run them on GitHub."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

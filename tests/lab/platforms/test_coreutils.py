@@ -1,7 +1,5 @@
 """Hosts with uutils or BusyBox instead of GNU coreutils, and with sudo-rs."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

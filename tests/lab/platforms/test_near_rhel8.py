@@ -9,8 +9,6 @@
 | gawk      | 4.2    | 5.1   |
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 The packages come from PyPI.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -3,8 +3,6 @@
 The hosts therefore differ in systemd, the shell and coreutils.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

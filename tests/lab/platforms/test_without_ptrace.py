@@ -3,8 +3,6 @@
 On such hosts, root cannot read the executable, environment or open files of etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Behavior after a full disk, a lost project directory or lost hosts."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every restore and recovery brings back the right data, or stops and says how."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

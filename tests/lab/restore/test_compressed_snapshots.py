@@ -1,7 +1,5 @@
 """Snapshots compressed by other tools can be restored into a real cluster."""
 
-from __future__ import annotations
-
 import gzip
 import zipfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Restoring Kubernetes objects that are stored in newer encodings."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.hosts import Hosts, members

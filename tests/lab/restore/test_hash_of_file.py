@@ -1,7 +1,5 @@
 """Our HashKV of a database file is the one that etcd computes."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -4,8 +4,6 @@ The application may have been redeployed, and controllers react to every write. 
 random test prints its seed; set ETCDOPS_SEED to reproduce it.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """The rescue backup of a healthy cluster is taken after the new one serves."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A client can renew its lease after a restore only if its locks are unchanged."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from typing import Any

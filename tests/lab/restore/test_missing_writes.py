@@ -1,7 +1,5 @@
 """Most hosts revert to old data, as after a rollback to disk snapshots."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

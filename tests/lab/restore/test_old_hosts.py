@@ -1,7 +1,5 @@
 """The hosts that were lost before a recovery come back with the old cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd.runtime import OLD_HOSTS

@@ -1,7 +1,5 @@
 """Restore to a time or revision, using the history that etcd itself retains."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """snapshot.rebuild on damaged data directories of a real etcd on loopback."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

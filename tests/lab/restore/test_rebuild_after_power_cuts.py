@@ -6,8 +6,6 @@ unconfirmed after a compaction, which rewrites old values: a lost page inside a 
 value leaves no trace unless the WAL or the file has another copy.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

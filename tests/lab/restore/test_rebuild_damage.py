@@ -1,7 +1,5 @@
 """snapshot.rebuild with specific kinds of damage, the bump, and no network."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

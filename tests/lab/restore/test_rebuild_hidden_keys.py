@@ -1,7 +1,5 @@
 """snapshot.rebuild when a lost page hides the oldest keys, and when nothing does."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """snapshot.rebuild on directories that are intact, but may not be the newest."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -1,7 +1,5 @@
 """The recover task: build a new cluster from the survivors of a lost quorum."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

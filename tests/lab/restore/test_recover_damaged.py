@@ -1,7 +1,5 @@
 """recover keeps every write that a damaged member still has on its disk."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@ Each test breaks something else, such as the store or the firewall, and then rec
 data.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ The reader's SSH key gives access to the spare host and read access to the store
 access to production.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

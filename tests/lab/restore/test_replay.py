@@ -3,8 +3,6 @@
 Kubernetes compacts the history every five minutes.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from itertools import pairwise

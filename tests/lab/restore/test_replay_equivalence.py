@@ -3,8 +3,6 @@
 The tests send random requests, and requests that releases treat differently.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

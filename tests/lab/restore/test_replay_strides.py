@@ -1,7 +1,5 @@
 """Strides on a real etcd: past hashes are comparable, and wrong witnesses are found."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Where the WAL is replayed for a restore, and how the result is verified."""
 
-from __future__ import annotations
-
 import gzip
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A restore reports the writes that it would lose, and no others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The restore task: it replaces all data, or leaves the old cluster unchanged."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

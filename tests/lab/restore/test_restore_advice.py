@@ -1,7 +1,5 @@
 """Advice before, during and after the restore of a lost cluster."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Restoring a copy of another cluster from a read-only store."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

@@ -1,7 +1,5 @@
 """restore-keys without a source, on a real member with its history, WAL and backups."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Restoring earlier data after a recovery, corruption, a break-in or a rollback."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A rehearsal, a wrong clock or a killed run does not change what `latest` restores."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

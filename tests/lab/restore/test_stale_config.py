@@ -1,7 +1,5 @@
 """restore and recover must not cause a split brain with a stale config.yaml."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

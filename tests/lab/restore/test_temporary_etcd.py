@@ -1,7 +1,5 @@
 """The temporary local etcd of a replay: stop points, snapshot edits and cleanup."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

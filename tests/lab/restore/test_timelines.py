@@ -1,7 +1,5 @@
 """A restore from the store uses the right timeline and includes every stored write."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

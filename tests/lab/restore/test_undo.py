@@ -1,7 +1,5 @@
 """The command that restore-undo prints brings back every acknowledged write."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

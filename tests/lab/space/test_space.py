@@ -1,7 +1,5 @@
 """Database space on real members: compaction, defragmentation, alarms and quotas."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reproduce the errors in docs/etcd-errors.md with a real etcd, section by section."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

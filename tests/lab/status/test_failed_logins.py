@@ -1,7 +1,5 @@
 """What status and health report if they cannot log in or become root."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.phrases import phrase

@@ -1,7 +1,5 @@
 """A mount that never responds is named, and holds up nothing that can do without it."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """A real etcd, running on loopback, prints the texts in ``etcd.messages``."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The steps from a single status end in a healthy cluster that has every write."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """A healthy status means that every member can restart and accept the next write."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """The runbook's command for use without the control machine."""
 
-from __future__ import annotations
-
 import re
 
 from etcdops.paths import ROOT

@@ -1,7 +1,5 @@
 """Split brain: it is the only finding reported, and resolving it loses no write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """A slow host is not mistaken for a host on which etcd hangs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.hosts import NAMES, Hosts, members

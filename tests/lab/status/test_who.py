@@ -1,7 +1,5 @@
 """Each write is attributed to the client that sent it, on every release."""
 
-from __future__ import annotations
-
 import re
 import signal
 

@@ -1,7 +1,5 @@
 """Upgrades and downgrades between etcd 3.4 and 3.7 while clients write."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """Notifications from upkeep and scheduled backups, by URL and by command."""
 
-from __future__ import annotations
-
 import platform
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`upkeep` runs each job when it is due, and the next run has nothing to do."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any

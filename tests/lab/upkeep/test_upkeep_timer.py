@@ -1,7 +1,5 @@
 """The `upkeep` timer on a non-member host with the project, Python and an SSH key."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

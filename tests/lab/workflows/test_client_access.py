@@ -1,7 +1,5 @@
 """Firewall changes and takeovers that lock nobody out need no confirmation."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

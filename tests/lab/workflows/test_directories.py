@@ -1,7 +1,5 @@
 """Ordinary work with offline keys, a colleague, and another account's files."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ These tests assert no wording, so ETCDOPS_TESTS_PROGRAM can run them with the pr
 release. Each docstring names the harm that the test guards against.
 """
 
-from __future__ import annotations
-
 import shutil
 
 import pyrage

@@ -1,7 +1,5 @@
 """Backups and upkeep, while the operator does something else to the cluster."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Key pairs for encrypted stores."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyrage

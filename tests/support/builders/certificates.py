@@ -1,7 +1,5 @@
 """Build certificates with arbitrary contents, like those of third-party tools."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from typing import Any
 

@@ -5,8 +5,6 @@ cluster is always etcd01 to etcd03 at 192.0.2.11 to 192.0.2.13, and etcd01 is th
 leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

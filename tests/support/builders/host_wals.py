@@ -1,7 +1,5 @@
 """Synthetic WALs on fake hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """Builders for the results of host probes."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 from typing import Any

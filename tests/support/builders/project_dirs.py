@@ -4,8 +4,6 @@ An age key is identified by a letter. For complete scenarios on disk, see
 fakes/control_machines.py.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

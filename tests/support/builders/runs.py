@@ -1,7 +1,5 @@
 """A builder for the real ``Run``, so that no test has to imitate one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 Each record has its own page, starting at page 2.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Host facts for members at each stage of enabling or disabling TLS."""
 
-from __future__ import annotations
-
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.hosts.tls_stage import TlsStage
 from tests.support.builders.cluster_state import address, member, serving, view

@@ -1,7 +1,5 @@
 """CAs that etcd accepts, but that `cryptography` cannot create."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Synthetic WAL archives, and the backups that serve as their starting points."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """An application that uses the files written by client.add."""
 
-from __future__ import annotations
-
 from tests.support.hosts import Hosts, Project
 
 FILES = ("ca.pem", "client.pem", "client-key.pem")

@@ -1,7 +1,5 @@
 """What a client certificate from the project directory is allowed to do."""
 
-from __future__ import annotations
-
 from tests.support.cluster.members import address
 from tests.support.hosts import Project
 

@@ -1,7 +1,5 @@
 """A client of etcd's JSON gateway that uses the files written by client.add."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

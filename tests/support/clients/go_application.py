@@ -4,8 +4,6 @@ Unlike our own checks, it keeps its connections, leases and locks, and reads its
 only once. go_source/main.go describes its commands.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

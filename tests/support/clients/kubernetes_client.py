@@ -1,7 +1,5 @@
 """A client that writes like kube-apiserver and compacts frequently."""
 
-from __future__ import annotations
-
 import http.client
 import random
 import time

@@ -1,7 +1,5 @@
 """A client that opens watches and never closes them."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """A client that writes to each endpoint in turn and records acknowledged writes."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """Helpers for changing a host's address or giving it a second one."""
 
-from __future__ import annotations
-
 import subprocess
 
 from etcdops.tasks.lab.network import BRIDGE

@@ -1,7 +1,5 @@
 """Helpers for a project before `adopt`, after it, and after the first `deploy`."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Trigger etcd's alarms by filling the quota or corrupting a member's data."""
 
-from __future__ import annotations
-
 from tests.support.hosts import NAMES, Hosts
 
 QUOTA = 16 << 20  # bytes

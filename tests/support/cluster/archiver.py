@@ -1,7 +1,5 @@
 """Run ``./inv backup --follow`` in the background of a test."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """etcd's root password, and the tasks that must work with authentication on."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.cluster.members import address, reread

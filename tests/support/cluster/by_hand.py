@@ -1,7 +1,5 @@
 """Manual operations with etcd's own tools, including ones that split a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.support.hosts import NAMES, Hosts, Project

@@ -1,7 +1,5 @@
 """Inspect the members' certificates, and replace them with expired ones."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Damage the files of a member on a real host, and let its etcd crash on them."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path

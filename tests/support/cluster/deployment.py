@@ -1,7 +1,5 @@
 """Inspect what a `deploy` changed, and check that a second one changes nothing."""
 
-from __future__ import annotations
-
 from tests.support.hosts import NAMES, Done, Project
 from tests.support.phrases import phrase
 

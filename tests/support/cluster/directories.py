@@ -1,7 +1,5 @@
 """Several project directories of one cluster, and clients that keep their files."""
 
-from __future__ import annotations
-
 import copy
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Separate disks for the database and the WAL."""
 
-from __future__ import annotations
-
 # Prints the mount points of a member's database and WAL.
 DISKS = (
     "cd /var/lib/etcd/default.etcd/member && df --output=target snap/ wal/ | tail -n 2"

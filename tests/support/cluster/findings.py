@@ -1,7 +1,5 @@
 """Read the findings of `doctor` and `check`, and fake a skewed clock for them."""
 
-from __future__ import annotations
-
 from tests.support.hosts import Done
 
 OFF_CLOCK = (

@@ -1,7 +1,5 @@
 """Count how often each member has hashed its data, which pauses its writes."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from contextlib import closing

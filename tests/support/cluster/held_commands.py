@@ -1,7 +1,5 @@
 """Helpers for ``Hosts.hold``: when to block a command, and how to release it."""
 
-from __future__ import annotations
-
 import signal
 
 from tests.support.hosts import Hosts, Project

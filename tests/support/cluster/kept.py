@@ -1,7 +1,5 @@
 """Write test keys to a cluster, and compare its state with an earlier one."""
 
-from __future__ import annotations
-
 import base64
 import json
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Search for leaked secrets."""
 
-from __future__ import annotations
-
 from tests.support.hosts import Done, Project
 from tests.support.watch import Watch
 

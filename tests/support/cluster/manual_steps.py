@@ -1,7 +1,5 @@
 """Follow a section of the manual on a hand-built cluster, and check the result."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.hosts import NAMES, ROOT, Hosts

@@ -1,7 +1,5 @@
 """Helpers for tests that add, remove, replace and move members."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

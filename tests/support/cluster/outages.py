@@ -1,7 +1,5 @@
 """Take a host down or destroy its data, and check the cluster's behavior."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

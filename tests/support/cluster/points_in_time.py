@@ -1,7 +1,5 @@
 """Helpers for restoring to a point in time."""
 
-from __future__ import annotations
-
 from tests.support.hosts import NAMES, Hosts
 from tests.support.phrases import phrase
 

@@ -1,7 +1,5 @@
 """Helpers for obtaining, switching to and breaking etcd releases."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from pathlib import Path

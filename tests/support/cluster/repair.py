@@ -1,7 +1,5 @@
 """Break members, and repair them by doing only what a printed plan says."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Inspect the leader, the order of restarts, and the canary's results."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from typing import Any

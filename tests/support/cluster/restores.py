@@ -1,7 +1,5 @@
 """Kill a restore at a chosen step, and check the cluster's state afterwards."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

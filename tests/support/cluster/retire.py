@@ -1,7 +1,5 @@
 """Follow the manual to retire a member, on hosts where another service wants etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.support.hosts import NAMES, Hosts

@@ -1,7 +1,5 @@
 """The prompts that rotate-ca shows before its three stages."""
 
-from __future__ import annotations
-
 from tests.support.phrases import phrase
 
 START_PROMPT = phrase("needs the new ca.pem before")

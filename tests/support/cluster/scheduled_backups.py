@@ -1,7 +1,5 @@
 """Trigger the scheduled backup, and find out which member took it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """An SFTP store that one of the hosts serves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

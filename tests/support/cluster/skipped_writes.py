@@ -1,7 +1,5 @@
 """Make a member skip writes, as etcd 3.5.0 to 3.5.2 can after a crash."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The fake clock behind the ``clock`` fixture."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Several project directories of one cluster that share a store and simulated hosts."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator

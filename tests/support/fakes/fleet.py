@@ -1,7 +1,5 @@
 """Fake fleets for testing code that sends requests to etcd through a host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace

@@ -12,8 +12,6 @@ apply.sh does not work here. A command can find only the programs listed below a
 runs as root, so a path that escapes rewriting cannot modify the local system.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A variant of the CLI that parses its arguments but does not run any task."""
 
-from __future__ import annotations
-
 from etcdops.cli.program import Inv
 
 

@@ -1,7 +1,5 @@
 """Helpers for tests that replace the steps of a task with fakes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -4,8 +4,6 @@ It writes continuously to the etcd on its own host only, and reports at /readyz 
 the writes succeed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import ssl

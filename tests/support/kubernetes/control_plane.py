@@ -4,8 +4,6 @@ No pods run, so it starts in seconds. Secrets are encrypted. Each claim gets a d
 as its volume, which Kubernetes deletes with the claim.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

@@ -4,8 +4,6 @@ etcd runs as a static pod in its own namespaces, with kubeadm's manifest, paths 
 certificates. A shell script stands in for the kubelet.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from etcdops.pki.ca import CA, LeafRequest

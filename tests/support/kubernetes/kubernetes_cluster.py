@@ -5,8 +5,6 @@ conda-forge and the rest from Debian. The images are built locally, because the 
 cannot reach a registry.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

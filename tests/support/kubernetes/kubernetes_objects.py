@@ -1,7 +1,5 @@
 """A sample application for a real Kubernetes cluster, and queries of its state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.kubernetes.kubernetes_cluster import BUSYBOX, Kubernetes

@@ -1,7 +1,5 @@
 """Each kind of file in a member's directory, damaged in each way."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from itertools import product

@@ -1,7 +1,5 @@
 """A real etcd data directory with a known history, and ways to damage it."""
 
-from __future__ import annotations
-
 import base64
 import os
 import random

@@ -1,7 +1,5 @@
 """etcd as a plain process on loopback, without a lab host."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

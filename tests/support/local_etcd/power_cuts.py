@@ -5,8 +5,6 @@ still have their previous contents. bbolt reuses pages quickly, so those content
 usually a valid but outdated page. No bytes are invented.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import shutil

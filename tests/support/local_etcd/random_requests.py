@@ -1,7 +1,5 @@
 """A real etcd on 127.0.0.1, and random requests of every kind, valid or not."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """A real etcd on 127.0.0.1 with a backup, WAL and witnesses, for replay tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

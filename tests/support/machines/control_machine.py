@@ -1,7 +1,5 @@
 """A control machine and an SFTP server, on which tests type the manual's commands."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ than relaying streams, makes TCP's handshake, slow start and windows behave as t
 on a real link.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

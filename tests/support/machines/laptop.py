@@ -5,8 +5,6 @@ its user is unprivileged. It is isolated from any Podman or Docker on this machi
 no packet leaves it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

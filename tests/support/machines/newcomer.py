@@ -1,7 +1,5 @@
 """A new user with a copy of this project, Python, uv, and an empty home directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

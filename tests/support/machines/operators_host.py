@@ -1,7 +1,5 @@
 """A host on which an operator has a copy of the project."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

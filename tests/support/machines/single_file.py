@@ -1,7 +1,5 @@
 """Build the single-file executable, and run it in a shell on a host."""
 
-from __future__ import annotations
-
 import functools
 import io
 import shlex

@@ -1,7 +1,5 @@
 """WALs and snapshots of real releases after random requests (tests/golden/states)."""
 
-from __future__ import annotations
-
 import io
 import lzma
 from collections.abc import Iterator

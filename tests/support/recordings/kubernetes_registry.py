@@ -7,8 +7,6 @@ each was restored. The StatefulSet in blog (780, a foreground deletion) and the 
 CRD (829) were then deleted and restored as well.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import zlib

@@ -1,7 +1,5 @@
 """Recorded snapshots (tests/golden/snapshots), placeholder files and manifests."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

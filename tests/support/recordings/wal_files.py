@@ -1,7 +1,5 @@
 """Access to the recorded WALs of real releases (tests/golden/wal)."""
 
-from __future__ import annotations
-
 import io
 import json
 import lzma

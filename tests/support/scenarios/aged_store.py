@@ -5,8 +5,6 @@ dates, and the WAL is spread over the last day in one segment per ten seconds, a
 archiver would have written it. The days before that are idle.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import io

@@ -4,8 +4,6 @@ The applications are checked after every task. They are restarted only if the ta
 output asks for that, so a missing instruction shows up as a violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field

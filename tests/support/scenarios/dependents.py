@@ -1,7 +1,5 @@
 """A host with every kind of dependent service, and every way to stop its etcd."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field

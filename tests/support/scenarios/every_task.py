@@ -1,7 +1,5 @@
 """Run every task that supports a runtime."""
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.runtime import Runtime
 from etcdops.task_spec import BUILT_IN, TaskSpec
 from tests.support.hosts import Project

@@ -1,7 +1,5 @@
 """Build a cluster by hand, with the guide's paths, cfssl certificates and unit."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Ansible, Puppet and the package managers are not run. The tests write equivalent
 instead.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

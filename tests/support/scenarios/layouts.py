@@ -4,8 +4,6 @@ The client runs on the member's host under an ordinary account, and keeps its en
 and files unless etcdops advises a change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Every task that makes changes, in sequence over the life of one cluster."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Callable

@@ -13,8 +13,6 @@ Building it takes far longer than a deploy, so each pytest process builds it onc
 etcd release, saves it on its hosts, and returns to the saved state for every test.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -4,8 +4,6 @@ Deploy, take a backup, archive the WAL, lose the host, and restore every key on 
 one.
 """
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 from typing import Any

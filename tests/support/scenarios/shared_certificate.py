@@ -1,7 +1,5 @@
 """A hand-built cluster whose application uses the members' own certificate."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from http.client import HTTPSConnection

@@ -3,8 +3,6 @@
 tests/unit/test_go_application.py checks that every task is in one of the two groups.
 """
 
-from __future__ import annotations
-
 from tests.support.cluster import kept
 from tests.support.cluster.addresses import CHANGE, new_address
 from tests.support.cluster.members import address

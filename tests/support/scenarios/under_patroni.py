@@ -1,7 +1,5 @@
 """The changing tasks that each test in test_patroni.py covers."""
 
-from __future__ import annotations
-
 from etcdops.tasks.status import history
 from tests.support.hosts import Project
 

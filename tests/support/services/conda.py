@@ -1,7 +1,5 @@
 """Binaries from conda-forge, kept in the lab's cache."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """CoreDNS on a lab host, built from its Go module."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import tempfile

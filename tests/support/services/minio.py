@@ -1,7 +1,5 @@
 """MinIO on loopback. Unlike rclone's S3 server, it supports versions and policies."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

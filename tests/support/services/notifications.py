@@ -1,7 +1,5 @@
 """A server that receives notifications, and the HTTP clients that hosts use."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -1,7 +1,5 @@
 """etcd in a container under Debian's Podman."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from collections.abc import Iterator, Sequence

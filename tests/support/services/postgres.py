@@ -1,7 +1,5 @@
 """Debian's PostgreSQL and Patroni on two lab hosts, configured by client.add."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Debian's Prometheus as a child process, from packages that are only unpacked."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

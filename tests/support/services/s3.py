@@ -1,7 +1,5 @@
 """An S3 server (rclone), and the credentials that it accepts."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -8,8 +8,6 @@ users then share the current uid, and the login shell of root and toor enters a
 namespace that maps it to 0.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

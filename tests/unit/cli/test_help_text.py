@@ -1,7 +1,5 @@
 """The --help output of tasks."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Links to the manual are short and resolve to the right section."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

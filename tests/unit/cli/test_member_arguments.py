@@ -1,7 +1,5 @@
 """Every task that takes a member accepts its address or ID as well as its name."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from inspect import signature, unwrap
 from typing import Any

@@ -1,7 +1,5 @@
 """Every task, run with a copy of config.yaml that has a new name and the same hosts."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The number of members, and the names that new members can get."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from inspect import unwrap
 from pathlib import Path

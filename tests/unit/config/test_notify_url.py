@@ -1,7 +1,5 @@
 """Reading notify.url from a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from etcdops.config.load import parse_config

@@ -1,7 +1,5 @@
 """The config.yaml that a clone contains."""
 
-from __future__ import annotations
-
 from etcdops.config.load import load_config
 from etcdops.formats.etcd.known_bugs import known_bugs, minor_bugs
 from etcdops.formats.etcd.releases import DEFAULT_MINOR, LATEST_PATCHES

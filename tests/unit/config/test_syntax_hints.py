@@ -2,8 +2,6 @@
 
 # ruff: noqa: RUF001 - pasted text has characters that look like others
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

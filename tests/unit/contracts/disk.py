@@ -1,7 +1,5 @@
 """A model of what a power cut would leave of a directory on the control machine."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

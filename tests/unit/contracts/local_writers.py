@@ -3,8 +3,6 @@
 Add a new one here, and test_local_writes.py holds it to the rules that all share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """No command reaches a host before a run has the cluster lock, or after it lost it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The host scripts that move a member's data are durable, and safe to repeat."""
 
-from __future__ import annotations
-
 import io
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Every write on the control machine is durable, locked, and safe to repeat."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

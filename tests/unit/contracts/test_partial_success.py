@@ -1,7 +1,5 @@
 """A task that reports a success along with a failure has really done that part."""
 
-from __future__ import annotations
-
 import inspect
 from contextlib import nullcontext
 from datetime import UTC, datetime

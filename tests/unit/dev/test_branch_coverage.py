@@ -1,7 +1,5 @@
 """inv test --coverage, measured on a package with one branch."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

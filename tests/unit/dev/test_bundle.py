@@ -1,7 +1,5 @@
 """The logic of dev.bundle. The tests in tests/lab/packaging run the built file."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

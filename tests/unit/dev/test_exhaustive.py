@@ -1,7 +1,5 @@
 """The list of tests that the default run omits."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.paths import ROOT

@@ -1,7 +1,5 @@
 """Resuming a test run from its journal, with a real pytest and stand-in tests."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The conditions under which dev.mutants fails."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.mutants.verdict import complaints

@@ -1,7 +1,5 @@
 """The configuration of dev.mutants, which CI does not run."""
 
-from __future__ import annotations
-
 import importlib
 from operator import attrgetter
 

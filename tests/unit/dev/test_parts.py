@@ -1,7 +1,5 @@
 """Splitting the slow tests into parts of limited duration."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """dev.releases finds new etcd releases, compares them and adds their checksums."""
 
-from __future__ import annotations
-
 import http.server
 import re
 import threading

@@ -1,7 +1,5 @@
 """inv test: which tests it selects on each machine, and how it retries failures."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

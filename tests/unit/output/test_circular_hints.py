@@ -1,7 +1,5 @@
 """A run never suggests the command that is already running."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import HostError

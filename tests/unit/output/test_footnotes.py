@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from etcdops.errors import Reason
 from etcdops.output.footnotes import Footnotes
 

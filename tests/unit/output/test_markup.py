@@ -1,7 +1,5 @@
 """Commands in messages are marked, and the program accepts every one of them."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

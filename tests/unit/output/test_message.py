@@ -1,7 +1,5 @@
 """Message layout on a terminal: commands can be copied, and words are not split."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import program_name

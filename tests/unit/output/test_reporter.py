@@ -1,7 +1,5 @@
 """The Reporter's output: one line per item, with the hosts that it applies to."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -1,7 +1,5 @@
 """The spinner shows the elapsed time on a terminal, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import re
 import termios
 import threading

@@ -1,7 +1,5 @@
 """Every table in the program has one line per row, and never truncates a word."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import re

@@ -1,7 +1,5 @@
 """The text that describes the progress of transfers."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.output import MIB

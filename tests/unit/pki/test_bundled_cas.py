@@ -1,7 +1,5 @@
 """Which certificates in a CA file belong to the CA that issues."""
 
-from __future__ import annotations
-
 from etcdops.pki.bundled_cas import own_chain
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import to_pem

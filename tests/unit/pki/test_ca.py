@@ -1,7 +1,5 @@
 """CA and leaf certificates: their contents, and their behavior in TLS handshakes."""
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """CA rotation: the PKI directory at each stage, and recovery from interruptions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from functools import partial

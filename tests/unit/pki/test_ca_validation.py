@@ -1,7 +1,5 @@
 """Which CAs etcd can use, and which names a CA may sign."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import pytest

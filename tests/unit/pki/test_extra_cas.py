@@ -1,7 +1,5 @@
 """Extra CAs: which files in pki.dir are trusted, and what the hosts receive."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The PKI directory: creating, keeping and renewing files, and handling failures."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

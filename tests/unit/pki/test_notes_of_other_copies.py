@@ -4,8 +4,6 @@ No compatibility sample contains these files, so their contents appear here as 0
 writes them. Users have such files: if a test fails, fix the code, not the test.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from etcdops.pki import passwords, revocation

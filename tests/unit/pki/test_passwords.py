@@ -1,7 +1,5 @@
 """The password history, which shows which copy of pki.dir has the newer password."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Handling of certificates, keys and CSRs that are mangled, misnamed or not PEM."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Callable

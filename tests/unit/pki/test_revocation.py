@@ -1,7 +1,5 @@
 """The certificate revocation list (CRL): its format, contents and deployment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The generation in a serial number, which shows which certificate is newer."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.pki import serial_numbers

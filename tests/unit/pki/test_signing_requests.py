@@ -1,7 +1,5 @@
 """Certificate signing requests from applications, and to an external CA."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

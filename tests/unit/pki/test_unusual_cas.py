@@ -1,7 +1,5 @@
 """CAs that etcd accepts, although they are old or not strictly valid."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime, timedelta
 

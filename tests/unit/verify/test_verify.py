@@ -1,7 +1,5 @@
 """Which tests the verify task and plain pytest run, and on which members."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Segments are added unchanged, so bundling does not need the decryption key.
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections import defaultdict

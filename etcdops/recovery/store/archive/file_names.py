@@ -4,8 +4,6 @@ The names and sizes show where the WAL ends and where it has gaps, so finding th
 needs neither a download nor the decryption key.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from bisect import bisect, bisect_left

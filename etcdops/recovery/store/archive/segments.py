@@ -6,8 +6,6 @@ line, such as
 entry follows as its index, term and length, and then the request as etcd logged it.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

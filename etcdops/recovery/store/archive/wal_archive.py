@@ -1,7 +1,5 @@
 """Write WAL segments to the store, and read them back."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ of the problem. The ``for_...`` functions here combine the checks for one kind o
 and ``refuse`` raises all the refusals together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Checks that compare hosts: duplicate machines, DNS mismatches and clock skew."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from etcdops.config.member_rules import has_foreign_name

@@ -1,7 +1,5 @@
 """Checks for member data that is lost, damaged, or from a different cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Checks of a single host and of the etcd on it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterable, Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Checks that compare the cluster's member list with config.yaml."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit

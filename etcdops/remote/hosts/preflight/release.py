@@ -1,7 +1,5 @@
 """Checks of the configured etcd release and the releases that members run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

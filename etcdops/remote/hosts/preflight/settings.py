@@ -5,8 +5,6 @@ listen address or quota that members already use is not refused, because it eith
 or is not a new error.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ This check takes precedence over all others, which would misdiagnose a split bra
 lost writes, moved members or an unfinished switch to TLS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from etcdops.errors import Refused

@@ -1,7 +1,5 @@
 """Checks of a member's TLS mode, certificate names and revocation list."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from etcdops import paths

@@ -5,8 +5,6 @@ one that predates a CA rotation, would cut members off from each other and from 
 clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import NamedTuple

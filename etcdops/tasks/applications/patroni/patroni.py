@@ -1,7 +1,5 @@
 """Detect Patroni, assess how a change affects it, and wait for it to recover."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -11,8 +11,6 @@ The keys under a cluster's scope are::
 A Citus cluster has one set of these keys per group.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

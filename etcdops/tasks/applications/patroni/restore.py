@@ -9,8 +9,6 @@ current keys, and is resumed once its primary holds the lock again. Otherwise th
 snapshot may be missing nodes or recent settings, so resuming is left to the operator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

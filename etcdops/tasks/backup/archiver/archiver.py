@@ -5,8 +5,6 @@ resumes. All members have the same committed entries, so two archivers can safel
 once without a lock.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """The main loop of ``backup --follow``, which archives the WAL until it is stopped."""
 
-from __future__ import annotations
-
 import gc
 import time
 import traceback

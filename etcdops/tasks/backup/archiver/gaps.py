@@ -4,8 +4,6 @@ Segments go missing if they are deleted, or if the store's disk was not mounted 
 they were written. A host can supply the entries only while its WAL still has them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise

@@ -4,8 +4,6 @@ Maintenance takes a new backup if one is due, merges segments into bundles, and 
 expired WAL.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from etcdops.config.settings import KeepSection

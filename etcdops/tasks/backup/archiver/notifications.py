@@ -1,7 +1,5 @@
 """Report the archiver's state to the journal, to ``notify`` and to ``status``."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime, timedelta
 from typing import Literal

@@ -4,8 +4,6 @@ Requests go to the script's stdin, one per line. Running a new command for each 
 would make sudo log the entire script to the journal every few seconds.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import queue

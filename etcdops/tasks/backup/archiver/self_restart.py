@@ -3,8 +3,6 @@
 These are an update of etcdops, and a change of the service's environment variables.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Follow the WAL of one member, and turn its committed entries into segments."""
 
-from __future__ import annotations
-
 import io
 import time
 from collections.abc import Iterator

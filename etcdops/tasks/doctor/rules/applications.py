@@ -1,7 +1,5 @@
 """Rules for the applications that use the cluster."""
 
-from __future__ import annotations
-
 from etcdops.output import format_size
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.tasks.applications import api_server

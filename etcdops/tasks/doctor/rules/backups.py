@@ -1,7 +1,5 @@
 """Rules for backups, the stored copy of the project directory, and upkeep."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

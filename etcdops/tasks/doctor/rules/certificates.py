@@ -1,7 +1,5 @@
 """Rules for the certificates on the hosts, on the members' ports, and in pki.dir."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from typing import TYPE_CHECKING

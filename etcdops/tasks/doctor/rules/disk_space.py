@@ -1,7 +1,5 @@
 """Rules for the hosts' file systems, their free space, and the database sizes."""
 
-from __future__ import annotations
-
 from etcdops import paths
 from etcdops.formats.etcd.quota_and_defrag import members_near_quota
 from etcdops.formats.etcd.why_down import CHANGE_DISK

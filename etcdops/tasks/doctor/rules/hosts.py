@@ -1,7 +1,5 @@
 """Rules for the hosts that run etcd."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from etcdops import paths

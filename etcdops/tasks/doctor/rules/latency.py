@@ -1,7 +1,5 @@
 """Rules for disk latency, peer latency and slow requests."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from statistics import median_high

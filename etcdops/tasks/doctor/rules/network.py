@@ -5,8 +5,6 @@ either end, so the rules look for what the failures have in common to find the h
 link at fault.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain

@@ -1,7 +1,5 @@
 """The rule that reports clients whose connections the members reject."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Rules for the etcd releases that the members run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from etcdops import paths

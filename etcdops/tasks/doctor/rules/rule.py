@@ -7,8 +7,6 @@ The first non-empty summary wins, so a rule can yield fallbacks after it. If a r
 yields neither findings nor a summary, it is reported as a check that could not run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal

@@ -5,8 +5,6 @@ backup is used instead for keys that the history cannot account for, or if it is
 than the deletion and can undo something itself. lost_keys.py identifies the deletion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import dataclass
 from operator import attrgetter

@@ -4,8 +4,6 @@ Related changes are merged into groups, one per row. The *suspect* is the group 
 most likely did the damage, and the suggested commands restore the state before it.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 The WAL is used if the snapshot's history does not go back far enough.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace

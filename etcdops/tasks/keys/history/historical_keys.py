@@ -4,8 +4,6 @@ The source is the cluster's history, a backup, a WAL replay, or a file written b
 ``inv get PREFIX --prefix --json``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -9,8 +9,6 @@ Applications and operators also delete keys on purpose, so a history may have se
 losses. One that is followed by a clearly larger one is taken to be deliberate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from itertools import pairwise

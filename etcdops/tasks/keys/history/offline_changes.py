@@ -3,8 +3,6 @@
 Neither needs config.yaml or a running cluster.
 """
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from pathlib import Path

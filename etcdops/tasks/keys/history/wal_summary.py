@@ -1,7 +1,5 @@
 """Summarize on a member's host which clients wrote the entries of its WAL."""
 
-from __future__ import annotations
-
 import shlex
 from datetime import datetime
 

@@ -5,8 +5,6 @@ which depends on all earlier requests. So reading starts at an entry whose revis
 known: record-times.sh records such a pair on each host every minute.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping
 from functools import partial

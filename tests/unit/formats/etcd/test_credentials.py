@@ -1,7 +1,5 @@
 """Logging in to etcd: obtaining the password, passing it on, and handling denials."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """Parsing of recorded etcdctl output, quorum arithmetic, and default settings."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

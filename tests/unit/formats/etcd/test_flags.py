@@ -1,7 +1,5 @@
 """etcd flags: the table of known flags, validation, and translation across releases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Quoting, parsing and display of keys and values, as text and in hexadecimal."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd.key_format import (

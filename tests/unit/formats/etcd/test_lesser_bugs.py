@@ -1,7 +1,5 @@
 """Minor etcd bugs, which doctor reports only as notes."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd import known_bugs

@@ -1,7 +1,5 @@
 """Extracting a failure reason and a hint from etcd's log output."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """What etcd-status.sh reports while systemd is restarting a failed etcd."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Telling a member that has skipped writes from one that only lags."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd.revision_gaps import minimum_revision, minority_behind

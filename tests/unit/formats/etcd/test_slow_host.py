@@ -1,7 +1,5 @@
 """How long etcd-status.sh waits for etcd on fast and slow hosts."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Distinguishing separate clusters from an election or a newly added member."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

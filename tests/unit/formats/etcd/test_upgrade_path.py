@@ -1,7 +1,5 @@
 """The intermediate releases of upgrades and downgrades, and unsupported paths."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import OpsError

@@ -1,7 +1,5 @@
 """Version conditions are ranges in one package, so they cover a new minor release."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable

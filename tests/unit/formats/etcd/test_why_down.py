@@ -1,7 +1,5 @@
 """Diagnosis of why etcd is not serving on a host, and the suggested remedy."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """A written database passes the page check and contains the items written to it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

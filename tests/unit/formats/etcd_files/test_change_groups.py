@@ -1,7 +1,5 @@
 """Grouping of related changes, and finding the revision where a mistake started."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Reading a damaged database recovers what it can and reports what it skips."""
 
-from __future__ import annotations
-
 import random
 from itertools import product
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reading the history of key changes from a snapshot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Verification of snapshots from real etcd releases, both intact and damaged."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Reading intact, incomplete and damaged WALs of real members (tests/golden/wal)."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import struct

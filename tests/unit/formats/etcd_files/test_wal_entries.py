@@ -1,7 +1,5 @@
 """Reading requests from the WALs of real members (tests/golden/wal)."""
 
-from __future__ import annotations
-
 import io
 from itertools import pairwise
 

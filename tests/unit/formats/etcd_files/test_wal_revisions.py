@@ -1,7 +1,5 @@
 """Matching each revision to the WAL requests that could have written it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

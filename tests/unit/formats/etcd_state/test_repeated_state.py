@@ -3,8 +3,6 @@
 Requests whose effect depends on the release are left for etcd to replay.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

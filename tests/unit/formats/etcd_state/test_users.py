@@ -1,7 +1,5 @@
 """Key ranges for which the result of a permission check is left to etcd."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd_files.protobuf import message

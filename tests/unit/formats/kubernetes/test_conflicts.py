@@ -1,7 +1,5 @@
 """Detection of old Kubernetes objects that must not overwrite the current ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """How snapshot.changes groups and reports deletions of Kubernetes objects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from etcdops.formats.etcd.key_format import KeyValue

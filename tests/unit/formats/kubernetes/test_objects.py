@@ -1,7 +1,5 @@
 """Decoding of Kubernetes objects, and their display in `get` and `snapshot.sizes`."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """restore-keys with Kubernetes objects: selection, write order and failures."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Fixtures shared by the tests of data directories."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

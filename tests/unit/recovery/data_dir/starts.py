@@ -1,7 +1,5 @@
 """Starting points for a replay that are not backed by a file."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

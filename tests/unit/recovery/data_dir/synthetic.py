@@ -1,7 +1,5 @@
 """Small WAL files and databases that are built from a list of requests or records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path

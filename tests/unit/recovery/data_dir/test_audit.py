@@ -1,7 +1,5 @@
 """Which contradictions between a database and its WAL are found."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Signs of a lost write inside a large value, which the tree itself cannot show."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """How a replay's result is compared with a member's database or a second result."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The forms in which a data directory can be passed."""
 
-from __future__ import annotations
-
 import lzma
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which leaked pages suggest that a tree has lost its oldest keys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

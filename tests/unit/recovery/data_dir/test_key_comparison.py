@@ -1,7 +1,5 @@
 """Two snapshots are compared in both values and keys, whatever their compactions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

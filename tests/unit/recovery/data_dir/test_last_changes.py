@@ -1,7 +1,5 @@
 """The last change of each key, from a WAL and whatever records are readable."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd_files.protobuf import message

@@ -1,7 +1,5 @@
 """Which result a rebuild returns. The Python model of etcd stands in for a real one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

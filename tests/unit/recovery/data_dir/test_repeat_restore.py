@@ -1,7 +1,5 @@
 """Errors from restoring the base snapshot with etcdutl."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

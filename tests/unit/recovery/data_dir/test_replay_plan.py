@@ -1,7 +1,5 @@
 """Which starting points of a data directory are replayed and which are rewound."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd_files.wal import WalBeginning

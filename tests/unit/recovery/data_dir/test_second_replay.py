@@ -1,7 +1,5 @@
 """Which of two starting points is used, and when the result counts as confirmed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

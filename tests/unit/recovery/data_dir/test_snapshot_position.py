@@ -1,7 +1,5 @@
 """Whether a snapshot is accepted as the state after a given entry of a WAL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a data directory reveals about other members and later writes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

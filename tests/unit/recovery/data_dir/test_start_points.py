@@ -1,7 +1,5 @@
 """Which starting points a data directory offers, and how far each is trusted."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

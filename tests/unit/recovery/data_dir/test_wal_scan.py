@@ -1,7 +1,5 @@
 """Which entries a data directory's WAL yields, and how damage is reported."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The plan for `latest` does not depend on a project directory's local records."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Executing a plan against a real local store."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

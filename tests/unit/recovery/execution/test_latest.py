@@ -1,7 +1,5 @@
 """Which backup is the latest if clocks may have been wrong."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace

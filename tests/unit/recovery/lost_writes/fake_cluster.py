@@ -1,7 +1,5 @@
 """An in-memory cluster, for testing the checks for lost writes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

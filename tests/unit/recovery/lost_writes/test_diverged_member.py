@@ -1,7 +1,5 @@
 """Detecting writes that only one member has, by comparing the members' WALs."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

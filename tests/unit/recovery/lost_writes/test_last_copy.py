@@ -1,7 +1,5 @@
 """Whether a member's data may be set aside, or may be the last copy of some writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import HostError, Refused, Unreachable

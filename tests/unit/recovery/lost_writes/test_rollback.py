@@ -1,7 +1,5 @@
 """Detecting that the cluster is missing writes that it once had."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """A minority with different data: how it is diagnosed, and kept out of backups."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import count
 from pathlib import Path

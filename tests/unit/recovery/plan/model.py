@@ -3,8 +3,6 @@
 The model applies random events and tracks which writes each file contains.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Small stores and hosts for the planner examples."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import datetime
 from types import SimpleNamespace

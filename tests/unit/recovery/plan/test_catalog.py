@@ -1,7 +1,5 @@
 """Which source covers a recovery target, and how far back all sources reach."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """How far the WAL can be replayed from a backup."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage

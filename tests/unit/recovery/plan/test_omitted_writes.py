@@ -1,7 +1,5 @@
 """What a restore reports about stored writes and backups that it does not use."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

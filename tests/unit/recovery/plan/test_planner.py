@@ -1,7 +1,5 @@
 """Example plans, and the wording of each refusal."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Properties of every plan, for any history of the cluster and its store."""
 
-from __future__ import annotations
-
 import sys
 from datetime import timedelta
 

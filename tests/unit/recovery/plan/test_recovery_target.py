@@ -1,7 +1,5 @@
 """Resolving a time or a revision to a recovery point, and the refusals."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How the start of the recovery window is printed."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

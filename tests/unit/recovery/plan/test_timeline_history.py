@@ -1,7 +1,5 @@
 """Which timeline is chosen, in stores with and without timeline records."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

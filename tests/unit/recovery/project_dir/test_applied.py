@@ -1,7 +1,5 @@
 """When a member shows that the settings in config.yaml work."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """When a directory follows the store's copy, and when it is stale."""
 
-from __future__ import annotations
-
 from etcdops.recovery.project_dir import records
 from etcdops.recovery.project_dir.directory import Origin
 from etcdops.recovery.project_dir.pki_metadata import PkiMetadata

@@ -1,7 +1,5 @@
 """Which local files are stored, and when a directory's origin counts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A hand edit to ``cluster`` stays local until a task has applied it."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.config.edit_config import change_settings

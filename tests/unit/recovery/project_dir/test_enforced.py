@@ -1,7 +1,5 @@
 """How a directory is compared with what the hosts enforced."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Reading the history of config.yaml from Git."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

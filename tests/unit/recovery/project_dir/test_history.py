@@ -1,7 +1,5 @@
 """How far back the records are read, and which of them are authentic."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.recovery.project_dir import history

@@ -1,7 +1,5 @@
 """A file that is in use is fetched again, unless someone decides to delete it."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import sys

@@ -8,8 +8,6 @@ An edit counts as a current choice until its directory has synced it.
 Conversely, a single operator without Git meets a conflict only when access returns.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -3,8 +3,6 @@
 Those that need etcd are in tests/lab/across_tasks/test_ordinary_work.py.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from functools import partial

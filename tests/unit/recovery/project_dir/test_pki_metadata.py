@@ -1,7 +1,5 @@
 """What the public metadata reveals about which pki.dir is newer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from etcdops.pki import revocation

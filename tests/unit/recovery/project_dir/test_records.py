@@ -1,7 +1,5 @@
 """Which files in the store count as records, and which files a copy may contain."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 

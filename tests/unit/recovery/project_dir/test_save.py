@@ -1,7 +1,5 @@
 """When a record is added to the store, and what it contains."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which seals are created, and which of them authenticate a record."""
 
-from __future__ import annotations
-
 import hmac
 
 import pytest

@@ -1,7 +1,5 @@
 """Which settings are synced, and which of them can run a command."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

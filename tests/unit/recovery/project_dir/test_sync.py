@@ -1,7 +1,5 @@
 """What a task does when its directory and the store differ."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 

@@ -1,7 +1,5 @@
 """Directories that race, lag behind a key rotation or a move, or still run 0.2.0."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Which local files and settings an update replaces, deletes and sets aside."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

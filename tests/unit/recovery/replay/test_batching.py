@@ -1,7 +1,5 @@
 """Which entries go into a batch, where it ends, and which release applies it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The requests with which a temporary etcd edits a snapshot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Which etcd release reads a data directory of the cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The checks that make a replay reject the transactions that the cluster rejected."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.formats.etcd_files.protobuf import all_strings, message

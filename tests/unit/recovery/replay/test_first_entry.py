@@ -1,7 +1,5 @@
 """Where a replay starts if the backup's consistent index may be wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any

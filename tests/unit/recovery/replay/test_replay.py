@@ -1,7 +1,5 @@
 """When a replay counts as verified, and which attempt at a replay is used."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from types import SimpleNamespace

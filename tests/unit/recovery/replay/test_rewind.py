@@ -1,7 +1,5 @@
 """What a temporary etcd must change in a snapshot whose history was truncated."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock

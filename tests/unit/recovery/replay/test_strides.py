@@ -1,7 +1,5 @@
 """A replay with strides has the same outcome as one that stops at every witness."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Deleting expired files from a real local store."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which backups are kept: examples, and properties that always hold."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Whether the last backup is still in the store that it was written to."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """What a new backup records about the store, while the archiver writes to it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A task lists the store once, unless it has written to it since."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Which WAL files and backups are deleted or kept, and when a backup is due."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A machine with a shorter retention deletes nothing that another machine keeps."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.config.settings import KeepSection

@@ -1,7 +1,5 @@
 """A copy reads another cluster's store, and its hints work in its own directory."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.config.settings import CopyOfSection

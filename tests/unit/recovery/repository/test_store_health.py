@@ -1,7 +1,5 @@
 """The health of a store, as derived from its file names."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.config.settings import ContinuousSection

@@ -1,7 +1,5 @@
 """Restoring onto other hosts while the original cluster may still be writing."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 

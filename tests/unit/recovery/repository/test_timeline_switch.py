@@ -1,7 +1,5 @@
 """Writing timeline records to a local store and reading them back."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which WALs the hosts report, and which entries are read from them."""
 
-from __future__ import annotations
-
 import re
 from contextlib import nullcontext
 from dataclasses import replace

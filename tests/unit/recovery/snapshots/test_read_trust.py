@@ -1,7 +1,5 @@
 """Which CAs and revocations a backup records if the hosts disagree."""
 
-from __future__ import annotations
-
 import base64
 from unittest.mock import Mock
 

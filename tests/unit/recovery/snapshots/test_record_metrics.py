@@ -1,7 +1,5 @@
 """Which hosts are notified of a backup."""
 
-from __future__ import annotations
-
 from etcdops.errors import Unreachable
 from etcdops.host_results import HostResults
 from etcdops.recovery.snapshots.record_metrics import exporting_members

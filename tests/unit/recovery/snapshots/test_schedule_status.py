@@ -1,7 +1,5 @@
 """What hosts report about their scheduled backups, and how status summarizes it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Running snapshot.sh with stubbed commands, and receiving its output."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """How temporary-etcd.sh interprets the log of an etcd that fails to start."""
 
-from __future__ import annotations
-
 import base64
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Which serial numbers are recorded as revoked."""
 
-from __future__ import annotations
-
 from etcdops.recovery.store.host_trust import format_serials
 
 

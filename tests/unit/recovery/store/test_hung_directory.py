@@ -1,7 +1,5 @@
 """A local store that does not respond fails once, and one that is slow does not."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Which backups count as undecryptable, or as encrypted for outdated keys."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 from typing import Any

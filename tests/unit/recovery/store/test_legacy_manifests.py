@@ -1,7 +1,5 @@
 """Which backups count as undecryptable if their manifests list no recipients."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The local store: backups are atomic, even across a crash, and writers take a lock."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Manifests: reading and writing them, and checking a file against one."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

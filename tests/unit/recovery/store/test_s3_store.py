@@ -1,7 +1,5 @@
 """Which uploads an S3 store accepts and which objects it deletes, without a server."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Which files an SFTP store overwrites and deletes, on an in-memory server."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from pathlib import Path

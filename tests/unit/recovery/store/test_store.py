@@ -1,7 +1,5 @@
 """Which downloads from a store are kept."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock, call
 

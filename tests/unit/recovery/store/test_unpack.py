@@ -1,7 +1,5 @@
 """Snapshots from other tools: compressed, without a SHA-256, or in a directory."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import random

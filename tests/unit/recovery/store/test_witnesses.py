@@ -1,7 +1,5 @@
 """How a replay checks exact and inexact witnesses, and where it stops."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, nullcontext
 from dataclasses import replace

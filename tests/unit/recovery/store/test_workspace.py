@@ -1,7 +1,5 @@
 """Which directories the cleanup of workspaces deletes."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

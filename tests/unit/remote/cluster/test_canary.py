@@ -1,7 +1,5 @@
 """Tests for the canary: parsing its output, its report, and when it stops a run."""
 
-from __future__ import annotations
-
 import time
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests for how a task reports the certificates that it generates."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

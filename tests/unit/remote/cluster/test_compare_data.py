@@ -1,7 +1,5 @@
 """Tests for comparing members' data with each other and with a backup's manifest."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for running a task while some of the cluster's hosts are unreachable."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

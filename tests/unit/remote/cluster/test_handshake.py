@@ -3,8 +3,6 @@
 Actual handshakes are covered by test_tls_checks.py and by the tests on real hosts.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Tests for the cluster health check, and for waiting until it passes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import replace

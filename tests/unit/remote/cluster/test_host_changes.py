@@ -1,7 +1,5 @@
 """Tests for when the initial-cluster-token is reused and when one is generated."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for installing systemd timers on hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

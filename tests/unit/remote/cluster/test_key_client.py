@@ -1,7 +1,5 @@
 """Reads that take several requests, with keys that are awkward to page through."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64encode

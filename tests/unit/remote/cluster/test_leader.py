@@ -1,7 +1,5 @@
 """Tests for leadership transfers that do not succeed on the first request."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The files that a rollback restores if no run has saved the previous ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 They include the warnings for cases in which revocation does not remove its access.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from collections.abc import Sequence

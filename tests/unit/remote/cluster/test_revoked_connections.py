@@ -1,7 +1,5 @@
 """Which members restart after a revocation, and what happens if they cannot."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Mapping
 from types import SimpleNamespace

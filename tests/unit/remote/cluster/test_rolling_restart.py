@@ -1,7 +1,5 @@
 """Tests for the order of a rolling restart and the checks that precede it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

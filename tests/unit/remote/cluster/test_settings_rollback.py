@@ -1,7 +1,5 @@
 """Which settings a failed start names, and which files it puts back."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """start_members, which starts members under the protection of a rollback."""
 
-from __future__ import annotations
-
 from unittest.mock import MagicMock, call
 
 import pytest

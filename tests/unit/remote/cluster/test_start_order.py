@@ -1,7 +1,5 @@
 """Tests for the order in which members start."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the checks of a member's ports, with a local TLS server as etcd."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

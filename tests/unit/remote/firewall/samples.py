@@ -1,7 +1,5 @@
 """Builders for sample firewalld reports, as printed by firewall.sh."""
 
-from __future__ import annotations
-
 import base64
 
 from etcdops.config.settings import Config, FirewallSection

@@ -1,7 +1,5 @@
 """Tests for detecting closed ports, without mistaking a slow host for a firewall."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for reading firewalld and ufw rules, and for the commands that change them."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 
 import pytest

@@ -1,7 +1,5 @@
 """When firewall rules are removed, and from which hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock

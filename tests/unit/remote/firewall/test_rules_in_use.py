@@ -1,7 +1,5 @@
 """Which obsolete firewall rules the connected clients still need."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the stream that is sent to a host, and for reporting a failed start."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Tests for detecting changes on the hosts since the operator was asked to confirm."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

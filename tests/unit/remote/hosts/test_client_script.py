@@ -1,7 +1,5 @@
 """Tests for how client.sh finds the etcd process, and skips etcdctl without one."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Tests for a host's desired state: rendered files, resources and restart reasons."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests for members whose address is a DNS name."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for reading settings from flags, variables or a file, as etcd does."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.remote.hosts.effective_settings import EffectiveSettings, read

@@ -4,8 +4,6 @@ The input is recorded on real hosts, produced by running the scripts locally, or
 by hand for edge cases.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """The diffs of --diff, and the secrets that diffs, plans and warnings must not show."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for a stale config.yaml, in which members are missing or have old addresses."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.remote.hosts.facts import HostFacts

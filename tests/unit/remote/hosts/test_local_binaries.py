@@ -1,7 +1,5 @@
 """Unpacking a release into the cache on the control machine."""
 
-from __future__ import annotations
-
 import os
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The host script that reports a member's certificates."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

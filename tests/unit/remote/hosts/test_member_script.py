@@ -1,7 +1,5 @@
 """Tests for member.sh, which detects, stops and starts each kind of member."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import host_scripts, paths

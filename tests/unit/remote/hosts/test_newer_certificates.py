@@ -1,7 +1,5 @@
 """Tests for which certificate a host keeps when two copies of pki.dir issued one."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from datetime import datetime, timedelta

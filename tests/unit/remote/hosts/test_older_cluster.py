@@ -1,7 +1,5 @@
 """Tests for hosts that missed a restore or recovery and return with the old data."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import Refused

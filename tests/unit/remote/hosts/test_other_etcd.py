@@ -1,7 +1,5 @@
 """Stopped installations by other tools: which held data, and how they are refused."""
 
-from __future__ import annotations
-
 import io
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests for the preflight checks, with each refusal as the operator sees it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

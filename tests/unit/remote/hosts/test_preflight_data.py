@@ -1,7 +1,5 @@
 """Preflight checks for member data that is lost, damaged or from another cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

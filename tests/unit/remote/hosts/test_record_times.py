@@ -3,8 +3,6 @@
 The script records the revision every minute and keeps WAL files that etcd deletes.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

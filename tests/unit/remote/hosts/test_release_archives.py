@@ -4,8 +4,6 @@ A local web server simulates interrupted and stalled transfers, wrong content an
 missing files.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import http.server

@@ -1,7 +1,5 @@
 """Which checksum a release archive must match. The server is a dictionary."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import tarfile

@@ -1,7 +1,5 @@
 """Tests for why each resource must change on a host, and for the order of changes."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Which states of a host forbid a restart, and which of them a deploy repairs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A task that does not support a runtime is refused before it changes a host."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Tests for the report format that common.sh writes and script_report.py reads."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for settings that would not work, and for settings changed only on a host."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The permissions of directories that a previous installation also uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """Tests for the stages between plain http and TLS, and the passes through them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

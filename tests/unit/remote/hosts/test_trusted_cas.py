@@ -3,8 +3,6 @@
 The members may be at a different stage than the copy.
 """
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

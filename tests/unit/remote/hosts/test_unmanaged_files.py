@@ -1,7 +1,5 @@
 """Tests for distinguishing outdated managed files from unmanaged ones."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

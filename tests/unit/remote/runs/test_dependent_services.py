@@ -1,7 +1,5 @@
 """Which dependent services a run names, notes, starts and reports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Tests for when Ctrl-C stops a run, and for the resulting message."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

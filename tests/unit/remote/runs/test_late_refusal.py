@@ -1,7 +1,5 @@
 """A refusal may claim that nothing was changed only until a member has restarted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The cleanup of local records that a killed run left unfinished."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

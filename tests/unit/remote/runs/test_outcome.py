@@ -1,7 +1,5 @@
 """What each way of ending a task means for the project directory sync."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import NeedsAttention, OpsError, Refused, UsageError

@@ -1,7 +1,5 @@
 """Tests for the run record, and for how `inv history` shows it."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

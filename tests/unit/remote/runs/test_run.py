@@ -1,7 +1,5 @@
 """Tests for ``Run``: error hints, confirmation prompts and configuration changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast

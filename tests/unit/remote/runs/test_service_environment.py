@@ -1,7 +1,5 @@
 """Tests for reading the environment of a service on the control machine."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.remote.runs import service_environment

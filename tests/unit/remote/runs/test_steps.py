@@ -1,7 +1,5 @@
 """Tests that a dry run prints the same steps that a real run executes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests that a time argument is either interpreted correctly or rejected."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta

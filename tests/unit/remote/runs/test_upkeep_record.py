@@ -1,7 +1,5 @@
 """Tests that advice from the last upkeep is repeated until it has been followed."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the clock that follows the hosts' time."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from etcdops.remote.ssh import Clock

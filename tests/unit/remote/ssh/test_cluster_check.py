@@ -1,7 +1,5 @@
 """The check that precedes every host script."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

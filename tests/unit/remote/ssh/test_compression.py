@@ -1,7 +1,5 @@
 """Tests for compressed file transfer between compression.py and the real pack.sh."""
 
-from __future__ import annotations
-
 import gzip
 import random
 import subprocess

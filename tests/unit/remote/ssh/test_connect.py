@@ -1,7 +1,5 @@
 """Tests for the explanation of a failed connection."""
 
-from __future__ import annotations
-
 import errno
 import sys
 

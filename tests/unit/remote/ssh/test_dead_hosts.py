@@ -1,7 +1,5 @@
 """Which hosts a fleet still retries after it has given up on the dead ones."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Tests for the lines that --echo prints."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import host_scripts

@@ -1,7 +1,5 @@
 """Reading and writing known_hosts, and verifying host keys."""
 
-from __future__ import annotations
-
 import base64
 import errno
 import hmac

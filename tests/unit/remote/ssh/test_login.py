@@ -1,7 +1,5 @@
 """Tests for loading private keys in each format that ssh supports."""
 
-from __future__ import annotations
-
 import base64
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the output of `ssh -G` is interpreted as ssh interprets it."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from types import SimpleNamespace

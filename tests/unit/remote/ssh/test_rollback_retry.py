@@ -1,7 +1,5 @@
 """A dropped connection fails an ordinary command, but not a rollback."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for SFTP servers that respond in unusual ways."""
 
-from __future__ import annotations
-
 import random
 from itertools import accumulate
 from pathlib import Path

@@ -3,8 +3,6 @@
 "The guide" stands for a typical installation guide. The default member follows it.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """adopt: what is refused, what changes, and the files that are written."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """The lifetimes, expiry dates and CA keys that adopt finds."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import sys

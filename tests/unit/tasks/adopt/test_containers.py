@@ -1,7 +1,5 @@
 """adopt with an etcd in a container that another tool manages."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The first deploy of an adopted member: its facts, refusals, and changes."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which alarms and mixtures of releases adopt accepts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """How adopt imports the settings that common roles and guides give etcd."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """deploy --from-kubeadm: which pods can move, and when an API server is ready."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """adopt gives the true reason for a refusal, and advice that fits it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any

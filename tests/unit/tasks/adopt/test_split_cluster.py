@@ -1,7 +1,5 @@
 """Telling a split cluster from removed members and from unrelated clusters."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from etcdops.formats.etcd.runtime import MANUAL_REJOIN

@@ -1,7 +1,5 @@
 """takeover.sh, which replaces an adopted etcd with ours, run on a fake host."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

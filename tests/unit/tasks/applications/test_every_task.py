@@ -1,7 +1,5 @@
 """Every mutating task is tested under a real Patroni, or is explicitly exempt."""
 
-from __future__ import annotations
-
 from etcdops.task_spec import BUILT_IN
 from tests.support.scenarios.under_patroni import LEFT_OUT, TESTED
 

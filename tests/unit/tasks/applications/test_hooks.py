@@ -1,7 +1,5 @@
 """When tasks query the cluster for applications, and what they warn about."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

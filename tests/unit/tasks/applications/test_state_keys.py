@@ -1,7 +1,5 @@
 """Querying any member that responds."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

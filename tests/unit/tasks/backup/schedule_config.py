@@ -1,7 +1,5 @@
 """A configuration with scheduled backups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from etcdops.config.settings import Config

@@ -1,7 +1,5 @@
 """A fake member that runs backup.sh locally, with stubs for etcd's binaries."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """files/backup/backup.sh, run with a stub etcdctl whose output the test sets."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import subprocess

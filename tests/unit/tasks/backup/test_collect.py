@@ -1,7 +1,5 @@
 """Collecting members' backups into the store, if they are intact and there is space."""
 
-from __future__ import annotations
-
 import gzip
 import shutil
 from datetime import timedelta

@@ -3,8 +3,6 @@
 The data is compared with the snapshot file, the manifest, and the live cluster.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """notify.sh as installed on a host, with stubs that record how they are called."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

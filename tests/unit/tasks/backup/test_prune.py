@@ -1,7 +1,5 @@
 """Which backups snapshot.prune deletes, depending on --keep and backup.keep."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

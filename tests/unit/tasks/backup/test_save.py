@@ -1,7 +1,5 @@
 """Where a backup is saved when the store fails."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 

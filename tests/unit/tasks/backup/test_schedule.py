@@ -1,7 +1,5 @@
 """When scheduled backups are due, and what is installed on the hosts for them."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """snapshot.sizes: which keys take up the space."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """snapshot.list, snapshot.verify and snapshot.prune, with real snapshots."""
 
-from __future__ import annotations
-
 import errno
 import json
 from datetime import UTC, datetime, timedelta

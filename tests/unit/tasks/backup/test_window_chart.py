@@ -1,7 +1,5 @@
 """The chart of the recovery window, drawn from synthetic stores."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """`certs` lists valid certificates by their expiry."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The certs task, for certificates that are on the hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import UsageError

@@ -1,7 +1,5 @@
 """gen-ca and gen-server-cert."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace

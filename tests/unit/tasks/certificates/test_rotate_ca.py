@@ -1,7 +1,5 @@
 """rotate-ca: how the progress of a rotation is determined, and when it continues."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 from contextlib import nullcontext

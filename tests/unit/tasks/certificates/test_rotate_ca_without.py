@@ -1,7 +1,5 @@
 """rotate-ca leaves members out only if expired CAs keep the cluster from serving."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The plan of rotate-certs."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """enable-tls and disable-tls: rollbacks, refusals, and confirmations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """trust-ca: which CAs are added to pki.dir, and for which port."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

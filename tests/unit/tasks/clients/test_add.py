@@ -1,7 +1,5 @@
 """client.add, including how repeating it completes a change that failed midway."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace

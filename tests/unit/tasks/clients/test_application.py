@@ -1,7 +1,5 @@
 """What client.add accepts, and the section that it writes for each program."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

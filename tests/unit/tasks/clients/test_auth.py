@@ -3,8 +3,6 @@
 A member that does not respond must not be taken to mean "off".
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What auth-enable and auth-disable change, on a fake cluster."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """client.renew and client.add ask for a restart only along with a new CA file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """When a limited certificate enables authentication, and when it is refused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

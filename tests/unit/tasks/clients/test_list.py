@@ -1,7 +1,5 @@
 """The advice of client.list when the cluster differs from what client.add recorded."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

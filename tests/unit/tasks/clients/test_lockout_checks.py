@@ -1,7 +1,5 @@
 """Which applications authentication would lock out, judging by their keys."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from pathlib import Path

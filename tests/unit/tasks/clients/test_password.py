@@ -1,7 +1,5 @@
 """An application's password is saved before etcd starts to require it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

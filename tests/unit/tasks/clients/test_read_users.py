@@ -1,7 +1,5 @@
 """Reading etcd's users and roles costs at most one request for each."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

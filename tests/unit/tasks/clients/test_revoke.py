@@ -1,7 +1,5 @@
 """client.revoke: what is revoked, which members restart, and when it is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The etcdctl commands that set up an application's user and role, and conflicts."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

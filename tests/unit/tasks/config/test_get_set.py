@@ -1,7 +1,5 @@
 """`config`: what it reports about the settings, and how it edits the file."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

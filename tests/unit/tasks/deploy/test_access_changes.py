@@ -1,7 +1,5 @@
 """Who can reach a member before and after its takeover."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

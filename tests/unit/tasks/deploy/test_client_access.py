@@ -1,7 +1,5 @@
 """Settings that decide who can connect: which are refused, and which are confirmed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """deploy with fake hosts: what is sent, started and restarted, and in what order."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The files that a step of the guide names, and the step that follows it."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops import paths

@@ -1,7 +1,5 @@
 """start, stop and restart, mainly with hosts that are down or have lost data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """When the hosts receive new CAs and revocations, and when those are withheld."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which settings of config.yaml are reported as having no effect."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

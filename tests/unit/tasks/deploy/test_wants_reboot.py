@@ -1,7 +1,5 @@
 """wants-reboot.sh, with stubs for the package managers of the RHEL family."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

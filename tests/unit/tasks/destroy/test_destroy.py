@@ -1,7 +1,5 @@
 """What destroy removes, in which order, and when it refuses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What destroy backs up, and when it must abort."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from datetime import timedelta
 from itertools import count

@@ -1,7 +1,5 @@
 """Which files host-remains.sh deletes on a host."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """The arguments that host-remains.sh receives, and how its report is parsed."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Sample member certificates and metrics for the `doctor` tests."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from etcdops.pki.ca import CA, LeafRequest

@@ -1,7 +1,5 @@
 """The order of doctor's and check's output, and the merging of their advice."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Parsing of host reports and metrics for `doctor`, and its JSON fields."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The exact findings of each `doctor` and `check` rule, as the operator sees them."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Mapping

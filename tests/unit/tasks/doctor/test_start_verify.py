@@ -1,7 +1,5 @@
 """``verify`` without its Python packages."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 

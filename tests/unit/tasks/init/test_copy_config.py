@@ -1,7 +1,5 @@
 """A copy's config.yaml runs etcd like production, but never points to production."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Saving the project directory to the store, and fetching it with ``init --from``."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """What ``init --from`` overwrites once it has chosen a copy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Which stored copy ``init --from`` trusts, and what the operator must review."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The config.yaml that ``init`` writes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

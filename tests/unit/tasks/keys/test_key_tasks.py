@@ -1,7 +1,5 @@
 """keys, get, put and del: errors, arguments and escaping."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """Errors when reading snapshots, and secrets that messages must not reveal."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 apt, dpkg and go are replaced by shell scripts that log their arguments.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

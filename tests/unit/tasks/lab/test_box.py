@@ -1,7 +1,5 @@
 """Refusals of lab.box. tests/vagrant/ builds and boots the box."""
 
-from __future__ import annotations
-
 import platform
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 Podman and Docker are replaced by scripts with canned responses.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -1,7 +1,5 @@
 """Output of the lab tasks, and the kernel limit that the lab raises."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

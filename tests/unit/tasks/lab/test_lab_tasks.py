@@ -1,7 +1,5 @@
 """State that a new lab keeps from an earlier one."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A run whose configuration has the given members."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which hosts are cleaned, and their facts afterwards."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Plans and failure handling of add-member, replace-member and move-member."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from itertools import cycle

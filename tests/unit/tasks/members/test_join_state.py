@@ -1,7 +1,5 @@
 """How a new member joins, depending on the state that it starts from."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Member list changes: which errors are retried, and when a change is complete."""
 
-from __future__ import annotations
-
 import dataclasses
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Changes that move-member makes to the member list."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import MagicMock, Mock
 

@@ -1,7 +1,5 @@
 """move-leader claims that there is no leader only if the members say so."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import HostError, Unhealthy

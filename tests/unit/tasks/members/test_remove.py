@@ -1,7 +1,5 @@
 """Whether a member can be removed safely, before and after confirmation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import nullcontext
 from dataclasses import replace

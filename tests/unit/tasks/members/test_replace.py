@@ -1,7 +1,5 @@
 """Refusals of replace-member and add-member, and finding the member to replace."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import ANY, Mock, call

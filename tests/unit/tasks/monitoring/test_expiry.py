@@ -1,7 +1,5 @@
 """Which certificates are in use, which of them expire, and how to renew them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path

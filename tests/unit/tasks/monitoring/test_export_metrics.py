@@ -3,8 +3,6 @@
 The script reads the validity dates without openssl.
 """
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

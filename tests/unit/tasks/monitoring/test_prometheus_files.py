@@ -3,8 +3,6 @@
 tests/lab/monitoring/test_monitoring.py checks them with the real programs.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from datetime import UTC, datetime, timedelta

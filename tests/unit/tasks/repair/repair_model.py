@@ -5,8 +5,6 @@ planner. A step that would fail, hang or do harm on real hosts fails an assertio
 Whether recover accepts a state is decided by the task's own code.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace

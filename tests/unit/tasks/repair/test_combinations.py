@@ -1,7 +1,5 @@
 """Every combination of faults has a plan whose routes work on an independent model."""
 
-from __future__ import annotations
-
 import random
 from copy import deepcopy
 from itertools import combinations_with_replacement, product

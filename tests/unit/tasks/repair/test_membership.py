@@ -1,7 +1,5 @@
 """Which members count toward the quorum, if config.yaml and the cluster disagree."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdops.errors import Reason

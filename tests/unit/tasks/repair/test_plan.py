@@ -4,8 +4,6 @@ test_combinations.py checks the common faults against a model. This table pins
 the choice of task, and covers the runtimes and faults that the model does not have.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from types import SimpleNamespace

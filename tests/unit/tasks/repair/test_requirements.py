@@ -1,7 +1,5 @@
 """The plan knows what its tasks require: voters, space, and hosts that respond."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A fleet in which some hosts fail."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Entry N of the WAL is a put that creates revision N. A copy is the entries up to
 point, plus the revisions at which it is wrong.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import partial
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What a restore does for applications once the data is restored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

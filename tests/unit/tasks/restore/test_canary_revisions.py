@@ -1,7 +1,5 @@
 """The canary's writes do not count as lost, and every other write does."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The choice of data keeps every readable write with its right value, or refuses."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from types import SimpleNamespace

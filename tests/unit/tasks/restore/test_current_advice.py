@@ -1,7 +1,5 @@
 """Advice to restore is dropped during and after a restore."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

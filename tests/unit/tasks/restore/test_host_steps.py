@@ -1,7 +1,5 @@
 """The first revision after a restore, and the timeouts of its host steps."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Starting a restored cluster whose election ends in the middle of a poll."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """When the rescue backup may wait, and when the old leader's database is enough."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which leases a restore or recovery ends, and what becomes of their keys."""
 
-from __future__ import annotations
-
 import gzip
 import shutil
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """What a member's files show about its last writes, and how that is reported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The state of the cluster whose data a restore is about to replace."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

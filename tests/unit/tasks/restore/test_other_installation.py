@@ -1,7 +1,5 @@
 """What restore and recover report about a stopped etcd that another tool set up."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

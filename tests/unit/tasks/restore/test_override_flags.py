@@ -1,7 +1,5 @@
 """--trust-wal and --take-over reach the code that they override."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from inspect import unwrap
 from unittest.mock import MagicMock, Mock

@@ -1,7 +1,5 @@
 """Which users and permissions a restored cluster gets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The steps after a restore, and the changes to users and roles in its plan."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

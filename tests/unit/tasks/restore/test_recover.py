@@ -1,7 +1,5 @@
 """recover on fake hosts: refusals, rollbacks, and resuming an interrupted run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace

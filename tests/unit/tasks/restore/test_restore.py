@@ -1,7 +1,5 @@
 """restore and restore-undo on fake hosts, especially after an interruption."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace

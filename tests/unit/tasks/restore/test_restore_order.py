@@ -1,7 +1,5 @@
 """The order of a restore's steps, where it decides who can reach the new cluster."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest.mock import MagicMock
 

@@ -1,7 +1,5 @@
 """Reasons to refuse a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

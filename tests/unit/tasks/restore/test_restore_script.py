@@ -1,7 +1,5 @@
 """restore.sh and clean-host.sh, run on a fake host."""
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Parsing of the source arguments of `inv restore`."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from inspect import unwrap
 from pathlib import Path

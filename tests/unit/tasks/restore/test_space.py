@@ -1,7 +1,5 @@
 """A restore or recovery refuses before it asks if a host has too little space."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """What a restore from a stale project directory revokes and reports."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The steps that replace a cluster's data, on fake hosts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext

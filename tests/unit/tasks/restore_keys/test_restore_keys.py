@@ -1,7 +1,5 @@
 """restore-keys: which keys it writes or skips, and how it batches them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Writing old keys back without overwriting what clients have written since."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from types import SimpleNamespace
 

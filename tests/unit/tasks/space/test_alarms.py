@@ -1,7 +1,5 @@
 """Tasks during an alarm, when the cluster rejects writes but still has a quorum."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How long `inv compact` waits for the members."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock, call
 
 import pytest

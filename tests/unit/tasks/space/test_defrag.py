@@ -1,7 +1,5 @@
 """The order of defragmentations and health checks."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

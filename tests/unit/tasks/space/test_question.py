@@ -1,7 +1,5 @@
 """What `space` does before it discards the history: confirmation and a backup."""
 
-from __future__ import annotations
-
 import sys
 from inspect import unwrap
 from types import SimpleNamespace

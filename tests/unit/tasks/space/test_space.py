@@ -1,7 +1,5 @@
 """Comparing member data, reading database sizes, and finding alarms."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """What health, status and doctor print about a repair, and what it costs them."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Formatting and following of journal lines."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

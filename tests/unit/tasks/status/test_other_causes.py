@@ -1,7 +1,5 @@
 """The faults that only a host's facts or a port test reveal."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Logs, binaries and hints for an etcd pod that kubeadm manages."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -1,7 +1,5 @@
 """The ssh command that `inv ssh` runs."""
 
-from __future__ import annotations
-
 import shlex
 from types import SimpleNamespace
 from typing import Any

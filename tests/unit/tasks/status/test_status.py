@@ -1,7 +1,5 @@
 """Output of `status`: the headline, member rows, certificates and backups."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

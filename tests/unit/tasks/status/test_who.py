@@ -1,7 +1,5 @@
 """Per-client totals from real WALs, and slow requests from a real journal."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 from collections import Counter

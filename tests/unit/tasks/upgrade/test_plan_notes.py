@@ -1,7 +1,5 @@
 """The notes that the upgrade plan shows for each step."""
 
-from __future__ import annotations
-
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.tasks.upgrade import plan_notes
 from tests.support.builders.cluster_state import config

@@ -1,7 +1,5 @@
 """Raft log inspection during an upgrade, and forcing new Raft snapshots."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -3,8 +3,6 @@
 There is no rollback if the old release may be unable to start.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Choosing, planning and resuming upgrades, and refusals between their steps."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

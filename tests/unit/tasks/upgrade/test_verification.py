@@ -1,7 +1,5 @@
 """Which members an upgrade restarts, and what it accepts as proof of success."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import replace

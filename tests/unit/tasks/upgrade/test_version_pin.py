@@ -1,7 +1,5 @@
 """Which member is removed when the version pin is released."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock, call
 
 import pytest

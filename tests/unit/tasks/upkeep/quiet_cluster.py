@@ -1,7 +1,5 @@
 """The upkeep state of a cluster in which no job is due."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

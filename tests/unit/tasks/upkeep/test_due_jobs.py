@@ -1,7 +1,5 @@
 """When each upkeep job is due, and that it is not due again right after it ran."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """upkeep --test-notification, against a monitoring service on 127.0.0.1."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The text is never interpreted. A failed delivery gives a warning that does not r
 the secret in the URL.
 """
 
-from __future__ import annotations
-
 import email.message
 import http.client
 import re

@@ -1,7 +1,5 @@
 """The command that the upkeep timer or cron job runs."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from datetime import UTC, datetime

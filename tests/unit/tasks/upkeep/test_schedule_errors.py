@@ -1,7 +1,5 @@
 """What upkeep.schedule reports when its test run fails."""
 
-from __future__ import annotations
-
 from etcdops.tasks.upkeep import schedule
 
 

@@ -1,7 +1,5 @@
 """How upkeep handles a locked cluster and failed jobs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace

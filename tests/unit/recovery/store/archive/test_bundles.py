@@ -1,7 +1,5 @@
 """Which segments go into a bundle, and when they are deleted."""
 
-from __future__ import annotations
-
 import gzip
 from dataclasses import replace
 

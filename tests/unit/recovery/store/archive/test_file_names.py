@@ -1,7 +1,5 @@
 """File names in the WAL archive, and the ranges that they form."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 

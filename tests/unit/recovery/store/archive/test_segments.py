@@ -1,7 +1,5 @@
 """The binary format of a segment, and what counts as damage."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The only etcdops code that the reader uses is the bbolt and protobuf parsers.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Archiving members' WALs to the store, using the real host script."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import threading

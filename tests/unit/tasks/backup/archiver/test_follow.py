@@ -1,7 +1,5 @@
 """Notifications from backup --follow, and how upkeep treats the WAL archive."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import nullcontext, suppress
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Which entries are missing from the archive, and which backup it can start from."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the maintenance of the WAL archive bundles and deletes."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from datetime import timedelta
 from pathlib import Path

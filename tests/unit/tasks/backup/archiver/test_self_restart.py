@@ -1,7 +1,5 @@
 """After an error, backup --follow behaves as if it had been restarted."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import MagicMock, Mock

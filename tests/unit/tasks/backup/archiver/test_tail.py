@@ -1,7 +1,5 @@
 """Which entries of a member's WAL become segments, with the WAL in memory."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Which deletion restore-keys undoes if the operator names no source."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """snapshot.changes: its text and JSON output, and the commands that it suggests."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import datetime, timedelta

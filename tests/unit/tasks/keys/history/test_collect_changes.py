@@ -1,7 +1,5 @@
 """Collecting changes and their writers from a WAL."""
 
-from __future__ import annotations
-
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.recovery.execution.executor import Executor

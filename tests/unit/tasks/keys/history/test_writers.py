@@ -1,7 +1,5 @@
 """Identifying the client that wrote a revision, and the ambiguous cases."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
