@@ -21,6 +21,7 @@ from etcdops.cli.task import Run, exit_on_failure, task
         "journal": "Record results in this file outside the clone, and resume from it",
         "retry": "For CI: accept a few failed tests if each then passes on its own",
         "coverage": "Measure branch coverage, and add it to that of earlier runs",
+        "python": "Run the unit and CLI tests with this Python version, such as 3.15",
         "gate": "Run .ci/run and the slow tests that a release's commit must pass",
     },
 )
@@ -31,6 +32,7 @@ def test(
     journal: str = "",
     retry: bool = False,
     coverage: bool = False,
+    python: str = "",
     gate: bool = False,
 ) -> None:
     """Run the etcdops test suite (for developers).
@@ -44,7 +46,14 @@ def test(
     from .testing import test
 
     code = test(
-        run, tier, part, journal=journal, retry=retry, coverage=coverage, gate=gate
+        run,
+        tier,
+        part,
+        journal=journal,
+        retry=retry,
+        coverage=coverage,
+        python=python,
+        gate=gate,
     )
     exit_on_failure(code)
 

@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -330,3 +331,24 @@ def test_missing_packages_are_installed_in_one_announced_step(
         ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
     ]
     assert f"installing {', '.join(packages)}\n" in capsys.readouterr().err
+
+
+def test_other_python_runs_the_unit_and_cli_tests_in_its_own_checkout(
+    run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failing = Mock(return_value=1)
+    monkeypatch.setattr(testing, "_pytest", failing)
+    monkeypatch.setattr(
+        testing.other_python, "checkout_with", lambda _, version: nullcontext(version)
+    )
+    assert testing.test(run, "", "", python="3.15") == 1
+    _, arguments, checkout = failing.call_args.args
+    assert (arguments[:3], checkout) == (["tests/unit", "tests/cli", "-m"], "3.15")
+
+
+@pytest.mark.parametrize(("tier", "python"), [("lab", "3.15"), ("", "../3.15")])
+def test_invalid_use_of_another_python_is_rejected(
+    run: Run, fake: Pytest, tier: str, python: str
+) -> None:
+    with pytest.raises(UsageError, match="--python"):
+        testing.test(run, tier, "", python=python)
