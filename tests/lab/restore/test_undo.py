@@ -72,9 +72,12 @@ def test_no_write_is_lost_by_an_undo_or_a_crash_during_an_outage(
 
 
 @pytest.fixture
-def ours(project: NewProject, request: pytest.FixtureRequest) -> Project:
-    """A cluster that has later writes than its backup."""
-    new = project(version=getattr(request, "param", VERSION))
+def ours(project: NewProject) -> Project:
+    return with_later_writes(project())
+
+
+def with_later_writes(new: Project) -> Project:
+    """Deploy a cluster that has later writes than its backup."""
     new.inv("deploy").ok()
     kept.fill(new, "backed-up")
     new.inv("backup").ok()
@@ -83,28 +86,31 @@ def ours(project: NewProject, request: pytest.FixtureRequest) -> Project:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("ours", ["3.4.23", OLD, VERSION], indirect=True)
+@pytest.mark.parametrize("version", ["3.4.23", OLD, VERSION])
 def test_writes_after_the_rescue_backup_are_restored_until_the_data_is_dropped(
-    ours: Project, hosts: Hosts
+    project: NewProject, hosts: Hosts, version: str
 ) -> None:
+    """With two members, the rescue backup is taken while the cluster still runs."""
+    names = list(NAMES[:2])
+    ours = with_later_writes(project(version=version, members=members(*names)))
     rescued = kept.keys(ours)
-    for name in NAMES:
+    for name in names:
         hosts.hold(name, "flock", when=FIRST_STEP_AFTER_STAGING)
     run = ours.start("restore", "latest", "--yes")
-    reached(ours, NAMES)
+    reached(ours, names)
     kept.fill(ours, "last")
     last = kept.revision(ours)
     ours.etcdctl("etcd01", "role add added-last")
     everything = kept.keys(ours)
     hosts.each("rm -f /run/etcdops-hold")
     run.end().ok()
-    hosts.each("rm /usr/local/sbin/flock")
+    hosts.each("rm /usr/local/sbin/flock", names)
 
     aside, hint = printed_aside(ours)
     assert MAY_BE_MISSING not in hint
     (rescue,) = (ours.directory / "backups").glob("*-rescue.json")
     assert f"-r{last}-" not in rescue.name
-    if ours.config["cluster"]["version"] != "3.4.23":  # which reuses revisions
+    if version != "3.4.23":  # which reuses revisions
         ours.inv("restore", f"--revision={last}", "--dry-run").ok()
         changes = ours.inv("snapshot.changes", "--since=1h", "--json").ok()
         assert f"since {rescue.stem}" in changes.stderr
