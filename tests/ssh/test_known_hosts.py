@@ -58,7 +58,7 @@ def test_full_disk_leaves_no_partial_key(tmp_path: Path) -> None:
         " etcdops.remote.ssh.known_hosts import *\nsignal.signal(signal.SIGXFSZ,"
         " signal.SIG_IGN); resource.setrlimit(resource.RLIMIT_FSIZE, (49, 49))\ntry:"
         " KnownHosts(Path(sys.argv[1]), accept_new=True).check('host2',"
-        " HostKey('ssh-ed25519', b'key b'))\nexcept HostError as error: print(error)"
+        " HostKey('ssh-ed25519', b'key b'))\nexcept LoginFailed as error: print(error)"
     )
     command = [sys.executable, "-c", code, str(file)]
     done = subprocess.run(

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.wal_entries import Request
@@ -214,7 +214,7 @@ class WalReplay[R: Replayer]:
         trusts_wal: bool,
         striding: Striding | None = None,
     ) -> None:
-        self.replayer = replayer
+        self.replayer: Final = replayer
         self._striding = striding
         self.base = replay_input.base
         self.origin = replay_input.origin
