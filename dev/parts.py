@@ -62,7 +62,7 @@ class Part:
 def pack(seconds: Seconds, count: int) -> list[dict[str, int]]:
     """Distribute the tests over ``count`` parts, each bundle to the shortest part.
 
-    The crash matrix is distributed first, so that every part gets some of its cases.
+    The crash matrix is distributed first, so that its cases are spread evenly.
     """
     parts: list[dict[str, int]] = [{} for _ in range(count)]
     for bundle in sorted(_bundles(seconds), key=_packing_order):

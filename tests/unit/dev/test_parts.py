@@ -44,9 +44,11 @@ def test_no_part_is_too_long(packed: list[dict[str, int]]) -> None:
     assert longest <= MAX_PART_SECONDS, "raise PARTS in dev/parts.py"
 
 
-def test_every_part_includes_crash_matrix_cases(packed: list[dict[str, int]]) -> None:
-    for part in packed:
-        assert CRASH_MATRIX & parts.by_file(part).keys()
+def test_crash_matrix_is_spread_over_the_parts(packed: list[dict[str, int]]) -> None:
+    counts = [
+        sum(parts.file_of(test) in CRASH_MATRIX for test in part) for part in packed
+    ]
+    assert max(counts) - min(counts) <= 1 <= max(counts)
 
 
 def test_pytest_selects_the_part(packed: list[dict[str, int]]) -> None:
