@@ -11,6 +11,7 @@ from etcdops import paths
 from etcdops.paths import ROOT
 from tests.support.cluster import alarms, kept
 from tests.support.cluster.advice import expected_route, printed_routes
+from tests.support.cluster.archiver import hinted
 from tests.support.cluster.certificates import end, expire, expire_cas, old_authorities
 from tests.support.cluster.crashes import crash_with
 from tests.support.cluster.members import FIVE, address
@@ -64,11 +65,24 @@ def test_one_status_is_enough_after_an_outage_and_after_a_total_loss(outage):
     assert outage.follow(steps) == ["replace-member"]
     assert_repaired(project)
 
+    project.hosts.each(f"rm -rf {paths.STATE_DIR}/aside-*")
     outage.cause("empty", "empty", "empty")
     heading, steps = expected_route(outage.plan())
     assert phrase("writes after ") in heading
     assert outage.follow(steps) == ["restore"]
     assert_repaired(project, ["/backed-up"])
+
+
+@pytest.mark.slow
+def test_writes_that_only_a_replaced_member_has_are_not_dropped(outage):
+    project = outage.project
+    deploy(project)
+    outage.cause("damaged")
+    assert outage.follow(expected_route(outage.plan())[1]) == ["replace-member"]
+    outage.cause("empty", "empty", "empty")
+    said = project.inv("restore", "latest", "--yes").failed(3).stderr
+    project.inv(*hinted(said, "restore --from-set-aside"), "--yes").ok()
+    assert_repaired(project)
 
 
 @pytest.mark.slow
