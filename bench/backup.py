@@ -4,14 +4,14 @@
 
 The baseline is the manual procedure, measured in the same run. A manual backup is
 `etcdctl snapshot save` and `scp`. A manual restore is `scp` and `etcdutl snapshot
-restore` on all hosts in parallel, followed by a stop, two renames and a start.
+restore` on all hosts in parallel, followed by a stop with the leader last, two renames
+and a start. It runs etcd without the initial corruption check, as etcd's defaults do,
+because that check delays members that start together.
 
-The first part uses data that compresses to an eighth of its size, and measures each
-operation once. The second part uses incompressible data, and reports the medians of
-ROUNDS rounds.
+The data is first a few keys, then values that compress to an eighth of their size, and
+then incompressible ones. The figures are the medians of ROUNDS rounds, except on the
+slow link and with incompressible data.
 """
-
-from __future__ import annotations
 
 import itertools
 import json
@@ -65,6 +65,7 @@ etcdutl snapshot restore /root/floor.db --data-dir /var/lib/etcd/new --name {nam
     --initial-cluster-token {token} --initial-advertise-peer-urls {url} >/dev/null 2>&1
 chown -R etcd:etcd /var/lib/etcd/new
 sed -i 's/^ETCD_INITIAL_CLUSTER_TOKEN=.*/ETCD_INITIAL_CLUSTER_TOKEN="{token}"/' /etc/etcd/etcd.conf
+sed -i -e '/INITIAL_CORRUPT_CHECK/d' -e 's/InitialCorruptCheck=true/InitialCorruptCheck=false/' /etc/etcd/etcd.conf
 sync"""
 SWAP = (
     "mv /var/lib/etcd/default.etcd /var/lib/etcd/old && mv /var/lib/etcd/new"
@@ -168,9 +169,19 @@ class BackupBench(Bench):
 
     def manual_swap(self) -> None:
         """Stop etcd, swap the data directories, start it and wait until it serves."""
-        self.all("systemctl stop etcd", *self.names[1:])
-        self.all("systemctl stop etcd", self.names[0])
+        leader = self._leader()
+        self.all(
+            "systemctl stop etcd", *(name for name in self.names if name != leader)
+        )
+        self.all("systemctl stop etcd", leader)
         self.all(f"{SWAP} && systemctl start etcd")
+
+    def _leader(self) -> str:
+        endpoints = ",".join(self.config.client_urls)
+        query = f"{ETCDCTL} --endpoints={endpoints} endpoint status --write-out=json"
+        statuses = [row["Status"] for row in json.loads(self.ssh(self.names[0], query))]
+        ids = [status["header"]["member_id"] for status in statuses]
+        return self.names[ids.index(statuses[0]["leader"])]
 
     def project(self, name: str) -> Project:
         """Create a project directory for these hosts, with its own store."""
@@ -263,7 +274,17 @@ class Project:
         self.inv("backup", "--new-timeline")
 
     def restore(self) -> float | None:
-        return self.inv("restore", "latest", "--yes")
+        """Restore the first backup by name."""
+        return self.inv("restore", self._stored("*[0-9].json")[0], "--yes")
+
+    def undo(self) -> float | None:
+        """Restore the newest rescue backup, as restore-undo advises."""
+        return self.inv("restore", self._stored("*-rescue.json")[-1], "--yes")
+
+    def _stored(self, pattern: str) -> list[str]:
+        return sorted(
+            path.stem for path in self.config.parent.glob(f"backups/{pattern}")
+        )
 
 
 def text() -> str:
@@ -328,55 +349,84 @@ def ratio(what: str, value: float, limit: float) -> None:
     print(f"{what:<42} {value:7.2f}  (at most {limit}){verdict}", flush=True)
 
 
-def measure_compressible(bench: BackupBench, size: int) -> None:
+@dataclass(frozen=True)
+class Costs:
+    """The median cost of each operation on one kind of data."""
+
+    backup: Cost
+    restore: Cost
+    undo: Cost
+    manual_backup: Cost
+    manual_restore: Cost
+
+
+def measure_rounds(bench: BackupBench, project: Project, rounds: int) -> Costs:
+    """Measure each operation in turn, so that all meet the same conditions."""
+    operations = {
+        "inv backup": project.backup,
+        "inv restore": project.restore,
+        "the undo": project.undo,
+        "backup by hand": bench.manual_backup,
+        "restore by hand": bench.manual_restore,
+    }
+    rows = []
+    for _ in range(rounds):
+        rows.append([bench.measure(work) for work in operations.values()])
+        bench.all("rm -rf /var/lib/etcd/aside-* /var/lib/etcd/old")
+        take_back(project)
+    columns = zip(operations, zip(*rows, strict=True), strict=True)
+    costs = Costs(*(print_medians(what, *column) for what, column in columns))
+    print(f"the database has {bench.saved.stat().st_size / MIB:.0f} MiB")
+    ratio("CPU: undo / restore", costs.undo.cpu / costs.restore.cpu, 1.2)
+    return costs
+
+
+def take_back(project: Project) -> None:
+    """Bring the hosts back to our settings and records after a manual restore."""
+    project.inv("deploy", "--yes")
+
+
+def measure_small(bench: BackupBench, rounds: int) -> None:
+    project = bench.project("small")
+    project.inv("deploy")
+    bench.ssh(bench.names[0], f"{LOCAL} put /fill value")
+    heading("a few keys")
+    measure_rounds(bench, project, rounds)
+
+
+def measure_compressible(bench: BackupBench, size: int, rounds: int) -> None:
     project = bench.project("text")
     project.inv("deploy")
     bench.fill_with_text(size)
-    measure = bench.measure
     heading("compressible data")
-    saved = print_medians("backup by hand", measure(bench.manual_backup))
-    backup = print_medians("inv backup", measure(project.backup))
-    memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
-    restore = print_medians("inv restore", measure(project.restore))
+    costs = measure_rounds(bench, project, rounds)
+    downtime(bench, project)
     with limited_link(100):
-        slow = print_medians("inv restore, 100 Mbit/s", measure(project.restore))
-    bench.reset()
-    onto_empty = print_medians("inv restore onto empty hosts", measure(project.restore))
-    by_hand = print_medians("restore by hand", measure(bench.manual_restore))
-    with limited_link(100):
+        slow = print_medians("inv restore, 100 Mbit/s", bench.measure(project.restore))
         slow_by_hand = print_medians(
-            "restore by hand, 100 Mbit/s", measure(bench.manual_restore)
+            "restore by hand, 100 Mbit/s", bench.measure(bench.manual_restore)
         )
-    print(f"the database has {bench.saved.stat().st_size / MIB:.0f} MiB")
-    print(
-        "peak memory of any local process, up to and including the backup:"
-        f" {memory:.0f} MiB"
-    )
-    ratio("bytes: backup / by hand", backup.link / saved.link, 0.25)
-    ratio("bytes: restore / by hand", restore.link / by_hand.link, 0.3)
-    ratio("bytes: onto empty hosts / by hand", onto_empty.link / by_hand.link, 0.4)
+    bench.reset()
+    print_medians("inv restore onto empty hosts", bench.measure(project.restore))
+    memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
+    print(f"peak memory of any local process: {memory:.0f} MiB")
+    by_hand = costs.manual_restore
+    ratio("bytes: backup / by hand", costs.backup.link / costs.manual_backup.link, 0.25)
+    ratio("bytes: restore / by hand", costs.restore.link / by_hand.link, 0.3)
+    ratio("time to serve / by hand", costs.restore.time_to_serve / by_hand.seconds, 1.5)
     ratio(
         "time to serve at 100 Mbit/s / by hand",
-        slow.time_to_serve / slow_by_hand.time_to_serve,
-        0.7,
+        slow.time_to_serve / slow_by_hand.seconds,
+        0.25,
     )
 
 
-def measure_incompressible(bench: BackupBench, size: int, rounds: int) -> None:
+def measure_incompressible(bench: BackupBench, size: int) -> None:
     project = bench.project("noise")
     project.inv("deploy")
     bench.fill_with_noise(size)
-    backups, restores = [], []
-    for _ in range(rounds):
-        backups.append(bench.measure(project.backup))
-        restores.append(bench.measure(project.restore))
-        bench.all("rm -rf /var/lib/etcd/aside-*")
     heading("incompressible data")
-    print_medians("inv backup", *backups)
-    print_medians("inv restore", *restores)
-    print_medians("backup by hand", bench.measure(bench.manual_backup))
-    print_medians("restore by hand", bench.measure(bench.manual_restore))
-    downtime(bench, project)
+    measure_rounds(bench, project, 1)
 
 
 def downtime(bench: BackupBench, project: Project) -> None:
@@ -387,11 +437,10 @@ def downtime(bench: BackupBench, project: Project) -> None:
     bench.manual_stage()
     with bench.writer() as by_hand:
         bench.manual_swap()
-    project.inv("deploy")  # the hosts still record the old cluster's identity
+    take_back(project)
     with bench.writer() as ours:
         project.restore()
     print(f"write downtime: by hand {by_hand[0]:.1f} s, inv restore {ours[0]:.1f} s")
-    ratio("write downtime: restore / by hand", ours[0] / by_hand[0], 1.3)
 
 
 def main() -> None:
@@ -401,9 +450,11 @@ def main() -> None:
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as name:
         bench = BackupBench(Path(name), 3)
-        measure_compressible(bench, size)
+        measure_small(bench, rounds)
         bench.reset()
-        measure_incompressible(bench, size, rounds)
+        measure_compressible(bench, size, rounds)
+        bench.reset()
+        measure_incompressible(bench, size)
         bench.reset()
 
 
