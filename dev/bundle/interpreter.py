@@ -17,7 +17,7 @@ OMITTED = shutil.ignore_patterns(
     *("test", "_test*", "_ctypes_test*", "_xxtest*", "xx*"),
     # These would need additional libraries. The uuid module works without _uuid.
     *("curses", "_curses*", "readline.*", "tkinter", "_tkinter*", "_uuid.*"),
-    *("zstd", "_zstd.*"),
+    *("zstd", "_zstd.*", "profiling", "_remote_debugging.*"),
 )
 # Replaces conda-forge's build directory below /home/conda. OpenSSL loads its
 # configuration and modules from this path, so it must be one that only root can create.
