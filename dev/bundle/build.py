@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 DIST = ROOT / "dist"
 PAYLOAD = Path(__file__).with_name("payload")
 SITE_PACKAGES = f"{interpreter.STDLIB}/site-packages"
-MAX_SIZE = 60_000_000  # bytes
+MAX_SIZE = 70_000_000  # bytes, including ICU where it is needed
 # boto3 ships a model for every AWS service. S3 and its credential providers need only
 # these.
 AWS_SERVICES = {"s3", "signin", "sso", "sso-oidc", "sts"}
