@@ -271,7 +271,9 @@ class AccessCutover:
         today = self._today
         for client in self._to_update:
             self._grant(run, client, permissions.grants(client, access, today))
-        if self.missing_users and self.ends_on:
+        # If the snapshot has users of its own, losing later ones is the purpose of a
+        # rollback, for example after a break-in. They were listed beforehand.
+        if self.missing_users and self.ends_on and not self.restored.on:
             self.failures.append(self._missing_users_reason)
 
     def _set_authentication(self, access: Access) -> None:

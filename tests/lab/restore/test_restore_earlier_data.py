@@ -113,7 +113,7 @@ def test_recover_loses_no_write_if_every_database_is_damaged(
     found = new.inv("snapshot.changes", "--since=1h").ok().stdout
     assert f"--revision={revision}" in found
     plan = new.inv(*advice, "--dry-run").ok()
-    assert phrase("unconfirmed") in plan.stderr
+    assert f"{len(keys)} keys" in plan.stderr
     new.inv(*advice, "--yes").ok()
     for name in NAMES:
         assert kept.keys(new, name) == keys
@@ -128,6 +128,7 @@ def test_damage_is_found_while_systemd_keeps_restarting_etcd(
     """Most of the time, an etcd process exists and has not failed yet."""
     new = project().deployed()
     kept.fill(new, "early")
+    keys = kept.keys(new)
     hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd")
     hosts.each(START_SLOWLY + DAMAGE_DATABASE)
     restarts = "systemctl show -P NRestarts etcd"
@@ -135,7 +136,7 @@ def test_damage_is_found_while_systemd_keeps_restarting_etcd(
 
     for _ in range(3):
         advice = printed(new.inv("status").stderr, "recover")
-        assert phrase("unconfirmed") in new.inv(*advice, "--dry-run").ok().stderr
+        assert f"{len(keys)} keys" in new.inv(*advice, "--dry-run").ok().stderr
 
 
 @pytest.mark.slow
