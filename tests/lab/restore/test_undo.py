@@ -199,5 +199,5 @@ def test_undo_after_an_upgrade_uses_the_release_that_wrote_the_data(
     ours.inv("upgrade", f"--to={VERSION}", "--yes").ok()
     ours.inv("config", "release.archive", str(hosts.archive(VERSION))).ok()
     done = undo(ours)
-    assert OLD not in done.stderr and phrase("Left to do") not in done.stderr
+    assert OLD not in done.stderr and "etcd 3.5.30" in done.stderr
     assert kept.keys(ours) == everything
