@@ -51,7 +51,7 @@ def test_deploy_does_not_replace_a_lost_cluster_at_a_terminal(project, hosts):
     cluster.inv("backup").ok()
     hosts.each("systemctl stop etcd")
     plan = cluster.inv("restore", "latest", "--dry-run").ok()
-    assert phrase("may be newer than this backup") in plan.stderr
+    assert phrase("no member is responding") in plan.stderr
     hosts.bare()
     before = hosts.listing()
     assert cluster.terminal("deploy", answers={}).code == 3
