@@ -19,7 +19,7 @@ from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.credentials import ROOT, Credentials
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.pki import passwords
+from etcdops.pki import auth_record, passwords
 from etcdops.pki.auth_record import AuthRecord
 from etcdops.remote.cluster import auth_state
 from etcdops.remote.hosts import preflight
@@ -140,6 +140,10 @@ def manual_users(run: Run, access: Access) -> list[str]:
     return [user for user in users if user != RESCUE_USER]
 
 
+def _record_line(run: Run) -> str:
+    return f"here  write {run.config.pki.dir}/{auth_record.FILE}"
+
+
 def record_enabled(run: Run, access: Access) -> None:
     record = AuthRecord(enabled=True, users=tuple(manual_users(run, access)))
     record.write(run.keystore.directory)
@@ -174,7 +178,7 @@ def enable_steps(run: Run, access: Access) -> list[Step]:
         Step([], lambda: _test_access(run)),
         etcdctl_step(run, "user", "delete", RESCUE_USER),
         Step([], lambda: _delete_rescue_file(run)),
-        Step([], lambda: record_enabled(run, access)),
+        Step([_record_line(run)], lambda: record_enabled(run, access)),
     ]
     return [
         Step([], prepare),
@@ -248,23 +252,22 @@ def auth_disable(run: Run) -> None:
         f"Every client {who} will be able to read and write all keys in cluster"
         f" {run.config.cluster.name}"
     )
-    step = etcdctl_step(run, "auth", "disable")
-    if (
-        execute_plan(
-            run,
-            [step],
-            lambda: run.confirm(question),
-            effects=[ClientImpact.INTERRUPTION],
-        )
-        is None
-    ):
+
+    def check_and_record() -> None:
+        if auth_state.is_on(run):
+            raise Unhealthy(
+                "authentication was turned off, but is still on for some members",
+                hint="`inv status`",
+            )
+        record_disabled(run)
+
+    steps = [
+        etcdctl_step(run, "auth", "disable"),
+        Step([_record_line(run)], check_and_record),
+    ]
+    effects = [ClientImpact.INTERRUPTION]
+    if execute_plan(run, steps, lambda: run.confirm(question), effects=effects) is None:
         return
-    if auth_state.is_on(run):
-        raise Unhealthy(
-            "authentication was turned off, but is still on for some members",
-            hint="`inv status`",
-        )
-    record_disabled(run)
     run.ui.result("authentication is off; users and roles are kept")
 
 

@@ -66,8 +66,10 @@ def write_monitoring(run: Run, directory: str, *, unenforced: bool = False) -> N
         unenforced or has_certificate(run.keystore, path)
     ):
         steps = _enforcement_steps(run)
-    shown = f"here  write the missing or outdated files in {path}"
-    execute_plan(run, [*steps, Step([shown], lambda: _write(run, path))], effects=())
+    lines = [f"here  write the missing or outdated files in {path}"]
+    if needs_certificate(config) and not has_certificate(run.keystore, path):
+        lines.insert(0, f"here  issue a certificate for Prometheus in {config.pki.dir}")
+    execute_plan(run, [*steps, Step(lines, lambda: _write(run, path))], effects=())
 
 
 def _enforcement_steps(run: Run) -> list[Step]:

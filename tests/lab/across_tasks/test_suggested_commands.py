@@ -85,7 +85,7 @@ def test_printed_commands_work_in_a_shell(
     # Use a separate etcdctl, locally and as on another machine.
     own = example("etcdctl", "--cacert").replace("10.0.0.11", address)
     assert "started, etcd01" in type_in_shell(cluster, own)
-    cluster.inv("auth-enable", "--yes").ok()  # client.add would lock out Kubernetes
+    cluster.inv("del", key.decode(), "--yes").ok()  # or Kubernetes would be locked out
     type_in_shell(cluster, example("etcdctl", "--for=env"))
     variables = "sed 's,/etc/laptop,pki/clients/laptop,' pki/clients/laptop/etcd.env"
     put = f'set -a; eval "$({variables})"; etcdctl put /school/a b'

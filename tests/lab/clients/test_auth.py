@@ -99,6 +99,7 @@ def is_on(project: Project) -> bool:
 
 def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
     rescue = "etcdops-rescue"
+    record = "here  write pki/authentication.json"
     words = [
         "user add root",
         f"user add {rescue}",
@@ -109,7 +110,7 @@ def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
         f"etcd01  etcdctl {command}"
         for command in (*words, "auth enable", f"user delete {rescue}")
     ]
-    assert open_.inv("auth-enable", "--dry-run").ok().lines == before
+    assert open_.inv("auth-enable", "--dry-run").ok().lines == [*before, record]
     open_.refuses(
         3, phrase("will reject clients"), task=["auth-enable"], kind="no-terminal"
     )
@@ -125,7 +126,8 @@ def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
     assert again.startswith(NOTHING_TO_DO) and BY_CERTIFICATE in again
 
     assert open_.inv("auth-disable", "--dry-run").ok().lines == [
-        "etcd01  etcdctl auth disable"
+        "etcd01  etcdctl auth disable",
+        record,
     ]
     open_.inv("auth-disable").failed(3, phrase("with a certificate from its CA"))
     assert "no-terminal" in open_.refusal_kinds()
@@ -133,7 +135,7 @@ def test_authentication_is_enabled_and_disabled(open_: Project) -> None:
     open_.inv("auth-disable", "--yes").ok()
     assert not is_on(open_)
     lines = open_.inv("auth-enable", "--dry-run").ok().lines
-    assert lines == before[1:]  # root already exists
+    assert lines == [*before[1:], record]  # root already exists
 
 
 def test_auth_enable_refuses_to_risk_a_lockout(cluster: Project, hosts: Hosts) -> None:

@@ -205,6 +205,7 @@ ENABLE = [
     GRANT.replace("role root", "role etcdops-rescue"),
     "etcdctl auth enable",
     "etcdctl user delete etcdops-rescue",
+    "here  write pki/authentication.json",
 ]
 OPS_GRANT = GRANT.replace("role root", "role ops")
 OPS = Credentials("ops", "given")
@@ -423,7 +424,7 @@ def test_auth_enable_first_warns_about_password_clients(
         warning == "db must log in with a password once authentication is on; it is in"
         f" {tmp_path}/pki/clients/db/password"
     )
-    assert all(line.startswith("etcd01  etcdctl ") for line in lines)
+    assert all(line.startswith(("etcd01  etcdctl ", "here  ")) for line in lines)
 
 
 # Snapshots
