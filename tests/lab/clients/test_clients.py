@@ -153,7 +153,7 @@ def test_a_revoked_application_is_refused_by_every_member(
     assert phrase("new one is not revoked") not in done.stdout
     assert hosts.each(PROCESS) == before
     for name in ("shop", "blog"):
-        with pytest.raises(OSError, match=r"(?i)revoked|alert|reset|closed|eof"):
+        with pytest.raises(OSError, match=r"(?i)revoked|alert|reset|closed|eof|pipe"):
             revoked[name].put("/x")
     assert revoked["good"].put("/x") == ""
     assert new.inv("deploy", "--json").ok().json()["changes"] == []

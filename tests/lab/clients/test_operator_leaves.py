@@ -40,7 +40,7 @@ def test_former_operator_loses_access_and_applications_keep_it(
     )
     add_program(hosts, "curl")
     run_all(ours, "deploy", "client.add shop /shop/", "client.add former /former/")
-    run_all(ours, "client.add patroni", "auth-enable --yes", "upkeep")
+    run_all(ours, "client.add patroni", "auth-enable --yes", "monitoring", "upkeep")
     keep_files(ours, "former")
     password_file = ours.directory / "pki/clients/patroni/password"
     old_password = password_file.read_text().strip()
