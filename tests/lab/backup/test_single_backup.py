@@ -1,5 +1,7 @@
 """Protect and delete one backup from the command line."""
 
+import pytest
+
 from tests.support.cluster import scheduled_backups
 from tests.support.cluster.advice import advice
 from tests.support.hosts import Hosts, Project, members
@@ -16,6 +18,7 @@ def back_up(cluster: Project) -> str:
     return cluster.inv("backup", "--json").ok().json()["name"]
 
 
+@pytest.mark.slow
 def test_protected_backup_outlasts_every_retention(
     project: NewProject, hosts: Hosts
 ) -> None:

@@ -9,6 +9,7 @@ from tests.support.hosts import VERSION, Hosts
 from tests.support.projects import NewProject
 
 
+@pytest.mark.slow
 def test_alias_is_deployed_as_ssh_logs_in_and_git_stages_no_secret(
     project: NewProject, hosts: Hosts, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -40,6 +40,7 @@ def undo(project: Project) -> Done:
     return done
 
 
+@pytest.mark.slow
 def test_no_write_is_lost_by_an_undo_or_a_crash_during_an_outage(
     project: NewProject, hosts: Hosts
 ) -> None:

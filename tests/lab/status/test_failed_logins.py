@@ -11,6 +11,7 @@ from tests.support.projects import NewProject
     [("opspw", ""), ("opspw", "wrong"), ("stranger", "")],
     ids=["no sudo password", "wrong sudo password", "unknown user"],
 )
+@pytest.mark.slow
 def test_state_is_unknown(project: NewProject, user: str, password: str) -> None:
     ours = project(ssh={"user": user})
     ours.env["ETCDOPS_SUDO_PASSWORD"] = password

@@ -16,6 +16,7 @@ HUNG = phrase("its data directory has not responded")
 SECONDS = 25  # 10 for the diagnosis, and the rest for a busy machine
 
 
+@pytest.mark.slow
 def test_hung_data_directory_is_named_and_the_others_are_started(
     project: NewProject, hosts: Hosts
 ) -> None:
