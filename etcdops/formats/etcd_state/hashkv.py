@@ -59,11 +59,14 @@ class IncrementalHashKV:
         )
 
 
-def hash_of_file(path: Path, revision: int) -> int:
-    """Return the HashKV that etcd reports at ``revision`` for a verified database."""
+def hash_of_file(path: Path, revision: int, compacted: int = 0) -> int:
+    """Return the HashKV that etcd reports at ``revision`` for a verified database.
+
+    ``compacted`` is the revision of a compaction that is later than the file's own.
+    """
     with Database(path) as db:
         finished, scheduled = compaction(dict(db.bucket(b"meta")))
-        compacted = max(finished, scheduled)
+        compacted = max(finished, scheduled, compacted)
         # Where each key that already existed was last changed since the compaction.
         changed_at: dict[bytes, bytes] = {}
         for place, record in _records(db, revision) if compacted else ():

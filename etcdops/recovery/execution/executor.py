@@ -109,6 +109,16 @@ class Executor:
         catalog = with_hosts(stored, views, on_hosts, loss, run.now(), ids)
         return cls(backups, stored, replace(catalog, unresponsive=list(views.errors)))
 
+    def without_disputed(self) -> Executor:
+        """Return an executor that treats the disputed backups as damaged."""
+        disputed = {
+            backup.name: f"{backup.name} differs from the data of other members, so it"
+            " is restored only by name"
+            for backup in self.stored.listing.backups
+            if backup.disputed
+        }
+        return replace(self, damage=self.damage | Damage(disputed))
+
     def plan(self, target: Target) -> Plan:
         """Return the best plan that avoids known damage, or raise ``PlanRefused``."""
         if isinstance(target, AtTime):

@@ -57,7 +57,7 @@ def snapshot_at(
     backups: Backups, target: PointTarget, canary: CanaryLookup = no_canary
 ) -> Snapshot:
     """Return the cluster's entire state at a time or right after a revision."""
-    executor = Executor.with_hosts(backups, target.timeline)
+    executor = Executor.with_hosts(backups, target.timeline).without_disputed()
     while True:
         with executor.attempt():
             snapshot = _at_point(executor, executor.plan(target))
@@ -82,7 +82,7 @@ def latest_in_store(
     """Return the cluster's state after the last write in the store."""
     run = backups.run
     backups.repository.require_store()
-    executor = Executor.of_store(backups, target.timeline)
+    executor = Executor.of_store(backups, target.timeline).without_disputed()
     with explaining_refusals(executor):
         while True:
             with executor.attempt():

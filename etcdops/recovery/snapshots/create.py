@@ -16,6 +16,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
 from etcdops.formats.etcd.revision_gaps import members_behind, minority_behind
 from etcdops.formats.etcd.split_brain import find_split_brain
+from etcdops.recovery.snapshots import witness
 from etcdops.recovery.snapshots.take_snapshot import take
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.fetch_file import require_free_space
@@ -110,9 +111,8 @@ def snapshot_member(
 ) -> Manifest:
     """Save a verified snapshot of member ``name`` to ``path``.
 
-    See ``take`` for the meaning of ``quorum``. With it, if the members' revisions
-    disagree, compare their hashes, and raise ``HostError`` if a majority has different
-    data. Otherwise only this member is hashed, because hashing pauses its writes.
+    See ``take`` for the meaning of ``quorum``. With it, compare the snapshot with
+    another member, and raise ``HostError`` if a majority has different data.
     """
     status = views[name].status
     size = status.db_size if status else 0
@@ -133,15 +133,21 @@ def snapshot_member(
     if not results:
         raise results.errors[name]
     manifest = results[name]
-    names = _members_to_hash(run, views, name) if quorum else [name]
-    by_member = compare_data.query_at(run, views, manifest.revision, names)
+    has_witness = quorum and bool(witness.candidates(views, manifest))
+    if not has_witness:
+        by_member = compare_data.query_at(run, views, manifest.revision, [name])
+    elif _has_gap(run, views, name):
+        serving = quorum_and_leader.voters(views)
+        by_member = compare_data.query_at(run, views, manifest.revision, serving)
+    else:
+        by_member = witness.query(run, views, manifest, path)
     comparable = compare_data.without_incomparable_hashes(views, by_member)
     result = compare_data.compare(comparable, manifest.revision)
     if result.good and name in result.bad:
         raise HostError("its data differs from the majority's", host=name)
     if result.bad:
         run.ui.warn(f"{result.reason}; {compare_data.DIFFERS_HINT}")
-    elif len(names) > 1 and (name in result.silent or result.good == (name,)):
+    elif has_witness and (name in result.silent or result.good == (name,)):
         run.ui.warn(
             f"the data of {name} could not be compared with the other members', for"
             " example because of a compaction or an upgrade; later: `inv check-data`"
@@ -158,13 +164,11 @@ def snapshot_member(
     )
 
 
-def _members_to_hash(run: Run, views: Views, source: str) -> list[str]:
-    """Return ``source``, or all serving members if their revisions disagree."""
-    serving = [name for name, view in views.items() if view.has_quorum and view.status]
+def _has_gap(run: Run, views: Views, source: str) -> bool:
+    """Return whether the revisions show that a member has skipped writes."""
     # Always check the source: ongoing writes may have hidden its gap in ``views``.
     suspects = {source, *members_behind(views)}
-    has_gap = any(compare_data.stays_behind(run, views, name) for name in suspects)
-    return serving if has_gap else [source]
+    return any(compare_data.stays_behind(run, views, name) for name in suspects)
 
 
 def _undamaged_members(run: Run, views: Views) -> list[str]:

@@ -2,7 +2,7 @@
 
 A running etcd does not notice corruption by default: a member with a flipped byte stays
 healthy and serves that byte. However, a member applies no writes while it computes a
-hash, so routine tasks compare hashes only if a member ``stays_behind``.
+hash, so routine tasks hash all members only if one of them ``stays_behind``.
 """
 
 from collections import Counter

@@ -13,6 +13,7 @@ from tests.support.cluster import kept
 from tests.support.cluster.archiver import hinted
 from tests.support.cluster.crashes import crash_with, kill, member_dir
 from tests.support.cluster.restarts import leader
+from tests.support.cluster.wrong_value import RIGHT, WRONG, change_byte
 from tests.support.hosts import NAMES, Hosts, Project, members
 from tests.support.local_etcd import damaged_files, dead_folder
 from tests.support.local_etcd.dead_folder import replace_in
@@ -20,7 +21,6 @@ from tests.support.phrases import phrase
 from tests.support.process import Done
 from tests.support.projects import NewProject
 
-RIGHT, WRONG = "balance-1000", "balance-9000"
 PROMPT = phrase("' to continue:")
 NO_STORE = {"sftp": {"host": "127.0.0.1", "port": 1, "path": "/b"}}
 
@@ -34,19 +34,6 @@ def with_old_value(project: NewProject, **sections) -> Project:
     ours.inv("backup").ok()
     ours.inv("restore", "latest", "--yes").ok()
     return ours
-
-
-def change_byte(hosts: Hosts, name: str) -> None:
-    """Change the value in place, so that a running etcd serves the wrong one."""
-    database = member_dir(hosts, name) / "snap/db"
-    # Otherwise, etcd could reuse a free page between the search and the write.
-    pid = int(hosts.sh(name, "systemctl show etcd -P MainPID"))
-    hosts.sh(name, f"kill -STOP {pid}")
-    content = database.read_bytes()
-    offset = -1
-    while (offset := content.find(RIGHT.encode(), offset + 1)) >= 0:
-        dead_folder.overwrite(database, offset, WRONG.encode())
-    hosts.sh(name, f"kill -CONT {pid}")
 
 
 def truncate_database(member: Path) -> None:

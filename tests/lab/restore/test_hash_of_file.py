@@ -44,5 +44,9 @@ def test_hash_matches_at_every_revision(
                 assert hash_of_file(tmp_path / "copy", at) == expected, at
             compacted = revision - choices.randrange(3)
             member.ctl("compact", "--physical", str(compacted))
+            # The copy predates this compaction.
+            reply = member.ctl("endpoint", "hashkv", "--write-out=json")
+            expected = json.loads(reply)[0]["HashKV"]["hash"]
+            assert hash_of_file(tmp_path / "copy", revision, compacted) == expected
     finally:
         member.stop()

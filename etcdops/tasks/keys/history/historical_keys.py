@@ -162,9 +162,8 @@ def read_from(
         return live_keys(change for change in matching if is_needed(change.key))
 
     if isinstance(source, PointTarget):
-        return *_keys_at(
-            Executor.with_hosts(backups), source, prefix, collect
-        ), OTHER_SOURCE_HINT
+        executor = Executor.with_hosts(backups)
+        return *_keys_at(executor, source, prefix, collect), OTHER_SOURCE_HINT
     if not source or isinstance(source, Latest):
         backups.repository.require_store()
     if not (
@@ -186,7 +185,8 @@ def read_from(
         latest = latest_backup(executor)
         with executor.attempt():
             snapshot = executor.fetch(latest)
-        if executor.damage.files:  # fall back to an older backup plus the WAL
+        # Fall back to an older backup plus the WAL.
+        if executor.damage.files or latest.disputed:
             same_revision = AtRevision(latest.revision, timeline=latest.cluster_id)
             return *_keys_at(
                 executor, same_revision, prefix, collect
@@ -204,6 +204,7 @@ def _keys_at(
 ) -> tuple[str, dict[bytes, KeyValue]]:
     """Return a description of the source, and the keys at ``target``."""
     run = executor.backups.run
+    executor = executor.without_disputed()
     # A later snapshot cannot verify a value that had already been overwritten, so
     # values that will be written to a cluster never come from the Python replayer.
     is_read_only = run.task.name == "get" or run.dry_run

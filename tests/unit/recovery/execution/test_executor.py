@@ -14,6 +14,7 @@ from etcdops.errors import (
     DiskFull,
     HostError,
     HostsFailed,
+    OpsError,
     Reason,
     Refused,
     Unreachable,
@@ -109,6 +110,20 @@ def test_a_damaged_backup_is_ruled_out(backups: Backups, capsys) -> None:
         assert backup.file in why
         assert f"{why}; continuing without {backup.name}" in capsys.readouterr().err
     assert executor.plan(Latest()).base == whole
+
+
+def test_disputed_backup_is_restored_only_by_name(backups: Backups) -> None:
+    disputed = store(backups, 1, disputed=True)
+    with pytest.raises(OpsError, match=f"{disputed.name} differs"):
+        latest_in_store(backups, Latest())
+    assert backups.find(Backup(disputed.name)).manifest == disputed
+
+
+def test_backup_with_the_same_writes_replaces_a_disputed_one(backups: Backups) -> None:
+    confirmed = store(backups, 2)
+    store(backups, 1, disputed=True)
+    executor = Executor.of_store(backups).without_disputed()
+    assert executor.plan(Latest()).base == confirmed
 
 
 def fail_to_read(monkeypatch: pytest.MonkeyPatch, name: str, number: int) -> None:

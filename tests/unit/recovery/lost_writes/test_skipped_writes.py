@@ -11,7 +11,7 @@ from etcdops.host_results import HostResults
 from etcdops.recovery.lost_writes import last_copy, rollback
 from etcdops.recovery.repository.last_seen import known_loss
 from etcdops.recovery.repository.repository import Repository
-from etcdops.recovery.snapshots import create
+from etcdops.recovery.snapshots import create, witness
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData, find_skipped_writes
 from etcdops.remote.cluster.query_members import query_members
@@ -30,10 +30,15 @@ def data(monkeypatch: pytest.MonkeyPatch) -> dict[str, MemberData]:
     monkeypatch.setattr(
         compare_data, "query_member_data", lambda host, *_: data[host.name]
     )
+
+    def take(host, _, path, **__):
+        path.write_text(host.name)
+        id_ = f"{status(host.name).member_id:x}"
+        return manifest(member=host.name, member_id=id_, revision=41, cluster_id="c1")
+
+    monkeypatch.setattr(create, "take", take)
     monkeypatch.setattr(
-        create,
-        "take",
-        lambda host, *_, **__: manifest(member=host.name, revision=41, cluster_id="c1"),
+        witness, "hash_of_file", lambda path, *_: data[path.read_text()].hash
     )
     monkeypatch.setattr(create, "_recorded_times", lambda *_: [])
     return data
@@ -127,7 +132,7 @@ def test_only_the_differing_member_may_be_replaced(skipped) -> None:
 
 @pytest.mark.parametrize("gaps", [(), (1,), (1, 1)])
 def test_busy_cluster_hashes_one_follower(cluster, data, tmp_path, monkeypatch, gaps):
-    del data["etcd01"], data["etcd03"]
+    del data["etcd01"]
     keep_writing(monkeypatch, *gaps)
     views = HostResults(cluster.views)
     taken = create.snapshot_cluster(cluster.run, views, tmp_path / "db")
@@ -146,18 +151,16 @@ def test_new_writes_do_not_hide_a_skipped_one(cluster, data, tmp_path, monkeypat
 def test_member_that_stops_responding_is_not_hashed(skipped, data, tmp_path) -> None:
     views = query_members(skipped.run)
     skipped.views["etcd02"] = view("etcd02", status=None)
-    del data["etcd01"], data["etcd02"]
+    del data["etcd02"]
     assert create.snapshot_cluster(skipped.run, views, tmp_path / "db").hash
 
 
-@pytest.mark.usefixtures("gap")
 def test_snapshot_with_a_minority_hash_is_discarded(cluster, data, tmp_path) -> None:
     data["etcd02"] = replace(INTACT, hash=2)
     assert backup_source(cluster, tmp_path) == "etcd03"
     assert DIFFERS in cluster.warnings[-1]
 
 
-@pytest.mark.usefixtures("gap")
 def test_backup_only_warns_if_no_majority_agrees(cluster, data, tmp_path) -> None:
     data |= {"etcd02": replace(INTACT, hash=2), "etcd03": replace(INTACT, hash=3)}
     assert backup_source(cluster, tmp_path) == "etcd02"

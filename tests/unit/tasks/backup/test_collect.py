@@ -2,6 +2,7 @@
 
 import gzip
 import shutil
+from contextlib import nullcontext
 from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,10 +10,13 @@ from typing import Any
 
 import pytest
 
-from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
+from etcdops.errors import HostsFailed, OpsError, Refused, Unhealthy, Unreachable
+from etcdops.host_results import HostResults
 from etcdops.recovery.repository.last_seen import LastBackup
-from etcdops.recovery.snapshots import backups_on_hosts
+from etcdops.recovery.snapshots import backups_on_hosts, witness
 from etcdops.recovery.store.fetch_file import MIN_FREE
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.ssh import CommandResult
 from etcdops.tasks.backup import collect
 from tests.support.fakes.fleet import FakeFleet, run_of
@@ -37,6 +41,11 @@ def host(name: str) -> Any:
     return SimpleNamespace(name=name, run=run)
 
 
+@pytest.fixture(autouse=True)
+def stopped_members(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collect, "query_members", lambda *_, **__: HostResults({}))
+
+
 def collect_from(directory: Path, *names: str, **backup: Any) -> None:
     run = run_of(FakeFleet(host))  # type: ignore[arg-type]
     run.config = config(directory, **backup)
@@ -56,6 +65,27 @@ def test_failed_host_does_not_stop_the_others(tmp_path: Path) -> None:
 def test_backup_that_several_hosts_have_is_fetched_once(tmp_path: Path) -> None:
     collect_from(tmp_path, "etcd01", "etcd03")  # etcd03 would fail
     assert (tmp_path / "backups" / GOOD.file).read_bytes() == DATA
+
+
+@pytest.mark.parametrize(
+    ("hashes", "is_disputed"),
+    [
+        ([1, 1, None], False),
+        ([1, 2, 1], False),
+        ([1, 2, 2], True),
+        ([1, 2, None], True),
+        ([None, None, None], False),
+    ],
+)
+def test_backup_that_other_members_contradict_is_stored_as_disputed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hashes: list, is_disputed: bool
+) -> None:
+    data = {f"etcd0{n}": MemberData(hash=hash_) for n, hash_ in enumerate(hashes, 1)}
+    monkeypatch.setattr(witness, "candidates", lambda *_: ["etcd02", "etcd03"])
+    monkeypatch.setattr(witness, "query", lambda *_: HostResults(data))
+    with pytest.raises(Unhealthy, match=GOOD.name) if is_disputed else nullcontext():
+        collect_from(tmp_path, "etcd01")
+    assert Manifest.read(tmp_path / "backups" / GOOD.document).disputed == is_disputed
 
 
 def test_collected_backup_is_compressed(tmp_path: Path) -> None:
