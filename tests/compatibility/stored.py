@@ -165,3 +165,11 @@ def run(hosts: Hosts, name: str, script: str, *words: str, stdin: bytes = b"") -
     )
     assert done.returncode == 0, (name, script, done.stderr)
     return done.stdout
+
+
+def start_cluster(release: Path, project: Project) -> None:
+    """Put a release's stored cluster on bare hosts, and start it as a boot would."""
+    put_cluster(release, project)
+    timers = "$(cd /etc/systemd/system/timers.target.wants && echo etcdops-*)"
+    project.hosts.each(f"systemctl daemon-reload && systemctl start {timers}")
+    project.inv("start").ok()

@@ -268,14 +268,12 @@ def custom_crl_setting(run: Run) -> str:
     return ""
 
 
-def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
+def warn_of_ignored_crl(run: Run, name: str) -> None:
     """Warn if members will keep accepting the revoked certificates of ``name``.
 
-    That happens if their etcd release ignores the CRL, if they use the operator's own
-    CRL, or if they were started without a CRL for both ports and need a restart.
-
-    Do nothing if no certificates could be revoked. ``revoke`` or its caller has already
-    reported that, and a restart would not help.
+    That happens if their etcd release ignores the CRL with certain settings, or if they
+    use the operator's own CRL. Do nothing if no certificates could be revoked, because
+    ``revoke`` or its caller has already reported that.
     """
     if not run.config.cluster.tls or not _is_set_aside(run.keystore.directory, name):
         return
@@ -292,14 +290,4 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
         run.ui.warn(
             f"cluster.settings sets your own {setting}: add the certificates of {name}"
             f" from {run.config.pki.dir}/revoked to that list"
-        )
-    old = [
-        host
-        for host, fact in others.items()
-        if fact.is_running and not fact.running.keys() >= REVOCATION_SETTINGS.keys()
-    ]
-    if old:
-        run.ui.warn(
-            f"the certificates of {name} still grant access to {', '.join(old)} until"
-            " the next restart; to restart them now, one at a time: `inv deploy`"
         )

@@ -6,6 +6,7 @@ is older than the member's CRL is *suspect*, unless it comes from the cluster it
 
 apply.sh notes a host's open connections when it changes the CRL. A member is therefore
 restarted at most once, and a later task can finish what an earlier one could not.
+A member that was started without a CRL gets that setting with its restart.
 """
 
 import re
@@ -13,17 +14,23 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from etcdops import host_scripts
+from etcdops import host_scripts, paths
 from etcdops.errors import NeedsAttention, Refused
 from etcdops.formats.etcd.quorum_and_leader import can_stop_one, quorum
 from etcdops.host_results import HostResults
 from etcdops.pki.layout import REVOKED
+from etcdops.remote.cluster import host_changes
 from etcdops.remote.cluster.canary import running_canary
 from etcdops.remote.cluster.settings_rollback import restart_all
-from etcdops.remote.hosts import preflight
+from etcdops.remote.hosts import desired, preflight
 from etcdops.remote.hosts.connected_clients import Socket, parse_sockets
-from etcdops.remote.hosts.desired import CLIENT_CRL_VARIABLE, PEER_CRL_VARIABLE
-from etcdops.remote.hosts.facts import HostFacts, read_facts
+from etcdops.remote.hosts.desired import (
+    CLIENT_CRL_VARIABLE,
+    PEER_CRL_VARIABLE,
+    REVOCATION_SETTINGS,
+)
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
+from etcdops.remote.hosts.resources import diff
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.client_impact import ClientImpact
 from etcdops.remote.runs.run import Run
@@ -40,10 +47,11 @@ CLIENT_LISTENERS = (
 RESTART = (
     "systemctl restart etcd  (if a connection from before the revocation is still open)"
 )
+ENABLE_CRL = f"systemctl restart etcd  (with the revocation list in {paths.CONF})"
 
 
 class ConnectionsStayOpen(NeedsAttention):
-    """The CRL is in effect, but members with suspect connections were not restarted."""
+    """The hosts have the CRL, but members that need a restart did not get one."""
 
 
 @dataclass(frozen=True)
@@ -52,17 +60,28 @@ class Closing:
 
     Attributes:
         facts: The hosts to check.
-        expected: The members that will restart, judging by their current connections.
+        suspects: The members that need a restart, judging by their current connections.
+        without_crl: Those of them that would even accept new connections.
     """
 
     run: Run
     facts: Mapping[str, HostFacts]
-    expected: Collection[str] = ()
+    suspects: Collection[str] = ()
+    without_crl: Collection[str] = ()
+
+    @property
+    def expected(self) -> Collection[str]:
+        """The members that will restart."""
+        voters = len(self.run.config.names)
+        return self.suspects if can_stop_one(voters, voters) else ()
 
     @property
     def step(self) -> Step:
-        lines = [f"{name}  {RESTART}" for name in self.expected]
-        return Step(lines, partial(close, self.run, self.facts))
+        lines = [
+            f"{name}  {ENABLE_CRL if name in self.without_crl else RESTART}"
+            for name in self.expected
+        ]
+        return Step(lines, partial(close, self.run, self.facts, self.without_crl))
 
     @property
     def effects(self) -> list[ClientImpact]:
@@ -81,6 +100,7 @@ def plan(
     *,
     revokes: bool,
     restarting: Collection[str] = (),
+    for_members: bool = True,
 ) -> Closing:
     """Plan the last step of a task that sends the CRL.
 
@@ -89,6 +109,7 @@ def plan(
         facts: The hosts that receive the CRL.
         revokes: Whether an earlier step adds to the CRL in pki.dir.
         restarting: The members that an earlier step restarts anyway.
+        for_members: Whether the peer port accepts the certificates that it revokes.
     """
     crl = _local_crl(run)
     if not (run.config.cluster.tls and (revokes or crl)):
@@ -104,11 +125,17 @@ def plan(
     if not running:
         return Closing(run, {})
     suspects = _find_suspects(run, running, changing)
-    expected = [name for name in suspects if suspects[name]]
+    needed = {*REVOCATION_SETTINGS} if for_members else {CLIENT_CRL_VARIABLE}
+    without_crl = [
+        name
+        for name, fact in running.items()
+        if revokes and not fact.running.keys() >= needed
+    ]
+    expected = [name for name in running if suspects.get(name) or name in without_crl]
     # Only a change of its CRL can give a member new suspects.
     unaffected = suspects.keys() - {*changing, *expected}
     hosts = {name: fact for name, fact in running.items() if name not in unaffected}
-    return Closing(run, hosts, expected)
+    return Closing(run, hosts, expected, without_crl)
 
 
 def resume(run: Run) -> bool:
@@ -121,9 +148,9 @@ def resume(run: Run) -> bool:
         name: fact for name, fact in facts.items() if fact.revocation_list == crl
     }
     closing = plan(run, updated, revokes=False)
-    if closing.expected:
+    if closing.suspects:
         execute_plan(run, [closing.step], effects=closing.effects)
-    return bool(closing.expected)
+    return bool(closing.suspects)
 
 
 def _local_crl(run: Run) -> bytes | None:
@@ -180,53 +207,85 @@ def _find_suspects(
     )
 
 
-def close(run: Run, facts: Mapping[str, HostFacts]) -> None:
-    """Restart the members in ``facts`` that have suspect connections, one at a time.
+def close(
+    run: Run, facts: Mapping[str, HostFacts], without_crl: Collection[str] = ()
+) -> None:
+    """Restart the members that have suspect connections or no CRL, one at a time.
 
     Raise ``ConnectionsStayOpen`` if one could not be checked, or restarted safely.
     """
     if not facts:
         return
     suspects = _find_suspects(run, facts)
-    names = [name for name in suspects if suspects[name]]
+    names = [name for name in facts if suspects.get(name) or name in without_crl]
+    restarted: Collection[str] = ()
     obstacle = "etcd is not healthy there, or its host does not respond"
     if names:
         try:
-            _restart(run, names)
+            restarted = _restart(run, names, without_crl)
         except Refused as refusal:
             obstacle = "; ".join(map(str, refusal.reasons or [refusal]))
         suspects = _find_suspects(run, facts)
-    if left := [name for name in facts if suspects.get(name, True)]:
-        hint = "to close them once that is fixed: `inv deploy`"
-        if len(run.config.names) == 2:
-            hint = "to close them, with an outage: `inv stop`; then `inv start`"
+    unprotected = {*without_crl} - {*restarted}
+    if left := [
+        name for name in facts if suspects.get(name, True) or name in unprotected
+    ]:
+        what = "the revoked certificate" if unprotected else "an older connection"
         raise ConnectionsStayOpen(
-            "the revocation is in effect for new connections, but older ones may still"
-            f" grant access to {', '.join(left)}, which could not be restarted:"
-            f" {obstacle}",
-            hint=hint,
+            f"the revocation is incomplete, because {what} may still grant access to"
+            f" {', '.join(left)}, which could not be restarted: {obstacle}",
+            hint=_finishing_hint(len(run.config.names), needs_deploy=bool(unprotected)),
         )
     if names:
         run.ui.line("no connection from before the revocation is open any more")
 
 
-def _restart(run: Run, names: Collection[str]) -> None:
-    """Restart the healthy members in ``names``, or raise ``Refused``."""
+def _finishing_hint(voters: int, *, needs_deploy: bool) -> str:
+    if voters == 1:
+        task = "deploy" if needs_deploy else "restart"
+        return f"to complete it, with an outage: `inv {task}`"
+    if voters == 2:
+        task = "deploy" if needs_deploy else "start"
+        return f"to complete it, with an outage: `inv stop`; then `inv {task}`"
+    return "to complete it once that is fixed: `inv deploy`"
+
+
+def _restart(
+    run: Run, names: Collection[str], without_crl: Collection[str]
+) -> Collection[str]:
+    """Restart and return the healthy members in ``names``, or raise ``Refused``."""
     facts = run.fleet.try_all(read_facts)
     healthy = [
         name for name, fact in facts.items() if fact.view.without_nospace().healthy
     ]
     voters = len(run.config.names)
-    if voters > 1 and not can_stop_one(voters, len(healthy)):
+    if not can_stop_one(voters, len(healthy)):
         raise Refused(
             f"{len(healthy)} of {voters} members are healthy, and {quorum(voters)} must"
             " stay up",
             kind="would-lose-quorum",
         )
     reasons = {name: "open connections" for name in names if name in healthy}
-    preflight.refuse(preflight.restart_safety.unsafe_restart(facts, reasons))
+    changes = _enable_crl(run, facts, reasons.keys() & without_crl)
+    reasons |= dict.fromkeys(changes, "revocation list")
+    preflight.refuse(preflight.restart_safety.unsafe_restart(facts, reasons, changes))
     # The health gate must not wait for the members that are already down.
     down = ",".join(name for name in run.config.names if name not in healthy)
     serving = run.with_config(run.config).derive(without=down)
     with running_canary(serving):
-        restart_all(serving, facts, reasons, {})
+        restart_all(serving, facts, reasons, changes)
+    return reasons.keys()
+
+
+def _enable_crl(run: Run, facts: Facts, names: Collection[str]) -> host_changes.Changes:
+    """Return the changes that add the CRL to the settings of the members ``names``."""
+    wanted = host_changes.desired_states(run, facts) if names else {}
+    flags = [*REVOCATION_SETTINGS.values()]
+    for name in names:
+        if why := desired.restart_reason(wanted[name], ignored_flags=flags):
+            raise facts[name].refused(
+                f"a restart would change more than the revocation list: {why}",
+                "first run `inv deploy`",
+                kind="other-changes",
+            )
+    return {name: diff(desired.configure(wanted[name]), facts[name]) for name in names}

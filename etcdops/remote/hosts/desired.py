@@ -162,8 +162,8 @@ def revocation_list(target: DesiredHost) -> bytes | None:
     """Return the member's revocation list, or None if it should not have one.
 
     etcd reads the list at every handshake. A new member starts with an empty list. A
-    member deployed before etcdops supported revocation gets a list only at the first
-    revocation, because enabling it requires a restart.
+    member that already uses TLS without one gets it only at the first revocation,
+    because enabling it requires a restart.
     """
     if target.pki is None:
         return None
@@ -192,10 +192,11 @@ def _peer_port_has_crl(target: DesiredHost) -> bool:
 
 
 def _crl_needs_no_restart(facts: HostFacts, variable: str) -> bool:
-    """Return whether the member is new or already has the CRL setting ``variable``."""
+    """Return whether the member has the setting ``variable``, or has yet to use TLS."""
     # After an interrupted disable-tls, only the running process has it.
     is_in_use = facts.running.get(variable) == paths.REVOKED
-    return _is_new(facts) or variable in facts.conf or is_in_use
+    is_plain = tls_stage.of_host(facts) is TlsStage.PLAIN
+    return _is_new(facts) or is_plain or variable in facts.conf or is_in_use
 
 
 def _is_new(facts: HostFacts) -> bool:

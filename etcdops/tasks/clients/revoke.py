@@ -77,7 +77,11 @@ def revoke(run: Run, name: str) -> None:
             lines.append(f"{host}  systemctl restart etcd  ({why})")
         send = Step(lines, lambda: deploy.deploy(run))
     closing = revoked_connections.plan(
-        run, plan.facts, revokes=bool(serials) and not resumes, restarting=restarts
+        run,
+        plan.facts,
+        revokes=bool(serials) and not resumes,
+        restarting=restarts,
+        for_members=for_members,
     )
     # A stopped member reads the CRL when it starts.
     serving = [host for host in run.names if restarts or host not in plan.start]

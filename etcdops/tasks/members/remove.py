@@ -203,7 +203,7 @@ def _report(run: Run, removal: Removal) -> None:
         f"{name} is removed: {count(removal.voters_left, 'member')} {are}"
         f" left{config_note}"
     )
-    revoke_member.warn_of_old_members(run, name, removal.others)
+    revoke_member.warn_of_ignored_crl(run, name)
 
 
 def _find_unnamed(

@@ -378,7 +378,7 @@ def _report(plan: Replacement) -> None:
     new = f"{join.name} at {join.member.address}"
     healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
     run.ui.result(f"{new} has replaced {old.name} as a voter: {healthy}")
-    revoke_member.warn_of_old_members(run, old.name, join.other_hosts)
+    revoke_member.warn_of_ignored_crl(run, old.name)
     if join.member.address != old.address:
         run.ui.warn(
             f"clients that use {old.address} must switch to {join.member.address}"

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.clients.writer import Writer
+from tests.support.cluster import members
 from tests.support.cluster.held_commands import AT_RESTART
 from tests.support.cluster.releases import written
 from tests.support.cluster.restarts import leader, left, one_at_a_time, watched
@@ -313,12 +314,11 @@ def test_member_can_be_replaced_while_both_schemes_are_served(
         "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
         " /var/lib/etcd/default.etcd",
     )
-    replaced = plain.inv("replace-member", name, "--yes").ok()
+    members.keep_certificates(hosts, name)
+    plain.inv("replace-member", name, "--yes").ok()
     assert doors(plain) == (OPEN, set())
-    # The other members started with plain HTTP, and so without a revocation list.
-    assert "inv deploy" in replaced.stderr
-    plain.inv("deploy").ok()
-    assert doors(plain) == (OPEN, set())
+    assert members.let_in(plain, name) == []
+    assert plain.inv("deploy", "--json").ok().json()["restarted"] == []
     assert json.loads(
         plain.inv("enable-tls", "--close-http", "--json", "--yes").ok().stdout
     )["restarts"] == len(NAMES)

@@ -121,6 +121,11 @@ def test_existing_members_get_a_crl_at_the_first_revocation(
     assert wanted(store, serving()) == wanted(store, fresh()) == listed
 
 
+def test_member_gets_a_crl_when_it_starts_to_use_tls(store: Keystore) -> None:
+    plain = serving(running={"ETCD_LISTEN_CLIENT_URLS": "http://127.0.0.1:2379"})
+    assert wanted(store, plain) == revocation.empty()
+
+
 @pytest.mark.parametrize(
     "running", [{}, {"ETCD_CLIENT_CRL_FILE": paths.REVOKED}], ids=["no list", "clients"]
 )

@@ -191,40 +191,12 @@ def test_revoking_a_member_without_certificates_only_warns(run: Any) -> None:
     assert not (run.keystore.directory / "revoked.crl").exists()
 
 
-@pytest.mark.parametrize(
-    ("running", "words"),
-    [
-        (LISTS, ""),
-        (
-            {"ETCD_CLIENT_CRL_FILE": "x"},
-            "the certificates of etcd03 still grant access to etcd01",
-        ),
-        ({}, "the certificates of etcd03 still grant access to etcd01"),
-    ],
-)
-def test_warning_names_members_that_need_a_restart_for_the_crl(
-    run: Any, running: dict[str, str], words: str
-) -> None:
-    others = {
-        "etcd01": serving("etcd01", running=running),
-        "etcd02": serving("etcd02", running=LISTS),
-    }
-    revoke_member.warn_of_old_members(run, "etcd03", others)
-    assert run.ui.said == []  # nothing was revoked, so a restart would not help
-    revoke_member.revoke(run, "etcd03")
-    revoke_member.warn_of_old_members(run, "etcd03", others)
-    assert [
-        warning.startswith(words) and "inv deploy" in warning for warning in run.ui.said
-    ] == [True] * bool(words)
-
-
 def test_warning_names_a_release_that_ignores_the_crl(run: Any) -> None:
     run.config = config(
         version="3.6.12", settings={"listen-client-http-urls": "https://0.0.0.0:2382"}
     )
     revoke_member.revoke(run, "etcd03")
-    others = {"etcd01": serving("etcd01", running=LISTS)}
-    revoke_member.warn_of_old_members(run, "etcd03", others)
+    revoke_member.warn_of_ignored_crl(run, "etcd03")
     (said,) = run.ui.said
     assert (
         "the certificates of etcd03 still grant access; to fix that, upgrade to this"
@@ -412,8 +384,10 @@ def test_nothing_is_revoked_or_refused_without_tls(run: Any, renewed: Keystore) 
 @pytest.mark.parametrize("setting", ["client-crl-file", "peer-crl-file"])
 def test_warning_names_a_custom_crl(run: Any, setting: str) -> None:
     run.config = config(settings={setting: "/srv/own.crl"})
+    revoke_member.warn_of_ignored_crl(run, "etcd03")
+    assert run.ui.said == []  # nothing was revoked
     revoke_member.revoke(run, "etcd03")
-    revoke_member.warn_of_old_members(run, "etcd03", {"etcd01": fresh()})
+    revoke_member.warn_of_ignored_crl(run, "etcd03")
     (warning,) = run.ui.said
     assert setting in warning
 

@@ -7,11 +7,14 @@ from typing import Any
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import Unreachable
 from etcdops.host_results import HostResults
-from etcdops.remote.cluster import revoked_connections
+from etcdops.remote.cluster import host_changes, revoked_connections
 from etcdops.remote.cluster.revoked_connections import ConnectionsStayOpen, is_suspect
+from etcdops.remote.hosts import desired
 from etcdops.remote.hosts.connected_clients import Socket
+from etcdops.remote.hosts.resources import File
 from etcdops.remote.runs.run import Run
 from tests.support.builders.cluster_state import config, fresh, serving
 from tests.support.builders.runs import build_run
@@ -88,15 +91,16 @@ class Cluster:
         return fresh(host.name) if host.name in self.down else serving(host.name)
 
     def restart_all(
-        self, run: Run, facts: Any, reasons: Mapping[str, str], _: Any
+        self, run: Run, facts: Any, reasons: Mapping[str, str], changes: Any
     ) -> None:
+        self.changes = changes
         assert run.names == [name for name in self.names if name not in self.down]
         for name in reasons:
             self.connected[name] = self.connected.get(name, 0) + 100
 
-    def close(self) -> None:
+    def close(self, without_crl: Collection[str] = ()) -> None:
         facts = {name: serving(name, running=RUNNING) for name in self.names}
-        revoked_connections.close(self.run, facts)
+        revoked_connections.close(self.run, facts, without_crl)
 
 
 @pytest.mark.parametrize(("size", "down"), [(3, []), (5, ["etcd05"])])
@@ -110,16 +114,14 @@ def test_only_members_with_an_earlier_connection_restart(
     assert cluster.connected == {"etcd01": 101, "etcd02": 2}
 
 
-def test_single_member_restarts(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = Cluster(monkeypatch, 1)
-    cluster.connected = {"etcd01": 1}
-    cluster.close()
-    assert cluster.connected == {"etcd01": 101}
-
-
 @pytest.mark.parametrize(
     ("size", "down", "command"),
-    [(2, [], "inv stop"), (3, ["etcd03"], "inv deploy"), (5, ["etcd01"], "inv deploy")],
+    [
+        (1, [], "inv restart"),
+        (2, [], "inv stop"),
+        (3, ["etcd03"], "inv deploy"),
+        (5, ["etcd01"], "inv deploy"),
+    ],
 )
 def test_member_that_cannot_restart_is_reported(
     monkeypatch: pytest.MonkeyPatch, size: int, down: list[str], command: str
@@ -141,3 +143,51 @@ def test_host_that_stops_responding_may_have_connections(
     cluster.silent = ["etcd02"]
     with pytest.raises(ConnectionsStayOpen, match="access to etcd02,"):
         cluster.close()
+
+
+@pytest.mark.parametrize(
+    ("size", "unset", "options", "expected"),
+    [
+        (3, "", {}, []),
+        (3, "ETCD_CLIENT_CRL_FILE", {}, ["etcd02"]),
+        (3, "ETCD_PEER_CRL_FILE", {}, ["etcd02"]),
+        (3, "ETCD_PEER_CRL_FILE", {"for_members": False}, []),
+        (3, "ETCD_CLIENT_CRL_FILE", {"restarting": ["etcd02"]}, []),
+        (3, "ETCD_CLIENT_CRL_FILE", {"revokes": False}, []),
+        (2, "ETCD_CLIENT_CRL_FILE", {}, []),
+    ],
+)
+def test_member_without_a_list_is_planned_to_restart(
+    monkeypatch: pytest.MonkeyPatch, size: int, unset: str, options, expected
+) -> None:
+    cluster = Cluster(monkeypatch, size)
+    monkeypatch.setattr(revoked_connections, "_local_crl", lambda run: b"list")
+    facts = {name: serving(name, running=RUNNING) for name in cluster.names}
+    running = {name: value for name, value in RUNNING.items() if name != unset}
+    facts["etcd02"] = serving("etcd02", running=running)
+    closing = revoked_connections.plan(
+        cluster.run, facts, **{"revokes": True} | options
+    )
+    assert [line.split()[0] for line in closing.step.lines] == expected
+
+
+@pytest.mark.parametrize(
+    ("down", "other_change"), [([], ""), (["etcd02"], ""), ([], "log-level")]
+)
+def test_member_without_a_list_gets_one_or_is_reported(
+    monkeypatch: pytest.MonkeyPatch, down: list[str], other_change: str
+) -> None:
+    cluster = Cluster(monkeypatch, 5)
+    cluster.down = down
+    conf = File(paths.CONF, b"with a list")
+    monkeypatch.setattr(host_changes, "desired_states", lambda run, facts: facts)
+    monkeypatch.setattr(desired, "restart_reason", lambda *_, **__: other_change)
+    monkeypatch.setattr(desired, "configure", lambda _: [conf])
+    if down or other_change:
+        with pytest.raises(ConnectionsStayOpen, match="access to etcd02,"):
+            cluster.close(["etcd02"])
+        assert not cluster.connected
+    else:
+        cluster.close(["etcd02"])
+        assert [*cluster.connected] == ["etcd02"]
+        assert [change.resource for change in cluster.changes["etcd02"]] == [conf]

@@ -463,7 +463,7 @@ def test_removal_checks_for_certificates_that_still_grant_access(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     calls = []
-    for check in ("warn_of_other_copy", "warn_of_old_members"):
+    for check in ("warn_of_other_copy", "warn_of_ignored_crl"):
         monkeypatch.setattr(remove.revoke_member, check, lambda _, *a: calls.append(a))
     cluster.remove("etcd03")
     others = three(serving).without(["etcd03"])
