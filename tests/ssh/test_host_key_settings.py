@@ -1,5 +1,6 @@
 """Host keys are checked as ~/.ssh/config says, unless config.yaml overrides it."""
 
+import re
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -24,8 +25,8 @@ TWO_FILES = 'UserKnownHostsFile ~/.ssh/first "~/.ssh/my hosts"\n'
 NO_FILE = "UserKnownHostsFile /dev/null\n"
 
 
-def task_logs_in(ssh: SshSection) -> bool:
-    with Fleet([MEMBER], ssh, resolve, ask=None) as fleet:
+def task_logs_in(ssh: SshSection, member: Member = MEMBER) -> bool:
+    with Fleet([member], ssh, resolve, ask=None) as fleet:
         try:
             return fleet["m1"].run("echo in").stdout == "in\n"
         except HostError as error:
@@ -33,9 +34,9 @@ def task_logs_in(ssh: SshSection) -> bool:
             return False
 
 
-def ssh_task_logs_in(ssh: SshSection) -> bool:
+def ssh_task_logs_in(ssh: SshSection, member: Member = MEMBER) -> bool:
     settings = config().model_copy(update={"ssh": ssh})
-    argv = [*ssh_command(settings, MEMBER, UserConfig().lookup), "echo in"]
+    argv = [*ssh_command(settings, member, UserConfig().lookup), "echo in"]
     done = subprocess.run(
         argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=30
     )
@@ -102,3 +103,35 @@ def test_changed_key_in_the_users_file_is_rejected(
     other = Path(f"{sandbox.keygen('other')}.pub").read_text()
     (Path.home() / ".ssh/my hosts").write_text(f"[127.0.0.1]:{sshd.port} {other}")
     assert not task_logs_in(SshSection())
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "lines", "is_accepted"),
+    [
+        ("ed25519", "-h -n 127.0.0.1", "@cert-authority * CA", True),
+        ("rsa", "-h -n other,127.0.0.1", "@cert-authority 127.0.0.* CA", True),
+        ("ecdsa", "-h -n 127.0.0.1 -V -1d:+1d", "@cert-authority [127.0.0.1]:* CA", True),
+        ("ed25519", "-h -n other", "@cert-authority * CA", False),
+        ("ed25519", "-h -n other", "@cert-authority * CA\n* OWN", True),
+        ("ed25519", "-n 127.0.0.1", "@cert-authority * CA", False),
+        ("ed25519", "-h -n 127.0.0.1 -V -2d:-1d", "@cert-authority * CA", False),
+        ("ed25519", "-h -n 127.0.0.1 -V +1d:+2d", "@cert-authority * CA", False),
+        ("ed25519", "-h -n 127.0.0.1", "@cert-authority other CA", False),
+        ("ed25519", "-h -n 127.0.0.1", "@cert-authority * OWN", False),
+        ("ed25519", "-h -n 127.0.0.1", "@cert-authority * CA\n@revoked * CA", False),
+        ("ed25519", "-h -n 127.0.0.1", "@cert-authority * CA\n@revoked * OWN", False),
+    ],
+)  # fmt: skip
+def test_host_certificate_is_accepted_as_by_ssh(
+    sandbox: SshSandbox, kind: str, options: str, lines: str, is_accepted: bool
+) -> None:
+    ca, key = sandbox.keygen("ca", kind), sandbox.keygen("host", kind)
+    sign = ["ssh-keygen", "-q", "-s", ca, "-I", "test", *options.split(), f"{key}.pub"]
+    subprocess.run(sign, check=True)
+    sshd = sandbox.sshd(f"HostCertificate {key}-cert.pub", host_keys=(key,))
+    keys = {"CA": Path(f"{ca}.pub").read_text().strip(), "OWN": sshd.public}
+    sandbox.known_hosts.write_text(re.sub("CA|OWN", lambda word: keys[word[0]], lines))
+    ssh = sandbox.ssh(host_keys="strict", port=sshd.port)
+    member = MEMBER.model_copy(update={"ssh": "127.0.0.1"})
+    assert ssh_task_logs_in(ssh, member) is is_accepted
+    assert task_logs_in(ssh, member) is is_accepted

@@ -6,6 +6,7 @@ dead network. It also disables Nagle's algorithm, which would otherwise make eac
 command four times slower.
 """
 
+import base64
 import copy
 import errno
 import logging
@@ -28,6 +29,7 @@ from paramiko.ssh_exception import NoValidConnectionsError
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LoginFailed, Unreachable, UsageError
 from etcdops.remote.ssh.connection import SshConnection, close
+from etcdops.remote.ssh.host_certificate import CERTIFICATE_SUFFIX
 from etcdops.remote.ssh.known_hosts import (
     HostKey,
     KnownHosts,
@@ -245,6 +247,11 @@ class Connector:
             security.key_types,
             key=lambda kind: re.sub("^rsa-.*", "ssh-rsa", kind) not in known,
         )
+        if known_hosts.has_authority(name):
+            plain = security.key_types
+            security.key_types = [kind + CERTIFICATE_SUFFIX for kind in plain] + [
+                *plain
+            ]
         with self._lock:
             if self._closed:
                 raise HostError("the run has ended")
@@ -345,7 +352,14 @@ class HostKeyCheck(paramiko.MissingHostKeyPolicy):
         self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey
     ) -> None:
         """Raise if the key is not acceptable. paramiko calls this before the login."""
-        self._known_hosts.check(self._name, HostKey(key.get_name(), key.asbytes()))
+        certificate = b""
+        if blob := key.public_blob:
+            certificate = b"%s %s" % (
+                blob.key_type.encode(),
+                base64.b64encode(blob.key_blob),
+            )
+        host_key = HostKey(key.get_name(), key.asbytes())
+        self._known_hosts.check(self._name, host_key, certificate)
 
 
 class SshdBusy(LoginFailed):

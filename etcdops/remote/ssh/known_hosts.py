@@ -1,10 +1,9 @@
 """Check host keys against OpenSSH's known_hosts file, and add new ones to it.
 
 The format is described in sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT". Hashed names,
-wildcards, negation, ``[host]:port`` and ``@revoked`` work as in ``ssh``, and the
-system-wide file is read in addition to the user's. Lines with ``@cert-authority`` are
-ignored, because host certificates are not supported. Invalid lines are skipped, so that
-one of them does not invalidate the whole file.
+wildcards, negation, ``[host]:port``, ``@revoked`` and ``@cert-authority`` work as in
+``ssh``, and the system-wide file is read in addition to the user's. Invalid lines are
+skipped, so that one of them does not invalidate the whole file.
 """
 
 import base64
@@ -16,6 +15,7 @@ import hmac
 import os
 import re
 import shlex
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -25,12 +25,13 @@ from typing import Any
 from etcdops import atomic_file
 from etcdops.config.settings import SshSection
 from etcdops.errors import LoginFailed
+from etcdops.remote.ssh.host_certificate import authority_for
 
 SYSTEM = Path("/etc/ssh/ssh_known_hosts")
 NO_FILE = Path(os.devnull)
 # Matches the host names, key type and key. Lines with unsupported types are ignored.
 LINE = re.compile(
-    r"\s*(@revoked\s+)?([^\s@#]\S*)"
+    r"\s*(?:@(revoked|cert-authority)\s+)?([^\s@#]\S*)"
     r"\s+(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa)\s+(\S+).*"
 )
 # The name of a server on a port other than 22.
@@ -58,9 +59,17 @@ class KnownHost:
 
     path: Path
     line: int
-    revoked: bool
+    marker: str | None
     names: list[str]
     key: HostKey
+
+    @property
+    def revoked(self) -> bool:
+        return self.marker == "revoked"
+
+    @property
+    def is_authority(self) -> bool:
+        return self.marker == "cert-authority"
 
     def __str__(self) -> str:
         return f"{self.path}:{self.line}"
@@ -97,12 +106,10 @@ def parse(text: str, path: Path) -> list[KnownHost]:
     entries = []
     for number, line in enumerate(text.splitlines(), 1):
         if match := LINE.fullmatch(line):
-            revoked, names, kind, encoded = match.groups()
+            marker, names, kind, encoded = match.groups()
             with suppress(binascii.Error):
                 key = HostKey(kind, base64.b64decode(encoded, validate=True))
-                entries.append(
-                    KnownHost(path, number, bool(revoked), names.split(","), key)
-                )
+                entries.append(KnownHost(path, number, marker, names.split(","), key))
     return entries
 
 
@@ -135,20 +142,24 @@ class KnownHosts:
 
         If a server has several keys, we must negotiate one of these types.
         """
-        entries = [entry for entry in self._read() if not entry.revoked]
+        entries = [entry for entry in self._read() if not entry.marker]
         for wanted in (name.lower(), _strip_port(name.lower())):
             if types := [entry.key.type for entry in entries if entry.covers(wanted)]:
                 return types
         return []
 
-    def check(self, name: str, key: HostKey) -> None:
+    def has_authority(self, name: str) -> bool:
+        """Return whether a CA is trusted for ``name``, so that it needs no entry."""
+        return any(entry.is_authority for entry in self._for_any_port(name.lower()))
+
+    def check(self, name: str, key: HostKey, certificate: bytes = b"") -> None:
         """Verify that ``key`` belongs to ``name``, adding it if new keys are accepted.
 
-        Raise ``LoginFailed`` if the key is revoked, has changed, or is new and not
-        accepted.
+        ``certificate`` is the one in which the host presented the key, if any. Raise
+        ``LoginFailed`` if the key is revoked, has changed, or is new and not accepted.
         """
         name = name.lower()
-        if self._is_known(name, key):
+        if self._is_certified(name, key, certificate) or self._is_known(name, key):
             return
         if not self.accept_new:
             server = NAME_WITH_PORT.sub(r"-p \2 \1", name)
@@ -191,12 +202,28 @@ class KnownHosts:
                 raise LoginFailed(f"{path}: {error.strerror}", hint=hint) from None
         return entries
 
+    def _for_any_port(self, name: str) -> list[KnownHost]:
+        host = _strip_port(name)
+        return [
+            entry for entry in self._read() if entry.covers(name) or entry.covers(host)
+        ]
+
+    def _is_certified(self, name: str, key: HostKey, certificate: bytes) -> bool:
+        """Return whether a trusted CA has signed the key, and neither is revoked."""
+        if not certificate:
+            return False
+        authority = authority_for(certificate, _strip_port(name), time.time())
+        entries = self._for_any_port(name)
+        revoked = {entry.key.blob for entry in entries if entry.revoked}
+        trusted = {entry.key.blob for entry in entries if entry.is_authority}
+        return authority in trusted - revoked and key.blob not in revoked
+
     def _is_known(self, name: str, key: HostKey) -> bool:
         """Return True if the key is known, and False if the host is new.
 
         Raise ``LoginFailed`` if the key is revoked or has changed.
         """
-        entries = self._read()
+        entries = [entry for entry in self._read() if not entry.is_authority]
         host_entries = [entry for entry in entries if entry.covers(name)]
         if not host_entries:
             # Like ssh, accept an entry without the port if it has the same key.

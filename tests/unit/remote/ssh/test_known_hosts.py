@@ -8,9 +8,12 @@ import os
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from etcdops.errors import HostError
 from etcdops.remote.ssh import known_hosts
+from etcdops.remote.ssh.host_certificate import authority_for
 from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_hosts_name, parse
 
 A, B = HostKey("ssh-ed25519", b"key a"), HostKey("ssh-ed25519", b"key b")
@@ -265,3 +268,16 @@ def test_short_write_leaves_no_partial_key(tmp_path: Path) -> None:
     with pytest.raises(HostError, match=os.strerror(errno.ENOSPC)):
         KnownHosts(file, accept_new=True).check("host2", B)
     assert file.read_text() == f"host1 {LINE_A}\n"
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+def test_host_certificate_needs_the_signature_of_its_ca(is_forged: bool) -> None:
+    ca, key = Ed25519PrivateKey.generate(), Ed25519PrivateKey.generate()
+    builder = serialization.SSHCertificateBuilder().public_key(key.public_key())
+    builder = builder.type(serialization.SSHCertificateType.HOST)
+    builder = builder.valid_principals([b"host1"]).valid_after(0).valid_before(2)
+    kind, encoded = builder.sign(ca).public_bytes().split()
+    name = b"host2" if is_forged else b"host1"
+    encoded = base64.b64encode(base64.b64decode(encoded).replace(b"host1", name))
+    authority = authority_for(kind + b" " + encoded, name.decode(), 1)
+    assert (authority is None) == is_forged
