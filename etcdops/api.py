@@ -23,6 +23,7 @@ def connections(context: Context) -> dict[str, Connection]:
     The connections use the same user, key, jump host and host key checking as the
     built-in tasks. Like any Fabric connection, each opens on first use. Invoke's
     flags, such as ``--echo`` and ``--dry``, apply to its ``run()`` and ``sudo()``.
+    With ``--dry``, ``put()`` uploads nothing and returns None.
 
     If ``sudo()`` needs a password that Invoke does not have, it is read from
     ETCDOPS_SUDO_PASSWORD or prompted for, once for all connections.
@@ -54,7 +55,16 @@ def connections(context: Context) -> dict[str, Connection]:
         connection.config.sudo.password = context.config.sudo.password
         connection.config.timeouts.command = context.config.timeouts.command
         connection.sudo = partial(_sudo, connection, fleet[name])
+        if context.config.run.dry:
+            connection.put = _echo_put
     return by_name
+
+
+def _echo_put(
+    local: object, remote: str | None = None, preserve_mode: bool = True
+) -> None:
+    """Stand in for Fabric's ``put()``, which ignores ``--dry``."""
+    print(f"put {local} {remote or '.'}")  # noqa: T201 (as Invoke echoes a command)
 
 
 def _sudo(connection: Connection, host: Host, command: str, **options: Any) -> Any:

@@ -61,6 +61,18 @@ def test_dry_applies_to_run(sandbox, configure, capsys):
     assert "exit 7" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("is_dry", [True, False])
+def test_dry_applies_to_put(sandbox, configure, is_dry):
+    configure(sandbox.sshd("Subsystem sftp internal-sftp").port)
+    context = Context(Config(overrides={"run": {"dry": is_dry}}))
+    target = sandbox.directory / "shared/uploaded"
+    target.parent.mkdir()
+    target.parent.chmod(0o777)
+    with connections(context)["m1"] as host:
+        host.put(__file__, str(target))
+    assert target.exists() is not is_dry
+
+
 def test_invalid_config_exits_with_2(configure):
     configure("not a port")
     with pytest.raises(Exit) as raised:
