@@ -7,7 +7,7 @@ of setting is known to hold no secret.
 
 import re
 
-from etcdops.config.keys import HIDDEN, redact_secrets
+from etcdops.config.keys import HIDDEN
 from etcdops.config.settings import MANAGED_SETTINGS, PLAIN_UNIT_KEYS
 from etcdops.formats.etcd import flags
 
@@ -16,6 +16,11 @@ SECRET_NAME = re.compile("pass|secret|credential|discovery|input|token$", re.IGN
 # The login or query of a URL, or a comment or another assignment after the value.
 SECRET_PART = re.compile(r"[@?#]|\s\S*=")
 UNIT_KEY = re.compile("[A-Z]+[a-z][A-Za-z]*")  # unlike a variable on the wrong line
+# These take only systemd's own words, numbers, file names or the names of units.
+OTHER_UNIT_KEYS = re.compile(
+    "(Kill|Private|Restrict|SystemCall|Start|Syslog).*|Type|UMask|Slice"
+    "|Wants|Requires|BindsTo|PartOf|Conflicts|WantedBy|OnFailure|EnvironmentFile"
+)
 # ETCDOPS_STARTED_WITH is not listed: as a hash of the unit, it would confirm a guess at
 # a password in there.
 PLAIN_VARIABLES = re.compile(
@@ -38,8 +43,7 @@ def unit_value(key: str, value: str) -> str:
     if key == "Environment" and (variable := re.match(r'"?(\w+)=(.*)', value)):
         name, rest = variable.groups()
         return value if variable_value(name, rest) == rest else f"{name}={HIDDEN}"
-    if SECRET_NAME.search(key) or not UNIT_KEY.fullmatch(key):
-        return HIDDEN
-    if PLAIN_UNIT_KEYS.fullmatch(key) and not SECRET_PART.search(value):
-        return value
-    return str(redact_secrets(f"cluster.unit.Service.{key}", value))
+    is_known = PLAIN_UNIT_KEYS.fullmatch(key) or OTHER_UNIT_KEYS.fullmatch(key)
+    is_plain = is_known or value in {"yes", "no", "true", "false"}
+    may_be_secret = SECRET_NAME.search(key) or SECRET_PART.search(value)
+    return value if is_plain and not may_be_secret else HIDDEN

@@ -144,6 +144,7 @@ def test_secret_from_config_yaml_is_never_shown(cluster, side) -> None:
         "ETCD_LOG_LEVEL=debug # the password is {}",
         "Nice=1 KEY={}",
         "StandardInputText={}",
+        "ApiKey={}",
         "# the password is {}",
         ";Environment=KEY={}",
         "  Environment = KEY={}\r",
