@@ -125,10 +125,9 @@ def auth_enable(run: Run) -> None:
 
 def finish_enabling(run: Run, access: Access) -> list[Step]:
     """Return the steps that an interrupted run may have left after enabling it."""
-    steps = [
-        Step([], lambda: _delete_rescue_file(run)),
-        Step([], lambda: record_enabled(run, access)),
-    ]
+    steps = [Step([], lambda: _delete_rescue_file(run))]
+    if AuthRecord.read(run.keystore) != _enabled_record(run, access):
+        steps.append(Step([_record_line(run)], lambda: record_enabled(run, access)))
     if RESCUE_USER in access.all_users:
         steps.insert(0, etcdctl_step(run, "user", "delete", RESCUE_USER))
     return steps
@@ -144,9 +143,12 @@ def _record_line(run: Run) -> str:
     return f"here  write {run.config.pki.dir}/{auth_record.FILE}"
 
 
+def _enabled_record(run: Run, access: Access) -> AuthRecord:
+    return AuthRecord(enabled=True, users=tuple(manual_users(run, access)))
+
+
 def record_enabled(run: Run, access: Access) -> None:
-    record = AuthRecord(enabled=True, users=tuple(manual_users(run, access)))
-    record.write(run.keystore.directory)
+    _enabled_record(run, access).write(run.keystore.directory)
 
 
 def record_disabled(run: Run) -> None:

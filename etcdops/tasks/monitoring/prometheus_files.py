@@ -61,13 +61,10 @@ def write_monitoring(run: Run, directory: str, *, unenforced: bool = False) -> N
     config = run.config
     path = Path(directory).absolute() if directory else config.resolve(DEFAULT_DIR)
     _refuse_unrelated_dir(path, render_files(config)[README])
-    steps = []
-    if needs_certificate(config) and not (
-        unenforced or has_certificate(run.keystore, path)
-    ):
-        steps = _enforcement_steps(run)
+    issues = needs_certificate(config) and not has_certificate(run.keystore, path)
+    steps = _enforcement_steps(run) if issues and not unenforced else []
     lines = [f"here  write the missing or outdated files in {path}"]
-    if needs_certificate(config) and not has_certificate(run.keystore, path):
+    if issues:
         lines.insert(0, f"here  issue a certificate for Prometheus in {config.pki.dir}")
     execute_plan(run, [*steps, Step(lines, lambda: _write(run, path))], effects=())
 
