@@ -407,12 +407,15 @@ def measure_compressible(bench: BackupBench, size: int, rounds: int) -> None:
             "restore by hand, 100 Mbit/s", bench.measure(bench.manual_restore)
         )
     bench.reset()
-    print_medians("inv restore onto empty hosts", bench.measure(project.restore))
+    onto_empty = print_medians(
+        "inv restore onto empty hosts", bench.measure(project.restore)
+    )
     memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
     print(f"peak memory of any local process: {memory:.0f} MiB")
     by_hand = costs.manual_restore
     ratio("bytes: backup / by hand", costs.backup.link / costs.manual_backup.link, 0.25)
     ratio("bytes: restore / by hand", costs.restore.link / by_hand.link, 0.3)
+    ratio("bytes: onto empty hosts / by hand", onto_empty.link / by_hand.link, 0.4)
     ratio("time to serve / by hand", costs.restore.time_to_serve / by_hand.seconds, 1.5)
     ratio(
         "time to serve at 100 Mbit/s / by hand",
@@ -441,6 +444,7 @@ def downtime(bench: BackupBench, project: Project) -> None:
     with bench.writer() as ours:
         project.restore()
     print(f"write downtime: by hand {by_hand[0]:.1f} s, inv restore {ours[0]:.1f} s")
+    ratio("write downtime: restore / by hand", ours[0] / by_hand[0], 1.3)
 
 
 def main() -> None:
