@@ -12,6 +12,7 @@ from etcdops.formats.etcd.releases import LATEST_PATCHES
 from etcdops.formats.etcd.runtime import AdoptedUnit
 from tests.support.clients.writer import Writer
 from tests.support.cluster.adoption import reread, skeleton, taken_over, unwrapped
+from tests.support.cluster.authentication import issues_no_limited_certificate
 from tests.support.cluster.certificates import greet
 from tests.support.cluster.disks import BOTH, DISKS
 from tests.support.cluster.findings import findings
@@ -99,6 +100,23 @@ def test_supported_tasks_work_before_the_first_deploy(
         for task in (("del", "/a"), ("compact",), ("adopt",)):
             ours.refuses(3, task=task, kind="other-cluster")
         ours.inv("get", "/a").ok()
+
+
+@pytest.mark.slow
+def test_takeover_enables_neither_authentication_nor_compaction(
+    project: NewProject, by_hand: Hosts
+) -> None:
+    guide.build(by_hand, VERSION)
+    ours = project(version=VERSION)
+    skeleton(ours)
+    ours.inv("adopt", f"--hosts={guide.ALL[0]}").ok()
+    unknown = phrase("the clients of an adopted cluster are unknown")
+    issues_no_limited_certificate(ours, unknown)
+    ours.inv("deploy", "--yes").ok()
+    issues_no_limited_certificate(ours, unknown)
+    retention = "grep -az ^ETCD_AUTO_COMPACTION_RETENTION= /proc/$(pidof etcd)/environ"
+    running = {line.rstrip("\0") for line in by_hand.each(retention).values()}
+    assert running == {"ETCD_AUTO_COMPACTION_RETENTION=0"}
 
 
 def test_guide_cluster_is_taken_over_without_lost_writes(

@@ -4,6 +4,7 @@ adopt leaves running processes alone, reads and backups work afterwards, and a
 restore stops and starts the static pods.
 """
 
+import shutil
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -12,6 +13,7 @@ import pytest
 
 from etcdops.formats.etcd.runtime import Container, KubeadmPods
 from tests.support.cluster.adoption import reread, skeleton, taken_over
+from tests.support.cluster.authentication import issues_no_limited_certificate
 from tests.support.cluster.points_in_time import record
 from tests.support.cluster.restarts import leader
 from tests.support.hosts import NAMES, VERSION, Held, Hosts, Project
@@ -228,11 +230,26 @@ def test_every_task_supported_under_kubeadm_works(control_plane: Project) -> Non
     assert failed_tasks(control_plane, KubeadmPods) == {"logs": 4}
 
 
+@pytest.mark.slow
+def test_limit_is_refused_under_kubeadm(control_plane: Project) -> None:
+    issues_no_limited_certificate(control_plane, phrase(" runs this etcd"))
+
+
 @pytest.fixture
 def in_docker(project: NewProject, hosts: Hosts) -> Iterator[Project]:
     kubeadm.build_in_docker(hosts, VERSION)
     yield project(version=VERSION)
     hosts.each(kubeadm.CLEAN)
+
+
+@pytest.mark.slow
+def test_limit_is_refused_in_docker(in_docker: Project, hosts: Hosts) -> None:
+    skeleton(in_docker)
+    adopt = ("adopt", f"--hosts={guide.ALL[0]}")
+    hosts.eventually(lambda: in_docker.inv(*adopt).code == 0)
+    ca_key = guide.root(hosts, NAMES[0]) / "var/lib/docker/pki/ca.key"
+    shutil.copy(ca_key, in_docker.directory / "pki/ca-key.pem")
+    issues_no_limited_certificate(in_docker, phrase(" runs this etcd"))
 
 
 @pytest.mark.slow

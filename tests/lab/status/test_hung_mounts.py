@@ -42,6 +42,21 @@ def test_hung_data_directory_is_named_and_the_others_are_started(
 
 
 @pytest.mark.slow
+def test_slow_data_directory_is_not_taken_for_a_hung_one(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = project()
+    new.inv("deploy").ok()
+    hosts.sh("etcd01", "systemctl stop etcd")
+    enter = "nsenter", f"--target={hosts.pid('etcd01')}", "--mount", "--pid"
+    with slow_mount(paths.STATE_DIR, 0.5, enter):
+        status = new.inv("status", "--json")
+    print(status.stdout, status.stderr, status.seconds)
+    assert status.seconds > 10  # the time after which a silent mount counts as hung
+    assert HUNG not in status.stdout and "unreachable" not in status.stdout
+
+
+@pytest.mark.slow
 def test_hung_backup_dir_blocks_no_recovery_that_does_not_need_it(
     project: NewProject, hosts: Hosts
 ) -> None:

@@ -62,3 +62,10 @@ def joins_and_leaves(project: Project, hosts: Hosts) -> None:
     reread(project)
     project.inv("health").ok()
     project.adopt()
+
+
+def issues_no_limited_certificate(project: Project, reason: str) -> None:
+    """Assert that both tasks refuse for ``reason``, and leave authentication off."""
+    for task in (("client.add", "shop", "/shop/", "--yes"), ("monitoring",)):
+        project.refuses(3, reason, "--unenforced", task=task, kind="limit-not-enforced")
+    assert "false" in project.inv("etcdctl", "auth", "status").ok().stdout

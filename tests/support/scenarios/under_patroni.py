@@ -34,6 +34,11 @@ LEFT_OUT = {
 
 
 def has_run(project: Project, tasks: str) -> None:
-    """Assert that each of ``tasks`` has succeeded. Dry runs leave no record."""
+    """Assert that each of ``tasks`` has done its work. Dry runs leave no record.
+
+    remove-member exits with 5 if two members remain, as they cannot restart in turn.
+    """
     runs = history.past_runs(project.directory / ".etcdops/runs")
-    assert not {*tasks.split()} - {run.task for run in runs if run.exit == 0}
+    done = {run.task for run in runs if run.exit == 0}
+    done |= {run.task for run in runs if (run.task, run.exit) == ("remove-member", 5)}
+    assert not {*tasks.split()} - done
