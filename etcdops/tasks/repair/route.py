@@ -236,7 +236,8 @@ class Scenario:
                 )
         for name, stored in state.stored.items():
             unspecific = RepairStep(FREE_SPACE, hosts=(name,))
-            to_start = WAL_FILE_SIZE if unspecific in fixes else 0
+            # etcd preallocates one WAL file at its start, and needs room for the next.
+            to_start = 2 * WAL_FILE_SIZE if unspecific in fixes else 0
             needed = space_needed.get(name, to_start)
             if stored.free < needed:
                 fixes = [fix for fix in fixes if fix != unspecific]

@@ -86,7 +86,7 @@ def disk(free: int, files: int = 0, size: int = 0) -> StoredData:
 
 FULL = silent(free_bytes=MIB)
 SPACE: dict[str, tuple[tuple[View, ...], dict[str, StoredData], dict[str, int]]] = {
-    "start": ((FULL, OK, OK), {"etcd01": disk(1)}, {"etcd01": 77}),
+    "start": ((FULL, OK, OK), {"etcd01": disk(1)}, {"etcd01": 138}),
     "enough to start": ((STOPPED, OK, OK), {"etcd01": disk(100)}, {}),
     "replace": ((EMPTY, OK, OK), {"etcd01": disk(100)}, {"etcd01": 428}),
     "recover": (
