@@ -64,8 +64,10 @@ def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.unsuitable_host(config, fact)
         yield from host.differs_from_config(config, fact)
         # Adding a member skips this check, because the others may have yet to move to
-        # the new directory.
-        yield from host.data_dir_mismatch(config, fact)
+        # the new directory. A foreign etcd, refused above, is no member to replace.
+        member = config.member(fact.name)
+        if not (fact.runs_foreign_etcd or host.foreign_listener(member, fact)):
+            yield from host.data_dir_mismatch(config, fact)
         yield from release.changed_since_adopt(fact)
     yield from release.would_never_compact(config, facts)
     yield from cross_host.named_after_other_host(config, facts)

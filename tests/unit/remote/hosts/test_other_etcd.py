@@ -170,3 +170,15 @@ def test_member_of_another_cluster_is_not_compared_with_the_configuration() -> N
     )
     (refusal,) = preflight.for_deploy(config(), three(fresh, other))
     assert refusal.kind == "other-cluster"
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [LIVE, serving("etcd02", identity={}, conf={}, running={}, listeners=())],
+    ids=["another unit", "etcd.service on other ports"],
+)
+def test_foreign_etcd_with_data_elsewhere_is_not_replaced(facts: HostFacts) -> None:
+    facts = replace(facts, data="wal", misplaced_data=paths.STATE_DIR)
+    hints = deploy_hints(facts)
+    assert "foreign-etcd" in hints
+    assert "data-in-other-folder" not in hints
